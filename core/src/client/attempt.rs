@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use tokio::sync::oneshot;
 
-use super::command::{Numbered, Ticket};
+use super::command::{Numbering, Ticket};
 use super::{Client, Committed, GRACE};
 use crate::error::ProposeError;
 use crate::ports::runtime::Instant;
@@ -38,8 +38,8 @@ use crate::service::Service;
 pub struct Attempt<S> {
     pub(super) client: Client<S>,
     pub(super) payload: Vec<u8>,
-    pub(super) numbered: Numbered,
-    pub(super) pending: Option<Pending>,
+    pub(super) numbering: Numbering,
+    pub(super) pending: Option<PendingCommand>,
 }
 
 impl<S> std::fmt::Debug for Attempt<S> {
@@ -68,7 +68,7 @@ impl<S: Service> Attempt<S> {
         let _calling = self.client.core.calling();
         let deadline = Instant::now() + self.client.timeout;
         let pending = self.pending.get_or_insert_with(|| {
-            self.client.send(ProposalKind::Commands, self.numbered, self.payload.clone(), deadline)
+            self.client.send(ProposalKind::Commands, self.numbering, self.payload.clone(), deadline)
         });
         let outcome = pending.outcome(deadline).await;
         if matches!(outcome, Outcome::NotCommitted { .. }) {
@@ -79,12 +79,12 @@ impl<S: Service> Attempt<S> {
 }
 
 /// A queued or sent command whose caller waits for the outcome.
-pub(super) struct Pending {
+pub(super) struct PendingCommand {
     pub(super) outcome: oneshot::Receiver<Outcome>,
     pub(super) ticket: Arc<Ticket>,
 }
 
-impl Pending {
+impl PendingCommand {
     pub(super) async fn outcome(&mut self, deadline: Instant) -> Outcome {
         let stopped = "the node or the client's runtime ended while the command was in flight";
         if self.outcome.is_terminated() {

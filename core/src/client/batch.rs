@@ -1,6 +1,6 @@
 //! Proposes many commands at once, to write a log fast.
 
-use super::command::{Content, Numbered};
+use super::command::{Content, Numbering};
 use super::{Client, Committed};
 use crate::error::ProposeError;
 use crate::format::codec::{Bincode, Codec};
@@ -36,12 +36,12 @@ impl<S: Service> Client<S> {
         if proposals.is_empty() {
             return Ok(Vec::new());
         }
-        if self.numbered != Numbered::None {
+        if self.numbering != Numbering::None {
             return self.propose_each(proposals, deadline).await;
         }
         let (batch, count) = encode_batch::<S>(proposals)?;
         let content = Content::Run(batch, count);
-        let mut pending = self.send_content(ProposalKind::Commands, Numbered::None, content, deadline);
+        let mut pending = self.send_content(ProposalKind::Commands, Numbering::None, content, deadline);
         let mut pieces = Pieces::new(pending.outcome(deadline).await, count);
         Ok(proposals.iter().map(|_| self.read_outcome(pieces.take(1))).collect())
     }
@@ -52,7 +52,7 @@ impl<S: Service> Client<S> {
         deadline: Instant,
     ) -> Result<Outcomes<S>, ProposeError> {
         let payloads = proposals.iter().map(super::encode).collect::<Result<Vec<_>, _>>()?;
-        let send = |payload| self.send(ProposalKind::Commands, self.numbered, payload, deadline);
+        let send = |payload| self.send(ProposalKind::Commands, self.numbering, payload, deadline);
         let mut pending: Vec<_> = payloads.into_iter().map(send).collect();
         let mut outcomes = Vec::with_capacity(pending.len());
         for command in &mut pending {

@@ -60,7 +60,7 @@ impl Ticket {
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Numbered {
+pub(crate) enum Numbering {
     /// The command has no sequence number. The client may send the command again only if the log certainly does not hold the command.
     None,
     /// When the client sends the command, the client chooses the next sequence number of its own session.
@@ -73,7 +73,7 @@ pub(crate) enum Numbered {
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) kind: ProposalKind,
-    pub(crate) numbered: Numbered,
+    pub(crate) numbering: Numbering,
     pub(crate) content: Content,
     pub(crate) deadline: Instant,
     pub(crate) ticket: Arc<Ticket>,
@@ -86,7 +86,7 @@ pub(crate) struct Command {
 
 impl Command {
     /// Wakes the caller if the command's deadline has passed.
-    pub(crate) fn remind(&self, now: Instant) {
+    pub(crate) fn wake_if_late(&self, now: Instant) {
         if self.deadline <= now {
             self.ticket.late.wake();
         }
@@ -95,7 +95,7 @@ impl Command {
     /// Whether it is safe to send the command again, even if the log already holds it.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.kind == ProposalKind::Openings
-            || self.numbered != Numbered::None
+            || self.numbering != Numbering::None
             || planted::is(Bug::SendPlainAgain)
     }
 
@@ -152,7 +152,7 @@ impl Queued for Command {
         self.deadline
     }
 
-    fn goes_with(&self, first: &Self) -> bool {
+    fn can_batch_with(&self, first: &Self) -> bool {
         self.kind == first.kind
     }
 
@@ -202,13 +202,13 @@ pub(super) mod tests {
 
     fn command(
         kind: ProposalKind,
-        numbered: Numbered,
+        numbering: Numbering,
         timeout: Duration,
     ) -> (Command, oneshot::Receiver<Outcome>) {
         let (done, outcome) = oneshot::channel();
         let command = Command {
             kind,
-            numbered,
+            numbering,
             content: Content::One(b"payload".to_vec()),
             deadline: Instant::now() + timeout,
             ticket: Arc::default(),
@@ -221,7 +221,7 @@ pub(super) mod tests {
 
     /// A command of the client's own session. Nobody waits for its outcome.
     pub(in crate::client) fn own(byte: u8) -> Command {
-        let (mut command, _) = command(ProposalKind::Commands, Numbered::Own, MINUTE);
+        let (mut command, _) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         command.content = Content::One(vec![byte]);
         command
     }
@@ -233,8 +233,8 @@ pub(super) mod tests {
     #[test]
     fn an_expired_command_does_not_decide_the_kind_of_the_batch() {
         let waiting = Queue::default();
-        let (late, mut at_late) = command(ProposalKind::Commands, Numbered::Own, Duration::ZERO);
-        let (opening, _at_opening) = command(ProposalKind::Openings, Numbered::None, MINUTE);
+        let (late, mut at_late) = command(ProposalKind::Commands, Numbering::Own, Duration::ZERO);
+        let (opening, _at_opening) = command(ProposalKind::Openings, Numbering::None, MINUTE);
         waiting.push(late);
         waiting.push(opening);
         let taken = waiting.take(1 << 20, 100);
@@ -246,7 +246,7 @@ pub(super) mod tests {
     #[test]
     fn a_command_abandoned_in_the_queue_is_never_sent() {
         let waiting = Queue::default();
-        let (command, _at_command) = command(ProposalKind::Commands, Numbered::Own, MINUTE);
+        let (command, _at_command) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         let ticket = command.ticket.clone();
         waiting.push(command);
         assert!(ticket.abandon());
@@ -257,7 +257,7 @@ pub(super) mod tests {
     #[test]
     fn a_sent_command_can_be_abandoned_only_after_a_refusal() {
         let waiting = Queue::default();
-        let (command, _at_command) = command(ProposalKind::Commands, Numbered::Own, MINUTE);
+        let (command, _at_command) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         let ticket = command.ticket.clone();
         waiting.push(command);
         let taken = waiting.take(1 << 20, 100);
@@ -270,7 +270,7 @@ pub(super) mod tests {
     #[test]
     fn a_command_that_may_have_entered_stays_unknown() {
         let waiting = Queue::default();
-        let (command, mut at_command) = command(ProposalKind::Commands, Numbered::Own, MINUTE);
+        let (command, mut at_command) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         let ticket = command.ticket.clone();
         waiting.push(command);
         let mut taken = waiting.take(1 << 20, 100);
@@ -285,22 +285,22 @@ pub(super) mod tests {
     fn commands_put_back_go_first_and_kinds_do_not_mix() {
         let waiting = Queue::default();
         let mut receivers = Vec::new();
-        let mut push = |kind, numbered| {
-            let (command, outcome) = command(kind, numbered, MINUTE);
+        let mut push = |kind, numbering| {
+            let (command, outcome) = command(kind, numbering, MINUTE);
             waiting.push(command);
             receivers.push(outcome);
         };
-        push(ProposalKind::Commands, Numbered::None);
-        push(ProposalKind::Commands, Numbered::Own);
-        push(ProposalKind::Openings, Numbered::None);
+        push(ProposalKind::Commands, Numbering::None);
+        push(ProposalKind::Commands, Numbering::Own);
+        push(ProposalKind::Openings, Numbering::None);
         let taken = waiting.take(1 << 20, 100);
         assert_eq!(taken.len(), 2);
-        push(ProposalKind::Commands, Numbered::Own);
+        push(ProposalKind::Commands, Numbering::Own);
         waiting.put_back(taken);
         let again = waiting.take(1 << 20, 100);
         assert_eq!(
-            again.iter().map(|command| command.numbered).collect::<Vec<_>>(),
-            [Numbered::None, Numbered::Own]
+            again.iter().map(|command| command.numbering).collect::<Vec<_>>(),
+            [Numbering::None, Numbering::Own]
         );
         assert_eq!(waiting.take(1 << 20, 100)[0].kind, ProposalKind::Openings);
         assert_eq!(waiting.take(1 << 20, 100).len(), 1);
@@ -309,9 +309,9 @@ pub(super) mod tests {
     #[test]
     fn a_closed_queue_refuses_all_commands() {
         let waiting = Queue::default();
-        let (first, mut at_first) = command(ProposalKind::Commands, Numbered::Own, MINUTE);
+        let (first, mut at_first) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(first);
-        let (second, mut at_second) = command(ProposalKind::Commands, Numbered::Own, MINUTE);
+        let (second, mut at_second) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(second);
         let taken = waiting.take(40, 1);
         waiting.close("gone");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::command::Numbered;
+use super::command::Numbering;
 use super::{Client, Committed, encode, millis, read_opened};
 use crate::error::ProposeError;
 use crate::format::record::{Number, SEQUENCE_MAX};
@@ -79,8 +79,8 @@ impl<S: Service> Client<S> {
         let deadline = Instant::now() + self.timeout;
         let session = self.session_of(name, deadline).await?;
         let window = u16::try_from(number - 1).unwrap_or(u16::MAX).min(KEYS_KEPT);
-        let numbered = Numbered::Given(Number { session, sequence: *number, window });
-        let mut pending = self.send(ProposalKind::Commands, numbered, payload, deadline);
+        let numbering = Numbering::Given(Number { session, sequence: *number, window });
+        let mut pending = self.send(ProposalKind::Commands, numbering, payload, deadline);
         let outcome = match pending.outcome(deadline).await {
             // This attempt certainly failed. But this caller or another caller may have proposed the same key earlier. So the outcome is
             // unknown.
@@ -105,7 +105,7 @@ impl<S: Service> Client<S> {
             order: Order::Unordered,
         };
         opening.check().map_err(|reason| ProposeError::NotCommitted { reason })?;
-        let mut pending = self.send(ProposalKind::Openings, Numbered::None, encode(&opening)?, deadline);
+        let mut pending = self.send(ProposalKind::Openings, Numbering::None, encode(&opening)?, deadline);
         let reason = match pending.outcome(deadline).await {
             Outcome::Committed { replies, .. } => match read_opened(replies) {
                 Some(Opened::Session(session)) => {

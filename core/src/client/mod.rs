@@ -41,8 +41,6 @@ mod command_sender;
 mod options;
 mod outcomes;
 mod query;
-mod query_sender;
-mod in_flight;
 pub mod subscription;
 pub mod operator;
 pub(crate) mod queue;
@@ -66,8 +64,8 @@ use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::session::Opened;
 pub use attempt::Attempt;
-use attempt::Pending;
-use command::{Command, Content, Numbered, Ticket};
+use attempt::PendingCommand;
+use command::{Command, Content, Numbering, Ticket};
 pub use key::{KEYS_KEPT, Key};
 pub use options::ClientOptions;
 use outcomes::decode_reply;
@@ -104,7 +102,7 @@ const GRACE: Duration = Duration::from_millis(50);
 /// When a queue is full, the client refuses new items at once.
 pub struct Client<S> {
     core: Core,
-    numbered: Numbered,
+    numbering: Numbering,
     /// The highest log index that a [`Client::monotonic`] handle has seen. `None` for other handles.
     seen: Option<Arc<AtomicU64>>,
     timeout: Duration,
@@ -113,10 +111,10 @@ pub struct Client<S> {
 
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Self {
-        let Client { core, numbered, seen, timeout, .. } = self;
+        let Client { core, numbering, seen, timeout, .. } = self;
         Client {
             core: core.clone(),
-            numbered: *numbered,
+            numbering: *numbering,
             seen: seen.clone(),
             timeout: *timeout,
             types: PhantomData,
@@ -133,7 +131,7 @@ impl<S> std::fmt::Debug for Client<S> {
 impl<S: Service> Client<S> {
     pub(crate) fn of(core: Core) -> Self {
         let timeout = core.shared.options.timeout;
-        Client { core, numbered: Numbered::Own, seen: None, timeout, types: PhantomData }
+        Client { core, numbering: Numbering::Own, seen: None, timeout, types: PhantomData }
     }
 
     /// Creates a client that reaches the nodes at `addresses` through `transport`. Returns at once: the client connects when it is first
@@ -172,7 +170,7 @@ impl<S: Service> Client<S> {
     /// Commands without a session are slightly cheaper. After [`ProposeError::Unknown`], nobody can find out whether the command has taken
     /// effect. If you propose it again, it may take effect twice. So use this only if a repeated command does no harm.
     pub fn without_session(&self) -> Self {
-        Client { numbered: Numbered::None, ..self.clone() }
+        Client { numbering: Numbering::None, ..self.clone() }
     }
 
     /// Returns a handle whose queries never go back to an older state, not even with [`Read::Stale`](crate::ports::transport::Read::Stale).
@@ -188,7 +186,7 @@ impl<S: Service> Client<S> {
         self.seen.as_ref().map_or(0, |seen| seen.load(Ordering::SeqCst))
     }
 
-    fn see(&self, index: u64) {
+    fn observe(&self, index: u64) {
         if let Some(seen) = &self.seen
             && !planted::is(Bug::ForgetSeen)
         {
@@ -220,7 +218,7 @@ impl<S: Service> Client<S> {
         let _calling = self.core.calling();
         let deadline = Instant::now() + self.timeout;
         let payload = encode(&proposal)?;
-        let mut pending = self.send(ProposalKind::Commands, self.numbered, payload, deadline);
+        let mut pending = self.send(ProposalKind::Commands, self.numbering, payload, deadline);
         self.read_outcome(pending.outcome(deadline).await)
     }
 
@@ -233,27 +231,33 @@ impl<S: Service> Client<S> {
         Ok(Attempt {
             client: self.clone(),
             payload: encode(&proposal)?,
-            numbered: self.numbered,
+            numbering: self.numbering,
             pending: None,
         })
     }
 
-    fn send(&self, kind: ProposalKind, numbered: Numbered, payload: Vec<u8>, deadline: Instant) -> Pending {
-        self.send_content(kind, numbered, Content::One(payload), deadline)
+    fn send(
+        &self,
+        kind: ProposalKind,
+        numbering: Numbering,
+        payload: Vec<u8>,
+        deadline: Instant,
+    ) -> PendingCommand {
+        self.send_content(kind, numbering, Content::One(payload), deadline)
     }
 
     fn send_content(
         &self,
         kind: ProposalKind,
-        numbered: Numbered,
+        numbering: Numbering,
         content: Content,
         deadline: Instant,
-    ) -> Pending {
+    ) -> PendingCommand {
         let (done, outcome) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
         let command = Command {
             kind,
-            numbered,
+            numbering,
             content,
             deadline,
             ticket: ticket.clone(),
@@ -264,13 +268,13 @@ impl<S: Service> Client<S> {
         let Shared { commands, plain_commands, .. } = &*self.core.shared;
         let channel = if command.is_repeatable() { commands } else { plain_commands };
         channel.waiting.push(command);
-        Pending { outcome, ticket }
+        PendingCommand { outcome, ticket }
     }
 
     fn read_outcome(&self, outcome: Outcome) -> Result<Committed<S::Reply>, ProposeError> {
         match outcome {
             Outcome::Committed { first_index, replies } => {
-                self.see(first_index);
+                self.observe(first_index);
                 decode_reply::<S>(first_index, replies)
             }
             Outcome::NotCommitted { reason, .. } => Err(ProposeError::NotCommitted { reason }),
@@ -280,7 +284,7 @@ impl<S: Service> Client<S> {
                     .to_owned(),
             }),
             Outcome::ReplyGone { index } => {
-                self.see(index);
+                self.observe(index);
                 Err(ProposeError::ReplyGone { index: (index > 0).then_some(index) })
             }
             Outcome::Parts(_) => Err(ProposeError::Unknown {

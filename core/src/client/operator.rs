@@ -30,13 +30,13 @@ use crate::ports::transport::{
 };
 
 /// Timeout for one node's answer.
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for the next message from a node that is handing over leadership, changing the members, or sending a snapshot.
-const SILENCE: Duration = Duration::from_secs(40);
+const SILENCE_MAX: Duration = Duration::from_secs(40);
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Default time after which the handle stops retrying.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -197,7 +197,7 @@ impl Operator {
         loop {
             let mut reason = String::new();
             for (address, node) in &self.nodes {
-                match within(SILENCE, address, node.hand_over(request)).await {
+                match within(SILENCE_MAX, address, node.hand_over(request)).await {
                     Ok(HandOverReply::Done { leader }) => return Ok(leader),
                     Ok(HandOverReply::Refused { reason, retry: false }) => {
                         return Err(OperatorError::Refused(reason));
@@ -278,7 +278,7 @@ impl Export {
     /// # Errors
     /// Returns an error if the node or the connection fails. The file is then incomplete.
     pub async fn next(&mut self) -> Option<Result<Piece, OperatorError>> {
-        let piece = match within(SILENCE, "the node", async { Ok(self.pieces.next().await) }).await {
+        let piece = match within(SILENCE_MAX, "the node", async { Ok(self.pieces.next().await) }).await {
             Ok(piece) => piece?,
             Err(error) => Err(error),
         };
@@ -311,7 +311,7 @@ async fn follow(
     };
     let mut replies = asked.map_err(failed)?;
     loop {
-        match within(SILENCE, address, async { Ok(replies.next().await) }).await {
+        match within(SILENCE_MAX, address, async { Ok(replies.next().await) }).await {
             Ok(Some(Ok(ChangeReply::CatchingUp { node, following, last, remaining_ms }))) => {
                 let remaining = remaining_ms.map(Duration::from_millis);
                 progress(CatchingUp { node, following, last, remaining });
@@ -330,7 +330,7 @@ async fn follow(
 }
 
 async fn in_time<T>(address: &str, call: impl Future<Output = TransportResult<T>>) -> TransportResult<T> {
-    within(ANSWER, address, call).await
+    within(REPLY_TIMEOUT, address, call).await
 }
 
 async fn within<T>(
@@ -353,6 +353,6 @@ async fn pause(deadline: Instant, reason: String) -> Result<(), OperatorError> {
     if Instant::now() >= deadline {
         return Err(OperatorError::Unavailable(reason));
     }
-    runtime::sleep(PAUSE).await;
+    runtime::sleep(RETRY_INTERVAL).await;
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::ports::transport::outcome::not_committed;
 const BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of items in a queue.
-const NUMBER_MAX: usize = 1 << 17;
+const ITEMS_MAX: usize = 1 << 17;
 
 /// An item of a [`Queue`].
 pub(crate) trait Queued {
@@ -38,7 +38,7 @@ pub(crate) trait Queued {
     fn deadline(&self) -> Instant;
 
     /// Whether the item may be in the same batch as the item `first`.
-    fn goes_with(&self, first: &Self) -> bool;
+    fn can_batch_with(&self, first: &Self) -> bool;
 
     /// Called when the item is taken out of the queue. Returns `false` if the item's caller has stopped waiting. The queue then drops the
     /// item.
@@ -94,7 +94,7 @@ impl<T: Queued> Queue<T> {
             let mut state = self.state();
             if let Some(reason) = &state.closed {
                 Some(reason.clone())
-            } else if state.items.len() >= NUMBER_MAX
+            } else if state.items.len() >= ITEMS_MAX
                 || state.weight + item.weight() > BYTES_MAX.max(item.weight())
             {
                 crate::sometimes!("a queue is full, and refuses what comes");
@@ -162,7 +162,9 @@ impl<T: Queued> Queue<T> {
             let mut state = self.state();
             while let Some(next) = state.items.front() {
                 let fits = taken.first().is_none_or(|first| {
-                    bytes + next.bytes() <= bytes_max && taken.len() < number_max && next.goes_with(first)
+                    bytes + next.bytes() <= bytes_max
+                        && taken.len() < number_max
+                        && next.can_batch_with(first)
                 });
                 if !fits {
                     break;

@@ -9,7 +9,7 @@ use super::command::Command;
 use super::command_sender::CommandSender;
 use super::options::ClientOptions;
 use super::query::PendingQuery;
-use super::query_sender::QuerySender;
+use super::query::sender::QuerySender;
 use super::queue::{Queue, Queued};
 use crate::format::identity::{ClusterName, GroupId};
 use crate::ports::runtime::{self, Task};
@@ -38,9 +38,9 @@ pub(super) struct Shared {
 }
 
 /// While a value of this type exists, the client counts one waiting caller.
-pub(super) struct Calling<'a>(&'a Shared);
+pub(super) struct CallGuard<'a>(&'a Shared);
 
-impl Drop for Calling<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
     }
@@ -118,9 +118,9 @@ impl Core {
         &self.shared.nodes
     }
 
-    pub(super) fn calling(&self) -> Calling<'_> {
+    pub(super) fn calling(&self) -> CallGuard<'_> {
         self.shared.calling.fetch_add(1, Ordering::SeqCst);
-        Calling(&self.shared)
+        CallGuard(&self.shared)
     }
 
     /// Whether a caller waits for the outcome of a command or a query.

@@ -33,11 +33,11 @@ use crate::service::state_machine::Snapshot;
 use crate::service::{Model, Service};
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum time without a message from the node. After this time, the subscription switches to another node. A node sends at least one
 /// message in this time, even if it has no new records.
-const SILENCE: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// A record as a subscriber sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,17 +106,17 @@ pub struct Subscription<S: Service> {
     /// The value of `turn` that [`Nodes::preferred`] returned together with the current node.
     turn: usize,
     /// Time of the node's last message. If the node has sent nothing yet, this is the time of the first attempt.
-    heard: Instant,
+    last_reply: Instant,
     /// Id and key of the followed cluster. `None` until a node has sent them.
     cluster: Option<(ClusterId, u64)>,
     /// Records that have arrived from the node, but were not returned to the subscriber yet.
-    arrived: VecDeque<Arrived>,
+    arrived: VecDeque<ReceivedRecord>,
     /// The part of an encoded state that has arrived so far.
     state: BytesMut,
     types: std::marker::PhantomData<fn() -> S>,
 }
 
-struct Arrived {
+struct ReceivedRecord {
     index: u64,
     term: u64,
     time: SystemTime,
@@ -138,7 +138,7 @@ impl<S: Service> Subscription<S> {
             if_purged: IfPurged::Tell,
             stream: None,
             turn: 0,
-            heard: Instant::now(),
+            last_reply: Instant::now(),
             cluster: None,
             arrived: VecDeque::new(),
             state: BytesMut::new(),
@@ -184,10 +184,10 @@ impl<S: Service> Subscription<S> {
             };
             // The timeout starts at the node's last message, not at this call. So the timeout does not start again if a caller drops the
             // future and calls again.
-            let left = Instant::now().until(self.heard + SILENCE);
+            let left = Instant::now().until(self.last_reply + SILENCE_MAX);
             let reply = runtime::timeout(left, stream.next()).await;
             if reply.is_ok() {
-                self.heard = Instant::now();
+                self.last_reply = Instant::now();
             }
             match reply {
                 Ok(Some(Ok(SubscribeReply::Entries(entries)))) => {
@@ -237,9 +237,9 @@ impl<S: Service> Subscription<S> {
         self.state.clear();
         let (turn, endpoint) = self.nodes.preferred();
         if turn != self.turn {
-            (self.turn, self.heard) = (turn, Instant::now());
+            (self.turn, self.last_reply) = (turn, Instant::now());
         }
-        let left = Instant::now().until(self.heard + SILENCE);
+        let left = Instant::now().until(self.last_reply + SILENCE_MAX);
         // `subscribe` and `status` reach the same node, unless the connection breaks between the two calls.
         let opening =
             async { Ok((endpoint.subscribe(request).await?, endpoint.status(self.nodes.group).await?)) };
@@ -249,7 +249,7 @@ impl<S: Service> Subscription<S> {
                     self.try_next_node().await;
                     return Ok(());
                 }
-                (self.stream, self.heard) = (Some(stream), Instant::now());
+                (self.stream, self.last_reply) = (Some(stream), Instant::now());
             }
             Ok(Err(error)) => {
                 let error: TransportError = error;
@@ -280,8 +280,8 @@ impl<S: Service> Subscription<S> {
     async fn try_next_node(&mut self) {
         self.stream = None;
         self.nodes.try_next(self.turn);
-        self.heard = Instant::now();
-        runtime::sleep(PAUSE).await;
+        self.last_reply = Instant::now();
+        runtime::sleep(RETRY_INTERVAL).await;
     }
 
     /// Stores the new records of an entry in `arrived`. Returns `false` if the subscription cannot use the entry, for example because
@@ -301,14 +301,14 @@ impl<S: Service> Subscription<S> {
             }
             if index == next {
                 let (term, payload) = (entry.header.term, record.payload);
-                self.arrived.push_back(Arrived { index, term, time, model, payload });
+                self.arrived.push_back(ReceivedRecord { index, term, time, model, payload });
             }
         }
         true
     }
 
-    fn record(&mut self, arrived: Arrived) -> Result<Logged<S::Command>, SubscribeError> {
-        let Arrived { index, term, time, model, payload } = arrived;
+    fn record(&mut self, arrived: ReceivedRecord) -> Result<Logged<S::Command>, SubscribeError> {
+        let ReceivedRecord { index, term, time, model, payload } = arrived;
         self.next = index + 1;
         match Bincode::decode(&payload) {
             Ok(command) => Ok(Logged { index, term, time, model, command }),

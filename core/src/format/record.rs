@@ -44,7 +44,7 @@ impl Number {
         self.sequence - u64::from(self.window)
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         match self.session {
             0 => *self == Number::NONE,
             _ => u64::from(self.window) < self.sequence && self.sequence <= SEQUENCE_MAX,
@@ -246,7 +246,7 @@ pub fn check_batch(batch: &[u8], expected: u32) -> Result<(), RecordError> {
             return Err(RecordError::Large { record: found, bytes: record.payload.len() });
         }
         let Number { session, sequence, window } = record.number;
-        if !record.number.is_sound() {
+        if !record.number.is_valid() {
             return Err(RecordError::Number { record: found, session, sequence, window });
         }
         found += 1;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A learner's state at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct LearnerProgress {
     /// Time since the leader first checked the learner.
     pub(crate) at: Duration,
     /// The last entry that the learner is known to hold; `None` if it holds none.
@@ -33,7 +33,7 @@ impl Rounds {
     }
 
     /// Records the learner's current state. Returns whether the learner keeps up now.
-    pub(crate) fn see(&mut self, seen: Seen) -> bool {
+    pub(crate) fn observe(&mut self, seen: LearnerProgress) -> bool {
         let (since, target) = *self.begun.get_or_insert((seen.at, seen.last));
         if seen.matched < target {
             return false;
@@ -59,34 +59,34 @@ mod tests {
 
     const ELECTION: Duration = Duration::from_millis(500);
 
-    fn seen(at_ms: u64, matched: u64, last: u64) -> Seen {
-        Seen { at: Duration::from_millis(at_ms), matched: Some(matched), last: Some(last) }
+    fn seen(at_ms: u64, matched: u64, last: u64) -> LearnerProgress {
+        LearnerProgress { at: Duration::from_millis(at_ms), matched: Some(matched), last: Some(last) }
     }
 
     #[test]
     fn learner_that_holds_all_is_ready_at_once() {
-        assert!(Rounds::new(ELECTION).see(seen(0, 7, 7)));
+        assert!(Rounds::new(ELECTION).observe(seen(0, 7, 7)));
         let mut empty = Rounds::new(ELECTION);
-        assert!(!empty.see(Seen { at: Duration::ZERO, matched: None, last: Some(0) }));
-        assert!(empty.see(seen(100, 0, 0)));
+        assert!(!empty.observe(LearnerProgress { at: Duration::ZERO, matched: None, last: Some(0) }));
+        assert!(empty.observe(seen(100, 0, 0)));
     }
 
     #[test]
     fn learner_that_is_far_behind_has_to_keep_up_for_a_round() {
         let mut rounds = Rounds::new(ELECTION);
-        assert!(!rounds.see(seen(0, 1, 1000)));
-        assert!(!rounds.see(seen(3000, 999, 2000)));
+        assert!(!rounds.observe(seen(0, 1, 1000)));
+        assert!(!rounds.observe(seen(3000, 999, 2000)));
         // The learner now holds all entries that the leader held at the beginning of the round. But the round took too long, and the leader
         // has many new entries.
-        assert!(!rounds.see(seen(4000, 1000, 3000)));
-        assert!(!rounds.see(seen(4400, 2900, 3100)));
-        assert!(rounds.see(seen(4450, 3000, 3100)));
+        assert!(!rounds.observe(seen(4000, 1000, 3000)));
+        assert!(!rounds.observe(seen(4400, 2900, 3100)));
+        assert!(rounds.observe(seen(4450, 3000, 3100)));
     }
 
     #[test]
     fn learner_that_falls_ever_further_behind_is_never_ready() {
         let mut rounds = Rounds::new(ELECTION);
-        assert!((0..100).all(|second| !rounds.see(seen(second * 1000, second * 10, 100 + second * 20))));
+        assert!((0..100).all(|second| !rounds.observe(seen(second * 1000, second * 10, 100 + second * 20))));
     }
 
     #[test]

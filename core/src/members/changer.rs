@@ -10,10 +10,10 @@ use futures_util::stream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::catch_up::{Rounds, Seen, remaining};
+use super::catch_up::{LearnerProgress, Rounds, remaining};
 use super::goal::{Goal, Step, goal, next};
 use super::hand_over::HandOver;
-use super::version_upgrade::{RAISE, VersionUpgrade};
+use super::version_upgrade::{UPGRADE_DESCRIPTION, VersionUpgrade};
 use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -55,15 +55,15 @@ pub(crate) struct Changer {
     /// The election timeout. If the leader has not heard from a member for two election timeouts, the member counts as absent.
     pub(crate) election: Duration,
     /// The change in progress, as text.
-    pub(crate) turn: Mutex<Option<String>>,
+    pub(crate) current_change: Mutex<Option<String>>,
 }
 
 /// Permission to carry out one change. Until this value is dropped, no other change can begin.
-pub(super) struct Turn<'a>(&'a Changer);
+pub(super) struct ChangePermit<'a>(&'a Changer);
 
-impl Drop for Turn<'_> {
+impl Drop for ChangePermit<'_> {
     fn drop(&mut self) {
-        *self.0.turn.lock().expect("no code panics while it holds this lock") = None;
+        *self.0.current_change.lock().expect("no code panics while it holds this lock") = None;
     }
 }
 
@@ -119,7 +119,7 @@ impl Changer {
         let this = self.clone();
         // The change runs in a separate task. So a step that has begun is completed even if the caller disconnects.
         runtime::spawn(async move {
-            let last = match this.carry_out(request, &progress).await {
+            let last = match this.execute(request, &progress).await {
                 Ok(version) => ChangeReply::Done { version },
                 Err(Refusal { reason, retry }) => ChangeReply::Refused { reason, retry },
             };
@@ -129,34 +129,34 @@ impl Changer {
         ReceiverStream::new(replies).boxed()
     }
 
-    pub(super) fn take_turn(&self, change: &str) -> Result<Turn<'_>, Refusal> {
-        let mut turn = self.turn.lock().expect("no code panics while it holds this lock");
-        if let Some(other) = &*turn {
+    pub(super) fn acquire_permit(&self, change: &str) -> Result<ChangePermit<'_>, Refusal> {
+        let mut current_change = self.current_change.lock().expect("no code panics while it holds this lock");
+        if let Some(other) = &*current_change {
             crate::sometimes!("a second change of the members is refused");
-            if other == RAISE {
+            if other == UPGRADE_DESCRIPTION {
                 return Err(Refusal::temporary("the cluster is about to change its version"));
             }
             return Err(Refusal::permanent(format!(
                 "another change is in progress ({other}): wait for it, or cancel the command that asked for it"
             )));
         }
-        *turn = Some(change.to_owned());
-        Ok(Turn(self))
+        *current_change = Some(change.to_owned());
+        Ok(ChangePermit(self))
     }
 
     /// Whether no change is in progress on this node.
     pub(super) fn is_idle(&self) -> bool {
-        self.turn.lock().expect("no code panics while it holds this lock").is_none()
+        self.current_change.lock().expect("no code panics while it holds this lock").is_none()
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         request: ChangeRequest,
         progress: &ProgressSender,
     ) -> Result<MembershipVersion, Refusal> {
         let ChangeRequest { change, expected, .. } = request;
-        let _turn = self.take_turn(&change.to_string())?;
-        let (mut version, mut now) = self.present().await?;
+        let _turn = self.acquire_permit(&change.to_string())?;
+        let (mut version, mut now) = self.latest_membership().await?;
         if let Some(expected) = expected.filter(|expected| *expected != version) {
             return Err(Refusal::permanent(format!(
                 "the change is based on membership {expected}, and the present one is {version}: look at the members \
@@ -175,8 +175,8 @@ impl Changer {
             && now.members.get(&id).is_some_and(|recorded| recorded != address)
         {
             crate::sometimes!("a member that is asked for again has moved meanwhile");
-            self.agreed(|| self.consensus.set_address(id, address.clone(), version)).await?;
-            (version, now) = self.present().await?;
+            self.commit_membership(|| self.consensus.set_address(id, address.clone(), version)).await?;
+            (version, now) = self.latest_membership().await?;
         }
         let mut goal = goal(&change, &now, candidate)?;
         if !self.replica.version_entry().versions.record_replacements() {
@@ -187,10 +187,12 @@ impl Changer {
             if now.members.get(&moved) == Some(&address) {
                 return Ok(version);
             }
-            return self.agreed(|| self.consensus.set_address(moved, address.clone(), version)).await;
+            return self
+                .commit_membership(|| self.consensus.set_address(moved, address.clone(), version))
+                .await;
         }
         self.hand_over_if_removed(&now, &goal).await?;
-        self.check_presence(&now, &goal, &BTreeSet::new()).await?;
+        self.check_quorum_is_reachable(&now, &goal, &BTreeSet::new()).await?;
         self.take_steps(version, now, goal, progress).await
     }
 
@@ -209,11 +211,13 @@ impl Changer {
                 Some(Step::CatchUp(learner)) => {
                     self.catch_up(learner, progress).await?;
                     ready.insert(learner);
-                    self.check_presence(&now, &goal, &ready).await?;
+                    self.check_quorum_is_reachable(&now, &goal, &ready).await?;
                 }
                 Some(Step::Agree(membership)) => {
                     crate::sometimes!(membership.is_joint(), "voters change by joint consensus");
-                    version = self.agreed(|| self.consensus.change_membership(&membership, version)).await?;
+                    version = self
+                        .commit_membership(|| self.consensus.change_membership(&membership, version))
+                        .await?;
                     now = membership;
                 }
                 None => {
@@ -226,14 +230,14 @@ impl Changer {
     }
 
     /// The last membership in the log, committed or not.
-    pub(super) async fn present(&self) -> Result<(MembershipVersion, Membership), Refusal> {
+    pub(super) async fn latest_membership(&self) -> Result<(MembershipVersion, Membership), Refusal> {
         let (version, now) =
             self.consensus.membership_now().await.map_err(|_| Refusal::temporary(STOPPED))?;
         Ok((version.ok_or_else(|| Refusal::temporary("the cluster is not formed yet"))?, now))
     }
 
     /// Proposes a membership by calling `attempt`, and waits until a majority has agreed. Retries while consensus is not ready.
-    async fn agreed<F, A>(&self, attempt: A) -> Result<MembershipVersion, Refusal>
+    async fn commit_membership<F, A>(&self, attempt: A) -> Result<MembershipVersion, Refusal>
     where
         A: Fn() -> F,
         F: Future<Output = Result<MembershipVersion, MembershipFailure>>,
@@ -337,7 +341,7 @@ impl Changer {
     }
 
     /// Refuses the new voters if no majority of them answers.
-    async fn check_presence(
+    async fn check_quorum_is_reachable(
         &self,
         now: &Membership,
         goal: &Goal,
@@ -349,7 +353,7 @@ impl Changer {
         // A node that is not a member yet counts as present. It must catch up before it becomes a voter, and an absent node cannot catch
         // up.
         let is_there =
-            |id: &RaftId| !now.members.contains_key(id) || ready.contains(id) || self.is_present(*id);
+            |id: &RaftId| !now.members.contains_key(id) || ready.contains(id) || self.is_reachable(*id);
         let begun = Instant::now();
         loop {
             let absent: Vec<u64> = goal.voters.iter().filter(|id| !is_there(id)).map(|id| id.node).collect();
@@ -369,7 +373,7 @@ impl Changer {
         }
     }
 
-    fn is_present(&self, id: RaftId) -> bool {
+    fn is_reachable(&self, id: RaftId) -> bool {
         id == self.peers.local()
             || self
                 .consensus
@@ -395,7 +399,7 @@ impl Changer {
             let last = self.log.state().last.map(|last| last.raft_index);
             let matched = self.consensus.replication(learner).and_then(|replication| replication.matched);
             let at = begun.until(Instant::now());
-            if rounds.see(Seen { at, matched, last }) {
+            if rounds.observe(LearnerProgress { at, matched, last }) {
                 crate::sometimes!(at > self.election, "a learner takes long to catch up");
                 return Ok(());
             }
@@ -427,7 +431,7 @@ impl Changer {
     /// If this node leads, returns the progress of another member.
     pub(crate) fn following(&self, id: RaftId) -> Option<Following> {
         let replication = self.consensus.replication(id).filter(|_| id != self.peers.local())?;
-        let held = replication.matched.and_then(|number| self.log.numbering_at(number));
+        let held = replication.matched.and_then(|raft_index| self.log.numbering_at(raft_index));
         Some(Following {
             held: held.map_or(0, |numbering| numbering.last_index),
             silent_ms: replication.silent_ms,
@@ -441,15 +445,15 @@ impl Changer {
         if planted::is(Bug::ForgetHalfWay) || !self.is_idle() {
             return;
         }
-        let Ok((version, now)) = self.present().await else { return };
+        let Ok((version, now)) = self.latest_membership().await else { return };
         if !now.is_joint() {
             return;
         }
-        let Ok(_turn) = self.take_turn("finish the change of an earlier leader") else { return };
+        let Ok(_turn) = self.acquire_permit("finish the change of an earlier leader") else { return };
         crate::sometimes!("a change that was left between two sets of voters is finished");
         let Goal { voters, members, replaces, .. } = Goal::of_joint(&now);
         let membership = Membership { voters: vec![voters], members, replaces };
-        match self.agreed(|| self.consensus.change_membership(&membership, version)).await {
+        match self.commit_membership(|| self.consensus.change_membership(&membership, version)).await {
             Ok(version) => tracing::info!(%version, "finished a change of the members"),
             Err(refusal) => {
                 tracing::debug!(reason = refusal.reason, "cannot finish a change of the members yet")

@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::Notify;
 
-use super::catch_up::{Rounds, Seen};
+use super::catch_up::{LearnerProgress, Rounds};
 use crate::format::identity::{NodeId, RaftId};
 use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
@@ -40,7 +40,7 @@ const LAG_MAX: u64 = 8;
 /// Timeout for a request that is forwarded to the leader.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pauses the proposer as long as there is a [`Paused`] value.
+/// Pauses the proposer as long as there is a [`PauseGuard`] value.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalPause {
     holders: AtomicU64,
@@ -48,12 +48,12 @@ pub(crate) struct ProposalPause {
 }
 
 /// Keeps the proposer paused until this value is dropped.
-struct Paused<'a>(&'a ProposalPause);
+struct PauseGuard<'a>(&'a ProposalPause);
 
 impl ProposalPause {
-    fn pause(&self) -> Paused<'_> {
+    fn pause(&self) -> PauseGuard<'_> {
         self.holders.fetch_add(1, Ordering::SeqCst);
-        Paused(self)
+        PauseGuard(self)
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -71,7 +71,7 @@ impl ProposalPause {
     }
 }
 
-impl Drop for Paused<'_> {
+impl Drop for PauseGuard<'_> {
     fn drop(&mut self) {
         self.0.holders.fetch_sub(1, Ordering::SeqCst);
         // `notify_one` also reaches a task that has seen the pause but has not begun to wait yet. Such a task then does not wait at all.
@@ -230,7 +230,7 @@ impl HandOver {
     async fn best(&self, successors: Option<BTreeSet<RaftId>>, timeout: Duration) -> Result<RaftId, Refusal> {
         let begun = Instant::now();
         loop {
-            let (voters, present) = self.present(successors.as_ref());
+            let (voters, present) = self.reachable_voters(successors.as_ref());
             let asked = present.into_iter().map(|(matched, id)| async move {
                 // If several nodes are equal, take the one with the lowest id.
                 (self.applied(id).await, matched, Reverse(id))
@@ -253,7 +253,10 @@ impl HandOver {
 
     /// Returns two lists. The first list contains the other voters among `successors`. The second list contains only the voters that this
     /// leader has heard from lately, each with the last entry that it holds.
-    fn present(&self, successors: Option<&BTreeSet<RaftId>>) -> (Vec<RaftId>, Vec<(Option<u64>, RaftId)>) {
+    fn reachable_voters(
+        &self,
+        successors: Option<&BTreeSet<RaftId>>,
+    ) -> (Vec<RaftId>, Vec<(Option<u64>, RaftId)>) {
         let membership = self.consensus.membership();
         let own = self.peers.local();
         let may_lead = |id: &RaftId| {
@@ -286,7 +289,7 @@ impl HandOver {
             let last = Some(self.log.state().last_index);
             let matched = self.applied(id).await;
             let at = begun.until(Instant::now());
-            if rounds.see(Seen { at, matched, last }) {
+            if rounds.observe(LearnerProgress { at, matched, last }) {
                 return true;
             }
             if at >= timeout || self.consensus.leadership().role != Role::Leader {

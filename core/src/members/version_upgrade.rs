@@ -25,7 +25,7 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Marks the upgrade as the change in progress. Until the upgrade ends, the leader refuses other changes.
-pub(super) const RAISE: &str = "put newer versions into force";
+pub(super) const UPGRADE_DESCRIPTION: &str = "put newer versions into force";
 
 /// Passes the request for a version entry to the proposer, which writes the entry.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Changer {
         if self.replica.version_entry().versions.supports(supported) || !self.is_idle() {
             return;
         }
-        let Ok((version, members)) = self.present().await else { return };
+        let Ok((version, members)) = self.latest_membership().await else { return };
         if members.is_joint() {
             return;
         }
@@ -71,8 +71,8 @@ impl Changer {
         if self.replica.version_entry().versions.supports(common) {
             return;
         }
-        let Ok(_turn) = self.take_turn(RAISE) else { return };
-        if !matches!(self.present().await, Ok((still, _)) if still == version) {
+        let Ok(_turn) = self.acquire_permit(UPGRADE_DESCRIPTION) else { return };
+        if !matches!(self.latest_membership().await, Ok((still, _)) if still == version) {
             return;
         }
         let before = self.consensus.leadership();
@@ -110,8 +110,8 @@ impl Changer {
     pub(super) async fn check_versions(&self, node: u64, supported: Versions) -> Result<(), Refusal> {
         // An earlier leader may have written a version entry that this node has not applied yet. So first wait until this node has applied
         // all committed entries.
-        let number = self.consensus.read_index(Confirm::Quorum).await.map_err(Refusal::temporary)?;
-        self.replica.wait_applied(number).await;
+        let raft_index = self.consensus.read_index(Confirm::Quorum).await.map_err(Refusal::temporary)?;
+        self.replica.wait_applied(raft_index).await;
         match unsupported_reason(supported, self.replica.version_entry().versions) {
             None => Ok(()),
             Some(reason) => {

@@ -12,7 +12,7 @@ use crate::error::Stopped;
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, Identity};
 use crate::members::changer::Changer;
-use crate::node::formation::{Entering, Formation};
+use crate::node::formation::{FirstEntryGuard, Formation};
 use crate::node::supervisor::LeaderContact;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -25,7 +25,7 @@ use crate::ports::transport::{
     SnapshotOffer, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
     TransportResult, VoteReply, VoteRequest,
 };
-use crate::raft::snapshots::{self, Receiving};
+use crate::raft::snapshots::{self, SnapshotInstaller};
 use crate::raft::{Consensus, check_candidate, check_entries, check_leader};
 use crate::read::query_server::QueryServer;
 use crate::read::subscription_server::{self, Source};
@@ -50,10 +50,10 @@ pub(crate) struct Handler {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) queue: Arc<Queue<Proposal>>,
     pub(crate) query_server: QueryServer,
-    pub(crate) receiving: Arc<Receiving>,
+    pub(crate) receiving: Arc<SnapshotInstaller>,
     pub(crate) source: Arc<Source>,
     pub(crate) changer: Arc<Changer>,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stop: Arc<Stop>,
     pub(crate) budget: Budget,
     /// Counts the memory that the caller's requests use.
@@ -188,7 +188,7 @@ impl Endpoint for Handler {
             formation: self.formation.clone(),
             consensus: self.consensus.clone(),
             peers: self.peers.clone(),
-            heard: self.heard.clone(),
+            leader_contact: self.leader_contact.clone(),
             stop: self.stop.clone(),
             unread: Arc::new(Semaphore::new(UNREAD_MAX)),
         };
@@ -248,8 +248,8 @@ impl Endpoint for Handler {
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
         self.admit(&route)?;
-        let number = self.consensus.read_index(confirm).await.map_err(TransportError::Refused)?;
-        Ok(ReadIndex { raft_index: number })
+        let raft_index = self.consensus.read_index(confirm).await.map_err(TransportError::Refused)?;
+        Ok(ReadIndex { raft_index })
     }
 
     async fn propose(
@@ -266,8 +266,8 @@ impl Endpoint for Handler {
             self.account.trust();
         }
         let (queue, consensus) = (self.queue.clone(), self.consensus.clone());
-        let intake = ProposeServer { queue, consensus, account: self.account.clone() };
-        Ok(intake.serve(open, requests))
+        let server = ProposeServer { queue, consensus, account: self.account.clone() };
+        Ok(server.serve(open, requests))
     }
 
     async fn query(
@@ -329,7 +329,7 @@ struct Admission {
     formation: Arc<Formation>,
     consensus: Consensus,
     peers: Arc<Peers>,
-    heard: Arc<LeaderContact>,
+    leader_contact: Arc<LeaderContact>,
     stop: Arc<Stop>,
     /// Number of further requests that this node accepts before the sender reads a reply. Each reply that the sender reads allows one more
     /// request.
@@ -350,12 +350,12 @@ impl Admission {
         admitted.boxed()
     }
 
-    async fn admit(&self, request: &AppendRequest) -> Option<Entering> {
+    async fn admit(&self, request: &AppendRequest) -> Option<FirstEntryGuard> {
         let AppendRequest { vote, previous, entries, committed, acknowledged, held, .. } = request;
         let named = [previous, committed, acknowledged, held].into_iter().copied().flatten();
         self.consensus.check_terms(*vote, named.chain(entries.iter().map(Entry::id))).ok()?;
         check_leader(&self.route, *vote).and_then(|()| check_entries(request)).ok()?;
-        self.heard.now();
+        self.leader_contact.now();
         if !self.formation.takes_part() {
             self.formation.wait_to_take_part().await;
         }

@@ -39,10 +39,10 @@ use crate::service::{Model, Service};
 use wiring::Wiring;
 
 /// During its shutdown, a node waits at most this long for the results of its clients' last requests.
-const LAST_ANSWERS: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Interval for checking whether the results of the last requests have arrived.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
 /// themselves.
@@ -364,11 +364,11 @@ impl<S: Service> Node<S> {
             }
             let answered = async {
                 while self.inner.client.is_awaited() {
-                    runtime::sleep(LOOK).await;
+                    runtime::sleep(POLL_INTERVAL).await;
                 }
             };
-            // After the timeout `LAST_ANSWERS`, requests without an answer end with an error.
-            let _ = runtime::timeout(LAST_ANSWERS, answered).await;
+            // After the timeout `DRAIN_TIMEOUT`, requests without an answer end with an error.
+            let _ = runtime::timeout(DRAIN_TIMEOUT, answered).await;
         }
         self.abort().await;
     }

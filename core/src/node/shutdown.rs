@@ -9,7 +9,7 @@
 //! The state machine first finishes the commands or queries that it has begun. Commands and queries run the user's code, which may never
 //! return. Two other parts may also have to wait for the user's code. First, if the state machine's queue of committed entries is full,
 //! consensus waits. Second, a task of the leader waits while the user's code decodes commands. Therefore the shutdown has a timeout for
-//! each of these parts ([`BUSY`]). Code that still runs after that does no harm, because the stores are closed.
+//! each of these parts ([`STEP_TIMEOUT`]). Code that still runs after that does no harm, because the stores are closed.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex};
@@ -27,7 +27,7 @@ use crate::raft::Consensus;
 use crate::replica::Replica;
 
 /// Timeout of each step that may have to wait for a busy state machine.
-const BUSY: Duration = Duration::from_secs(1);
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shutdown of one node. All callers wait for the same shutdown. The shutdown makes progress only while at least one caller waits.
 pub(crate) struct Shutdown(Shared<BoxFuture<'static, ()>>);
@@ -41,9 +41,9 @@ impl Shutdown {
         storage: OpenStorage,
     ) -> Shutdown {
         let end = async move {
-            let consensus = runtime::timeout(BUSY, consensus.shutdown()).await;
-            let tasks = runtime::timeout(BUSY, tasks.end()).await;
-            let replica = runtime::timeout(BUSY, replica.end()).await;
+            let consensus = runtime::timeout(STEP_TIMEOUT, consensus.shutdown()).await;
+            let tasks = runtime::timeout(STEP_TIMEOUT, tasks.end()).await;
+            let replica = runtime::timeout(STEP_TIMEOUT, replica.end()).await;
             if consensus.is_err() || tasks.is_err() || replica.is_err() {
                 tracing::warn!(
                     "the node shuts down while its state machine is still busy with a command or a query"

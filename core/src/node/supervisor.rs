@@ -19,7 +19,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Role;
 use crate::raft::Consensus;
 use crate::replica::stop::Stop;
-use crate::write::leader_state::Executing;
+use crate::write::leader_state::ExecutionTimer;
 
 /// The time of the last message from a leader.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl LeaderContact {
 }
 
 /// If a leader's service is stuck for this many election timeouts, another node should lead.
-const STUCK: u32 = 3;
+const STUCK_ELECTION_TIMEOUTS: u32 = 3;
 
-/// Replaces the limit `STUCK` while the service is cloned for a new primary. Cloning takes equally long on every node, so a new leader
+/// Replaces the limit `STUCK_ELECTION_TIMEOUTS` while the service is cloned for a new primary. Cloning takes equally long on every node, so a new leader
 /// would not help.
-const CLONING: u32 = 60;
+const CLONE_ELECTION_TIMEOUTS: u32 = 60;
 
-/// Maximum of [`Progress::tolerance`]. The tolerance is a factor for the time limit `STUCK`. It doubles each time the node hands over
+/// Maximum of [`Progress::tolerance`]. The tolerance is a factor for the time limit `STUCK_ELECTION_TIMEOUTS`. It doubles each time the node hands over
 /// leadership because its service is stuck. If the service gets stuck on every new leader, the reason may be one slow command. With the
 /// longer tolerance, one node has enough time to finish that command.
 const TOLERANCE_MAX: u32 = 64;
@@ -75,9 +75,9 @@ pub(crate) struct Supervisor {
     pub(crate) peers: Arc<Peers>,
     pub(crate) changer: Arc<Changer>,
     pub(crate) formation: Arc<Formation>,
-    pub(crate) heard: Arc<LeaderContact>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stop: Arc<Stop>,
-    pub(crate) executing: Arc<Executing>,
+    pub(crate) executing: Arc<ExecutionTimer>,
     pub(crate) election: Duration,
 }
 
@@ -113,14 +113,14 @@ impl Supervisor {
                 }
                 // After three election timeouts there should be a new leader, and a leader contacts every member. This node has heard from
                 // no leader, so it may have been removed.
-                _ if self.heard.silence() > self.election * 3 => {
+                _ if self.leader_contact.silence() > self.election * 3 => {
                     if let Some(removal) =
                         self.formation.removal(&self.consensus, &self.peers, was_member).await
                     {
                         crate::sometimes!("a node finds out that it was removed");
                         return self.stop.set(Stopped::Removed(removal));
                     }
-                    self.heard.now();
+                    self.leader_contact.now();
                 }
                 _ => {}
             }
@@ -145,7 +145,7 @@ impl Supervisor {
             progress.tolerance = 1;
         }
         let since = self.executing.since().map_or(progress.at, |since| since.min(progress.at));
-        let usual = if replica.is_cloning() { CLONING } else { STUCK };
+        let usual = if replica.is_cloning() { CLONE_ELECTION_TIMEOUTS } else { STUCK_ELECTION_TIMEOUTS };
         since.until(now) > self.election * usual * progress.tolerance
     }
 

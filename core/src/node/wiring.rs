@@ -26,7 +26,7 @@ use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::Confirm;
 use crate::raft::Consensus;
-use crate::raft::snapshots::{Receiving, SnapshotManager};
+use crate::raft::snapshots::{SnapshotInstaller, SnapshotManager};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
 use crate::read::read_index::{ReadRounds, request_read_index};
@@ -35,7 +35,7 @@ use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::panics::panic_text;
-use crate::write::leader_state::{Executing, Planner};
+use crate::write::leader_state::{ExecutionTimer, Planner};
 use crate::write::proposer::{Proposer, Tokens};
 
 /// The first parts of a node. [`Wiring::start`] builds the other parts from these.
@@ -57,7 +57,7 @@ impl Wiring {
     pub(super) fn start(self, model: Model, tasks: &Tasks) -> Arc<Handler> {
         let election = self.options.election;
         let queue = Arc::new(Queue::default());
-        let executing = Arc::new(Executing::default());
+        let executing = Arc::new(ExecutionTimer::default());
         let pause = Arc::new(ProposalPause::default());
         let version_upgrade = Arc::new(VersionUpgrade::default());
         let changer = self.changer(pause.clone(), version_upgrade.clone());
@@ -78,10 +78,13 @@ impl Wiring {
         let stop = self.stop.clone();
         let formation = self.formation.clone();
         let takes_part = async move { formation.wait_to_take_part().await };
-        tasks.add(vital(&stop, self.consensus.clone().enable_elections(takes_part, election / 2)));
-        tasks.add(vital(&stop, proposer.run()));
+        tasks.add(spawn_critical(&stop, self.consensus.clone().enable_elections(takes_part, election / 2)));
+        tasks.add(spawn_critical(&stop, proposer.run()));
         for (reads, confirm) in [(&reads, Confirm::Quorum), (&lease_reads, Confirm::Lease)] {
-            tasks.add(vital(&stop, serve_reads(reads, &self.consensus, &self.peers, confirm, election)));
+            tasks.add(spawn_critical(
+                &stop,
+                serve_reads(reads, &self.consensus, &self.peers, confirm, election),
+            ));
         }
         let budget = Budget::new(self.options.limits.held_bytes);
         // This account is for callers within this process, so it has no limit. Each connection from outside gets an account of its own.
@@ -97,16 +100,19 @@ impl Wiring {
             replica: self.replica,
             log: self.log,
             queue,
-            receiving: Arc::new(Receiving { snapshots: self.snapshots, transfers: AtomicU64::new(0) }),
+            receiving: Arc::new(SnapshotInstaller {
+                snapshots: self.snapshots,
+                transfers: AtomicU64::new(0),
+            }),
             source,
             changer,
-            heard: Arc::new(LeaderContact::default()),
+            leader_contact: Arc::new(LeaderContact::default()),
             stop: self.stop,
             budget,
             account,
         });
-        tasks.add(vital(&stop, snapshot_manager.run()));
-        tasks.add(vital(&stop, supervisor(&handler, executing, election).run()));
+        tasks.add(spawn_critical(&stop, snapshot_manager.run()));
+        tasks.add(spawn_critical(&stop, supervisor(&handler, executing, election).run()));
         handler
     }
 
@@ -129,7 +135,7 @@ impl Wiring {
             hand_over,
             version_upgrade,
             election,
-            turn: Mutex::new(None),
+            current_change: Mutex::new(None),
         })
     }
 
@@ -151,15 +157,15 @@ impl Wiring {
     }
 }
 
-fn supervisor(handler: &Handler, executing: Arc<Executing>, election: Duration) -> Supervisor {
-    let Handler { group, consensus, peers, changer, formation, heard, stop, .. } = handler;
+fn supervisor(handler: &Handler, executing: Arc<ExecutionTimer>, election: Duration) -> Supervisor {
+    let Handler { group, consensus, peers, changer, formation, leader_contact, stop, .. } = handler;
     Supervisor {
         group: *group,
         consensus: consensus.clone(),
         peers: peers.clone(),
         changer: changer.clone(),
         formation: formation.clone(),
-        heard: heard.clone(),
+        leader_contact: leader_contact.clone(),
         stop: stop.clone(),
         executing,
         election,
@@ -181,7 +187,7 @@ fn serve_reads(
 }
 
 /// Starts a task that is necessary for the node. If the task panics, the node stops.
-fn vital(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
+fn spawn_critical(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
     let stop = stop.clone();
     runtime::spawn(async move {
         if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
@@ -197,7 +203,7 @@ mod tests {
     #[tokio::test]
     async fn node_stops_if_one_of_its_tasks_panics() {
         let stop = Arc::new(Stop::default());
-        vital(&stop, async { panic!("out of luck") });
+        spawn_critical(&stop, async { panic!("out of luck") });
         let reason = stop.wait().await;
         assert!(reason.to_string().contains("out of luck"), "{reason}");
     }

@@ -18,8 +18,8 @@ pub const BUSY: &str = "the node is busy and holds no more for this caller; try 
 /// Number of bytes that each connection may always hold.
 pub const EACH_BYTES: usize = 64 << 10;
 
-/// One connection may use at most `1 / SHARE` of the free bytes.
-const SHARE: usize = 4;
+/// One connection may use at most `1 / SHARE_DIVISOR` of the free bytes.
+const SHARE_DIVISOR: usize = 4;
 
 /// The bytes that a node may hold for all its callers. All clones share one budget.
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ impl Holder {
         // Zero bytes always fit, even if the connection holds more than its share by now.
         bytes == 0
             || self.is_trusted.load(Ordering::Relaxed)
-            || held.saturating_add(bytes) <= EACH_BYTES.max(free / SHARE)
+            || held.saturating_add(bytes) <= EACH_BYTES.max(free / SHARE_DIVISOR)
     }
 
     fn add(&self, bytes: usize) {

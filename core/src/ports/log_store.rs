@@ -91,17 +91,17 @@ pub trait LogStore: Send + Sync + 'static {
     /// caller then calls `purge(last)`. If the log does not hold the entry `last`, that purge uses the stored numbering.
     fn install(&self, last: EntryId, numbering: FenceState) -> io::Result<()>;
 
-    /// Reads the entries whose raft index is in `numbers`, in order. Returns only entries that the log holds. Stops as soon as the result
+    /// Reads the entries whose raft index is in `raft_indexes`, in order. Returns only entries that the log holds. Stops as soon as the result
     /// has at least `bytes_max` bytes. So if the log holds any of the entries, the result contains at least one entry. May wait for the
     /// disk.
-    fn read(&self, numbers: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>>;
+    fn read(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>>;
 
     /// Like [`LogStore::read`], but reads only from memory. Returns `None` if the entries are not in memory. Never waits.
-    fn read_cached(&self, numbers: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>>;
+    fn read_cached(&self, raft_indexes: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>>;
 
-    /// The numbering after the entry with raft index `number`. That entry must be in the log or be the purge point. Otherwise returns
+    /// The numbering after the entry with raft index `raft_index`. That entry must be in the log or be the purge point. Otherwise returns
     /// `None`.
-    fn numbering_at(&self, number: u64) -> Option<FenceState>;
+    fn numbering_at(&self, raft_index: u64) -> Option<FenceState>;
 
     /// The raft index of the entry that holds the record with this log index.
     fn find(&self, log_index: u64) -> Option<u64>;

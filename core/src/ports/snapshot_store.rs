@@ -47,7 +47,7 @@ pub struct SnapshotMeta {
 /// [`SnapshotMeta::version_entry`] and [`Membership::replaces`]. Empty fields at the end are left out. So if all three fields are empty,
 /// the snapshot has the same bytes as in older releases.
 #[derive(Serialize, Deserialize)]
-struct Beginning {
+struct RequiredFields {
     cluster: ClusterId,
     group: GroupId,
     last: (u64, u64),
@@ -62,7 +62,7 @@ impl SnapshotMeta {
         let SnapshotMeta { cluster, group, last, numbering, membership_at, .. } = *self;
         let membership = self.membership.clone();
         let mut bytes =
-            Bincode::encode(&Beginning { cluster, group, last, numbering, membership_at, membership })?;
+            Bincode::encode(&RequiredFields { cluster, group, last, numbering, membership_at, membership })?;
         let replaces = &self.membership.replaces;
         let has_version = self.version_entry != VersionEntry::default() || !replaces.is_empty();
         if self.sessions_bytes > 0 || has_version {
@@ -84,7 +84,7 @@ impl SnapshotMeta {
             .or_else(|_| Bincode::decode(bytes).map(|(b, (s, v))| (b, (s, v, BTreeMap::new()))))
             .or_else(|_| Bincode::decode(bytes).map(|(b, s)| (b, (s, Default::default(), BTreeMap::new()))))
             .or_else(|_| Bincode::decode(bytes).map(|b| (b, Default::default())))?;
-        let Beginning { cluster, group, last, numbering, membership_at, membership } = beginning;
+        let RequiredFields { cluster, group, last, numbering, membership_at, membership } = beginning;
         let membership = Membership { replaces, ..membership };
         Ok(SnapshotMeta {
             cluster,

@@ -20,9 +20,9 @@ use openraft::raft::{
 };
 use openraft::{Config, Raft, SnapshotPolicy};
 
-use super::follower::Followers;
-use super::former_lease::FormerLease;
-use super::leader_watch::{Leadership, LeadershipWatch, leadership_of};
+use super::leadership::followers::Followers;
+use super::leadership::former_lease::FormerLease;
+use super::leadership::{Leadership, LeadershipWatch, leadership_of};
 use super::log::LogAdapter;
 use super::machine::{MachineAdapter, SnapshotHandle, to_raft_snapshot};
 use super::network::Network;
@@ -42,8 +42,8 @@ use crate::ports::transport::{
     AppendReply, AppendRequest, Replies, TransferRequest, TransportError, TransportResult, VoteReply,
     VoteRequest,
 };
-use crate::raft::log_clock::LogClock;
-use crate::replica::{Applied, Replica};
+use crate::raft::log_time::LogClock;
+use crate::replica::{AppliedEntry, Replica};
 
 /// The error text that other machines get after consensus has stopped. The text omits the actual reason, because the reason may contain
 /// file names.
@@ -113,10 +113,10 @@ pub(crate) enum ProposeFailure {
 }
 
 /// A handle for awaiting a proposal's result.
-pub(crate) struct Proposed(OneshotReceiverOf<Types, ClientWriteResult<Types>>);
+pub(crate) struct ProposalHandle(OneshotReceiverOf<Types, ClientWriteResult<Types>>);
 
-impl Proposed {
-    pub(crate) async fn outcome(self) -> Result<Applied, ProposeFailure> {
+impl ProposalHandle {
+    pub(crate) async fn outcome(self) -> Result<AppliedEntry, ProposeFailure> {
         match self.0.await {
             Ok(Ok(response)) => Ok(response.data),
             Ok(Err(ClientWriteError::ForwardToLeader(forward)))
@@ -262,12 +262,12 @@ impl Consensus {
 
     /// Proposes an entry as the leader of `term`. Fails if this node no longer leads in `term`. Entries enter the log in the order of the
     /// calls.
-    pub(crate) async fn propose(&self, term: u64, entry: Entry) -> Result<Proposed, ProposeFailure> {
+    pub(crate) async fn propose(&self, term: u64, entry: Entry) -> Result<ProposalHandle, ProposeFailure> {
         let (responder, outcome) = ProgressResponder::complete_only();
         let write =
             self.raft.write(Draft(entry)).with_leader(CommittedLeaderId::new(term)).responder(responder);
         match write.await {
-            Ok(()) => Ok(Proposed(outcome)),
+            Ok(()) => Ok(ProposalHandle(outcome)),
             Err(_) => Err(ProposeFailure::Stopped),
         }
     }

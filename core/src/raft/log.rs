@@ -37,9 +37,9 @@ const APPLY_BYTES: usize = 4 << 20;
 
 /// The last entry that the log has reported as durable. The log may have dropped this entry since then. Clones share the value.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Durable(Arc<Mutex<Option<EntryId>>>);
+pub(super) struct LastDurable(Arc<Mutex<Option<EntryId>>>);
 
-impl Durable {
+impl LastDurable {
     pub(super) fn last(&self) -> Option<EntryId> {
         *lock(&self.0)
     }
@@ -50,15 +50,15 @@ impl Durable {
 pub(crate) struct LogAdapter {
     log: Arc<dyn LogStore>,
     group: GroupId,
-    durable: Durable,
+    durable: LastDurable,
 }
 
 impl LogAdapter {
     pub(crate) fn new(log: Arc<dyn LogStore>, group: GroupId) -> Self {
-        LogAdapter { log, group, durable: Durable::default() }
+        LogAdapter { log, group, durable: LastDurable::default() }
     }
 
-    pub(super) fn durable(&self) -> Durable {
+    pub(super) fn durable(&self) -> LastDurable {
         self.durable.clone()
     }
 

@@ -13,7 +13,7 @@ use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
-use crate::replica::{Committed, Replica};
+use crate::replica::{CommittedEntry, Replica};
 
 /// Maximum number of entries that the adapter passes to the replica at a time.
 const ENTRIES_AT_A_TIME: usize = 64;
@@ -120,7 +120,7 @@ impl RaftStateMachine<Types> for MachineAdapter {
             let mut responders = Vec::with_capacity(chunk.len());
             for item in chunk {
                 let (entry, responder) = item?;
-                entries.push(Committed { entry: entry.into_entry(), is_awaited: responder.is_some() });
+                entries.push(CommittedEntry { entry: entry.into_entry(), is_awaited: responder.is_some() });
                 responders.push(responder);
             }
             let mut responders = responders.into_iter();

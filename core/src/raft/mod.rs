@@ -10,12 +10,12 @@
 //! - Pre-vote is on, and [`network`] implements it. Without our implementation, openraft would grant every pre-vote.
 //! - `enable_leader_restore` is off. A leader sends entries before it has synced them. Suppose that such a leader is killed, restarts, and
 //!   leads again in the *same* term. Then it could write two different entries with the same raft index.
-//! - A restarted voter respects the lease that it gave to its leader ([`former_lease`]). Otherwise a lease read could miss a write that
+//! - A restarted voter respects the lease that it gave to its leader ([`leadership::former_lease`]). Otherwise a lease read could miss a write that
 //!   another leader had acknowledged.
 //! - `quorum_loss_probe_interval` is on. Otherwise a leader that can send but not receive would prevent elections for ever.
 //! - Every call and stream has its own timeout ([`network`]).
 //! - openraft accepts every term. [`terms`] refuses impossible terms, both in messages and in replies.
-//! - openraft panics on messages that contradict themselves. [`sanity`] refuses such messages.
+//! - openraft panics on messages that contradict themselves. [`message_checks`] refuses such messages.
 //! - `save_committed` is implemented, and [`log`] ignores a saved commit index if the log lacks the entry at this index. Without
 //!   `save_committed`, a replica that restarts could answer reads from an older state than before the restart.
 //! - An entry is a batch of records. So the number of entries says little about the size of the log. openraft's own snapshot policy counts
@@ -29,7 +29,7 @@
 //!   and the follower stopped.
 //! - Several appends in a row may have the same last entry. When a follower replies to the first of these appends, openraft treats all of
 //!   them as answered. So openraft may trust an expired lease, or confirm a read too early. We match each reply to its own request, and
-//!   check the replies ourselves before a read is answered ([`follower`], [`reads`]).
+//!   check the replies ourselves before a read is answered ([`leadership::followers`], [`leadership::confirm`]).
 //! - openraft's `change_membership` makes two changes in one call. If the caller crashes between the two changes, the group keeps the
 //!   intermediate membership. So we write each membership with a separate call to `append_membership`. [`crate::members::goal`] decides on
 //!   the order of the memberships, and [`members`] writes them.
@@ -45,25 +45,21 @@
 //!   log and the replica for the real cause.
 
 mod types;
-mod former_lease;
-mod leader_watch;
+mod leadership;
 mod consensus;
 mod members;
-mod reads;
 mod log;
-mod follower;
 mod terms;
-mod sanity;
+mod message_checks;
 mod network;
 mod machine;
-pub(crate) mod log_time_rules;
-pub(crate) mod log_clock;
+pub(crate) mod log_time;
 pub(crate) mod snapshots;
 
-pub(crate) use consensus::{Consensus, ConsensusConfig, ProposeFailure, Proposed, STOPPED};
-pub(crate) use leader_watch::{Leadership, LeadershipWatch};
+pub(crate) use consensus::{Consensus, ConsensusConfig, ProposalHandle, ProposeFailure, STOPPED};
+pub(crate) use leadership::{Leadership, LeadershipWatch};
 pub(crate) use members::{MembershipFailure, Refusal, Replication};
-pub(crate) use sanity::{check_candidate, check_entries, check_leader};
+pub(crate) use message_checks::{check_candidate, check_entries, check_leader};
 
 #[cfg(feature = "testing")]
 pub(crate) use {

@@ -17,13 +17,13 @@ use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotMeta;
-use crate::replica::Applied;
+use crate::replica::AppliedEntry;
 
 openraft::declare_raft_types!(
     /// The type configuration for openraft. This configuration does not depend on the user's types.
     pub(crate) Types:
         D = Draft,
-        R = Applied,
+        R = AppliedEntry,
         NodeId = RaftId,
         Node = MemberNode,
         Term = u64,

@@ -13,7 +13,7 @@ use crate::ports::transport::{Endpoint, IfPurged, Replies, Status, SubscribeRepl
 use crate::raft::Consensus;
 
 /// Timeout for an answer from another node.
-const ANSWER: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Finds records in the logs of other nodes.
 pub(crate) struct OtherLogs {
@@ -23,7 +23,7 @@ pub(crate) struct OtherLogs {
 }
 
 /// The result of a search for a record in the other logs.
-pub(super) struct Held {
+pub(super) struct RecordHolders {
     /// The nodes that have the record.
     pub(super) holders: Vec<Holder>,
     /// Some of the other nodes may have purged the record, too. This field is the lowest log index that any of these nodes still has.
@@ -39,12 +39,12 @@ pub(super) struct Holder {
 
 impl OtherLogs {
     /// Asks all other members whether their logs have the record `index`.
-    pub(super) async fn holding(&self, index: u64) -> Held {
+    pub(super) async fn holding(&self, index: u64) -> RecordHolders {
         let membership = self.consensus.membership();
         let is_asked = |id: &&RaftId| **id != self.peers.local() && !planted::is(Bug::AskNoOtherLog);
         let others = membership.members.keys().filter(is_asked);
         let asked = others.map(|id| async {
-            let status = self.peers.status(*id, &membership, ANSWER).await?;
+            let status = self.peers.status(*id, &membership, REPLY_TIMEOUT).await?;
             Some((status, Holder { id: *id, endpoint: self.peers.endpoint_of(*id, &membership) }))
         });
         let answers: Vec<(Status, _)> = join_all(asked).await.into_iter().flatten().collect();
@@ -53,7 +53,7 @@ impl OtherLogs {
         let first = answers.iter().map(|(status, _)| status.first).filter(|first| *first > index).min();
         let holds = |status: &Status| (status.first..=status.applied).contains(&index);
         let holders = answers.into_iter().filter(|(status, _)| holds(status)).map(|(_, node)| node).collect();
-        Held { holders, first }
+        RecordHolders { holders, first }
     }
 
     /// Subscribes to the log of another node, from the record `from` on.
@@ -68,6 +68,6 @@ impl OtherLogs {
             if_purged: IfPurged::Tell,
             incarnation: node.id.incarnation,
         };
-        runtime::timeout(ANSWER, node.endpoint.subscribe(request)).await.ok()?.ok()
+        runtime::timeout(REPLY_TIMEOUT, node.endpoint.subscribe(request)).await.ok()?.ok()
     }
 }

@@ -21,17 +21,17 @@ use crate::ports::transport::{Confirm, Role};
 use crate::raft::Consensus;
 
 /// Pause after a failed round.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Reads that wait for a round.
 #[derive(Debug, Default)]
 pub(crate) struct ReadRounds {
-    waiting: Mutex<Vec<Waiting>>,
+    waiting: Mutex<Vec<PendingRead>>,
     arrived: Notify,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRead {
     deadline: Instant,
     found: oneshot::Sender<Result<u64, String>>,
 }
@@ -39,17 +39,17 @@ struct Waiting {
 impl ReadRounds {
     /// Returns the read index. As soon as a replica has applied the entry at this index, its state contains every write that was
     /// acknowledged before this call.
-    pub(crate) async fn number(&self, deadline: Instant) -> Result<u64, String> {
-        let (found, number) = oneshot::channel();
+    pub(crate) async fn read_index(&self, deadline: Instant) -> Result<u64, String> {
+        let (found, raft_index) = oneshot::channel();
         self.waiting
             .lock()
             .expect("no code panics while it holds this lock")
-            .push(Waiting { deadline, found });
+            .push(PendingRead { deadline, found });
         self.arrived.notify_one();
-        number.await.unwrap_or_else(|_| Err("the node has stopped".to_owned()))
+        raft_index.await.unwrap_or_else(|_| Err("the node has stopped".to_owned()))
     }
 
-    fn take(&self) -> Vec<Waiting> {
+    fn take(&self) -> Vec<PendingRead> {
         std::mem::take(&mut *self.waiting.lock().expect("no code panics while it holds this lock"))
     }
 
@@ -74,17 +74,17 @@ impl ReadRounds {
                     Err(_) => Err("no majority of the members answered in time".to_owned()),
                 };
                 match result {
-                    Ok(number) => {
+                    Ok(raft_index) => {
                         if planted::is(Bug::JoinRunningRound) {
                             round.append(&mut self.take());
                         }
                         for read in round.drain(..) {
-                            let _ = read.found.send(Ok(number));
+                            let _ = read.found.send(Ok(raft_index));
                         }
                     }
                     Err(reason) => {
                         crate::sometimes!("a read round fails, and its reads go into the next one");
-                        runtime::sleep(PAUSE).await;
+                        runtime::sleep(RETRY_INTERVAL).await;
                         let now = Instant::now();
                         let (expired, mut remaining): (Vec<_>, Vec<_>) = round
                             .into_iter()
@@ -150,16 +150,19 @@ mod tests {
                     if round == 2 { Err("nobody leads".to_owned()) } else { Ok(round) }
                 }
             }));
-            let ask = || reads.number(Instant::now() + MINUTE);
+            let ask = || reads.read_index(Instant::now() + MINUTE);
             let first = join_all((0..100).map(|_| ask())).await;
-            assert!(first.iter().all(|number| *number == Ok(1)), "{first:?}");
+            assert!(first.iter().all(|raft_index| *raft_index == Ok(1)), "{first:?}");
             // The second round fails. The third round serves the reads that waited for the second round, and the reads that arrived during
             // the second round.
             let (second, later) = futures_util::join!(join_all((0..50).map(|_| ask())), async {
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 join_all((0..50).map(|_| ask())).await
             });
-            assert!(second.iter().chain(&later).all(|number| *number == Ok(3)), "{second:?} {later:?}");
+            assert!(
+                second.iter().chain(&later).all(|raft_index| *raft_index == Ok(3)),
+                "{second:?} {later:?}"
+            );
             // A read that arrives during a round must wait for the next round. The current round may have begun too early for this read.
             let (fourth, fifth) = futures_util::join!(ask(), async {
                 tokio::time::sleep(Duration::from_millis(5)).await;

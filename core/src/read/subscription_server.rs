@@ -13,7 +13,7 @@
 //! snapshot file, which all subscribers share ([`super::state_reader`]).
 //!
 //! Each subscriber needs memory for a few messages. The node reserves this memory on the [`Account`] of the subscriber's connection. If the
-//! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL`], the
+//! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL_TIMEOUT`], the
 //! node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
 
 use std::future::Future;
@@ -52,16 +52,16 @@ const MESSAGE_BYTES_MIN: usize = EACH_BYTES / 2;
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Interval between heartbeats to a subscriber when there is nothing to send.
-const IDLE: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a subscriber that reads nothing is dropped.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for the next message from another node's log.
-const SILENCE: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// If the log lacks an applied record, or if the account has no memory left, the node tries again after this pause.
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The parts of a node that subscriptions read from.
 pub(crate) struct Source {
@@ -86,7 +86,7 @@ pub(crate) fn serve(
         let served = async {
             if let Err(End::Failed(error)) = feed.run(request.if_purged).await {
                 // An error means that the subscriber has disconnected, or that it reads nothing.
-                let _ = runtime::timeout(STALL, replies.send((Err(error), None))).await;
+                let _ = runtime::timeout(STALL_TIMEOUT, replies.send((Err(error), None))).await;
             }
         };
         tokio::select! {
@@ -123,7 +123,7 @@ struct Subscriber {
 
 impl Subscriber {
     /// Sends a small reply, for which no memory is reserved.
-    async fn tell(&self, reply: SubscribeReply) -> Result<(), End> {
+    async fn send_reply(&self, reply: SubscribeReply) -> Result<(), End> {
         self.send(reply, None).await
     }
 
@@ -136,13 +136,13 @@ impl Subscriber {
 
     /// Reserves `bytes` bytes on the account. If the account has too little memory for that, reserves enough for a small message. If the
     /// account has too little memory even for a small message, waits.
-    async fn room(&self, bytes: usize) -> Result<Held, End> {
+    async fn reserve(&self, bytes: usize) -> Result<Held, End> {
         let room = async {
             loop {
                 let held = self.account.hold(bytes).or_else(|| self.account.hold(MESSAGE_BYTES_MIN));
                 match held {
                     Some(held) => return held,
-                    None => runtime::sleep(PAUSE).await,
+                    None => runtime::sleep(RETRY_INTERVAL).await,
                 }
             }
         };
@@ -150,11 +150,11 @@ impl Subscriber {
     }
 
     async fn send(&self, reply: SubscribeReply, held: Option<Held>) -> Result<(), End> {
-        match runtime::timeout(STALL, self.replies.send((Ok(reply), held))).await {
+        match runtime::timeout(STALL_TIMEOUT, self.replies.send((Ok(reply), held))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(End::Done),
             Err(_) => {
-                tracing::debug!("dropped a subscriber that read nothing for {STALL:?}");
+                tracing::debug!("dropped a subscriber that read nothing for {STALL_TIMEOUT:?}");
                 Err(End::Done)
             }
         }
@@ -168,7 +168,7 @@ impl Subscriber {
                 biased;
                 done = &mut work => return Ok(done),
                 () = self.replies.closed() => return Err(End::Done),
-                () = runtime::sleep(IDLE) => self.tell(SubscribeReply::Idle).await?,
+                () = runtime::sleep(HEARTBEAT_INTERVAL) => self.send_reply(SubscribeReply::Idle).await?,
             }
         }
     }
@@ -193,7 +193,7 @@ impl Feed {
                 continue;
             }
             self.subscriber.wait(self.source.replica.wait_index(self.next)).await?;
-            let room = self.subscriber.room(MESSAGE_BYTES_MAX).await?;
+            let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?;
             let entries = self.read(room.bytes()).await?;
             drop(room);
             if !entries.is_empty() {
@@ -201,7 +201,7 @@ impl Feed {
             } else if self.entry.is_none() {
                 // The replica has applied the next record, but the log does not have it. Either the log has just purged the record, or a
                 // snapshot is just replacing the log.
-                runtime::sleep(PAUSE).await;
+                runtime::sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -225,7 +225,7 @@ impl Feed {
         match if_purged {
             IfPurged::Tell => {
                 crate::sometimes!("a subscriber is told that what it asks for was purged");
-                self.subscriber.tell(SubscribeReply::Purged { first }).await?;
+                self.subscriber.send_reply(SubscribeReply::Purged { first }).await?;
                 Err(End::Done)
             }
             IfPurged::SendState => {
@@ -242,7 +242,7 @@ impl Feed {
         let following = self.source.others.follow(holder, from);
         let Some(mut replies) = self.subscriber.wait(following).await? else { return Ok(false) };
         while self.next < self.source.log.state().first_index {
-            let reply = runtime::timeout(SILENCE, replies.next());
+            let reply = runtime::timeout(SILENCE_MAX, replies.next());
             match self.subscriber.wait(reply).await? {
                 Ok(Some(Ok(SubscribeReply::Entries(entries)))) => {
                     self.advance(&entries);
@@ -267,12 +267,12 @@ impl Feed {
             return Ok(Vec::new());
         }
         let Some(start) = self.entry.or_else(|| log.find(self.next)) else { return Ok(Vec::new()) };
-        let numbers = start..if planted::is(Bug::FeedAhead) { u64::MAX } else { last.raft_index + 1 };
-        let entries = match log.read_cached(numbers.clone(), bytes) {
+        let raft_indexes = start..if planted::is(Bug::FeedAhead) { u64::MAX } else { last.raft_index + 1 };
+        let entries = match log.read_cached(raft_indexes.clone(), bytes) {
             Some(entries) => entries,
             None => {
                 let log = log.clone();
-                let read = runtime::blocking(move || log.read(numbers, bytes)).await;
+                let read = runtime::blocking(move || log.read(raft_indexes, bytes)).await;
                 read.map_err(|error| TransportError::refused("the log cannot be read", &error))?
             }
         };
@@ -282,7 +282,7 @@ impl Feed {
             return Ok(Vec::new());
         }
         self.entry = entries.last().map(|last| last.header.raft_index + 1);
-        let entries: Vec<Entry> = entries.into_iter().filter(counts).collect();
+        let entries: Vec<Entry> = entries.into_iter().filter(has_valid_records).collect();
         self.advance(&entries);
         Ok(entries)
     }
@@ -302,7 +302,7 @@ impl Feed {
             Err(error) => return Err(self.unreadable(error).await),
         };
         loop {
-            let room = self.subscriber.room(PIECE_BYTES).await?;
+            let room = self.subscriber.reserve(PIECE_BYTES).await?;
             let (bytes, rest) = match self.subscriber.wait(state.next(room.bytes())).await? {
                 Ok(read) => read,
                 Err(error) => return Err(self.unreadable(error).await),
@@ -326,7 +326,7 @@ impl Feed {
 }
 
 /// Whether an entry has valid records. [`crate::format::fence`] explains when the records of an entry are valid.
-fn counts(entry: &Entry) -> bool {
+fn has_valid_records(entry: &Entry) -> bool {
     entry.header.kind.holds_records() && entry.header.first_index > 0
 }
 
@@ -345,7 +345,7 @@ mod tests {
             let end = subscriber.wait(std::future::pending::<()>()).await;
             assert!(matches!(end, Err(End::Done)), "{end:?}");
             let waited = began.until(Instant::now());
-            assert!((STALL..STALL + 3 * IDLE).contains(&waited), "{waited:?}");
+            assert!((STALL_TIMEOUT..STALL_TIMEOUT + 3 * HEARTBEAT_INTERVAL).contains(&waited), "{waited:?}");
         });
     }
 }

@@ -27,10 +27,10 @@ pub(crate) struct LeaderStart {
 /// The barrier that this node has proposed as a new leader. After the replica has applied this barrier, this type also holds the
 /// [`LeaderStart`].
 #[derive(Default)]
-pub(super) struct AwaitedBarrier(Mutex<Awaited>);
+pub(super) struct AwaitedBarrier(Mutex<BarrierRequest>);
 
 #[derive(Default)]
-struct Awaited {
+struct BarrierRequest {
     token: Option<Token>,
     leader_start: Option<LeaderStart>,
 }
@@ -39,7 +39,7 @@ impl AwaitedBarrier {
     /// Sets the token of the barrier that this node waits for. With `None`, this node waits for no barrier. Drops the [`LeaderStart`] of an
     /// earlier barrier.
     pub(super) fn set(&self, token: Option<Token>) {
-        let before = std::mem::replace(&mut *lock(&self.0), Awaited { token, leader_start: None });
+        let before = std::mem::replace(&mut *lock(&self.0), BarrierRequest { token, leader_start: None });
         // The old value may contain the user's values. So drop the old value after the lock is released.
         drop(before);
     }

@@ -18,8 +18,8 @@
 //! A panic in the user's `apply` or `restore` stops the node. A panic in this module also stops the node.
 
 mod copy_for_leader;
-mod entry;
-mod growth;
+mod apply;
+mod snapshot_policy;
 pub(crate) mod progress;
 mod recent;
 mod replies;
@@ -45,17 +45,17 @@ use crate::replica::progress::Progress;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::context::Context;
-use crate::service::machine::{Examiner, Machine};
+use crate::service::machine::{Machine, Validator};
 use crate::service::panics::panic_text;
 use crate::session::{Kept, SessionTable};
+pub(crate) use apply::AppliedEntry;
+use apply::Backlog;
 use copy_for_leader::AwaitedBarrier;
-pub(crate) use entry::Applied;
-use entry::Backlog;
-use growth::{Amount, Growth};
+use snapshot_policy::{Amount, Growth};
 
+pub(crate) use apply::CommittedEntry;
 pub(crate) use copy_for_leader::LeaderStart;
-pub(crate) use entry::Committed;
-pub(crate) use growth::SnapshotPolicy;
+pub(crate) use snapshot_policy::SnapshotPolicy;
 
 /// A replica's position in the log.
 #[derive(Clone, Debug, Default)]
@@ -126,7 +126,7 @@ pub(crate) struct Replica {
     cluster: ClusterId,
     group: GroupId,
     model: Model,
-    examiner: Examiner,
+    validator: Validator,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -148,12 +148,12 @@ impl Replica {
         policy: SnapshotPolicy,
         stop: Arc<Stop>,
     ) -> Self {
-        let (model, examiner) = (machine.model(), machine.examiner());
+        let (model, validator) = (machine.model(), machine.validator());
         Replica {
             cluster: identity.cluster,
             group,
             model,
-            examiner,
+            validator,
             worker: Mutex::new(Some(Worker::start("lovebird-apply"))),
             applying: Arc::new(AppliedState {
                 origin: identity.origin(),
@@ -182,8 +182,8 @@ impl Replica {
     }
 
     /// The function that checks a proposed command before it enters the log.
-    pub(crate) fn examiner(&self) -> Examiner {
-        self.examiner
+    pub(crate) fn validator(&self) -> Validator {
+        self.validator
     }
 
     /// The versions that this build supports.
@@ -255,8 +255,8 @@ impl Replica {
     }
 
     /// Waits until the entry with raft index `number` is applied.
-    pub(crate) async fn wait_applied(&self, number: u64) {
-        self.applied.wait(number).await;
+    pub(crate) async fn wait_applied(&self, raft_index: u64) {
+        self.applied.wait(raft_index).await;
     }
 
     /// Waits until the record with this log index, and the rest of its entry, are applied.
@@ -344,7 +344,7 @@ impl Replica {
         // earlier panic has ended the thread, the job never runs, and `done` is dropped with the job.
         let _ = ended.await;
         let applying = self.applying.clone();
-        // `clear` drops the user's state. This may block the current thread for a while (see `Contained`).
+        // `clear` drops the user's state. This may block the current thread for a while (see `UserValue`).
         runtime::blocking(move || applying.clear()).await;
     }
 
@@ -352,8 +352,8 @@ impl Replica {
     /// entry is applied. Queries can run before all of these entries are applied.
     pub(crate) async fn apply(
         &self,
-        entries: Vec<Committed>,
-        mut tell: impl FnMut(Applied) + Send,
+        entries: Vec<CommittedEntry>,
+        mut tell: impl FnMut(AppliedEntry) + Send,
     ) -> Result<(), Stopped> {
         let Some(last) = entries.last().map(|committed| committed.entry.header.raft_index) else {
             return Ok(());

@@ -18,11 +18,11 @@ struct State {
 }
 
 impl Progress {
-    /// Sets the progress to `number`, unless the progress is already higher. Wakes the tasks whose target is reached.
-    pub(crate) fn reach(&self, number: u64) {
+    /// Sets the progress to `index`, unless the progress is already higher. Wakes the tasks whose target is reached.
+    pub(crate) fn reach(&self, index: u64) {
         let woken = {
             let mut state = self.0.lock().expect("no code panics while it holds this lock");
-            state.reached = state.reached.max(number + 1);
+            state.reached = state.reached.max(index + 1);
             let reached = state.reached;
             let later = state.waiters.split_off(&reached);
             std::mem::replace(&mut state.waiters, later)
@@ -33,34 +33,34 @@ impl Progress {
         }
     }
 
-    /// Waits until `number` is reached. To stop waiting, drop the future.
-    pub(crate) async fn wait(&self, number: u64) {
+    /// Waits until `index` is reached. To stop waiting, drop the future.
+    pub(crate) async fn wait(&self, index: u64) {
         // The receiver is declared after this guard, so the receiver is dropped first. When the guard then calls `forget`, the channel is
         // already closed.
-        let _forget = ForgetOnDrop { progress: self, number };
+        let _forget = ForgetOnDrop { progress: self, index };
         let reached = {
             let mut state = self.0.lock().expect("no code panics while it holds this lock");
-            if state.reached > number {
+            if state.reached > index {
                 return;
             }
             let (waiter, reached) = oneshot::channel();
-            state.waiters.entry(number).or_default().push(waiter);
+            state.waiters.entry(index).or_default().push(waiter);
             reached
         };
         if reached.await.is_err() {
-            // The replica has ended and will never reach `number`.
+            // The replica has ended and will never reach `index`.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Removes the waiters for `number` whose tasks have stopped waiting. If `number` is never reached, these waiters would otherwise stay
+    /// Removes the waiters for `index` whose tasks have stopped waiting. If `index` is never reached, these waiters would otherwise stay
     /// in memory.
-    fn forget(&self, number: u64) {
+    fn forget(&self, index: u64) {
         let mut state = self.0.lock().expect("no code panics while it holds this lock");
-        if let Some(waiters) = state.waiters.get_mut(&number) {
+        if let Some(waiters) = state.waiters.get_mut(&index) {
             waiters.retain(|waiter| !waiter.is_closed());
             if waiters.is_empty() {
-                state.waiters.remove(&number);
+                state.waiters.remove(&index);
             }
         }
     }
@@ -69,12 +69,12 @@ impl Progress {
 /// Removes a waiter when its future ends or is dropped.
 struct ForgetOnDrop<'a> {
     progress: &'a Progress,
-    number: u64,
+    index: u64,
 }
 
 impl Drop for ForgetOnDrop<'_> {
     fn drop(&mut self) {
-        self.progress.forget(self.number);
+        self.progress.forget(self.index);
     }
 }
 

@@ -47,11 +47,11 @@ mod tests {
     #[test]
     fn entries_count_by_their_bytes() {
         let mut recent = RecentEntries::new(1_600);
-        for number in 0..1_000 {
-            recent.add(10, number);
-            let kept = number - recent.last_before().unwrap_or(0);
+        for raft_index in 0..1_000 {
+            recent.add(10, raft_index);
+            let kept = raft_index - recent.last_before().unwrap_or(0);
             assert!(kept <= 160 + 10, "{kept} are kept");
-            assert!(kept >= 160.min(number), "{kept} are kept of {number}");
+            assert!(kept >= 160.min(raft_index), "{kept} are kept of {raft_index}");
             assert!(recent.steps.len() <= 20);
         }
         recent.add(5_000, 1_000);
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn without_a_limit_none_is_too_old() {
         let mut recent = RecentEntries::new(u64::MAX);
-        (0..100).for_each(|number| recent.add(1 << 30, number));
+        (0..100).for_each(|raft_index| recent.add(1 << 30, raft_index));
         assert_eq!(recent.last_before(), None);
     }
 }

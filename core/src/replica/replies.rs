@@ -24,7 +24,7 @@ pub(super) fn session_time(log_time: u64) -> u64 {
 const GROUP_BYTES: usize = 1 << 20;
 
 /// The replies of one entry; see the module documentation.
-pub(super) struct Collected {
+pub(super) struct ReplyCollector {
     when_full: WhenFull,
     /// The buffer begins with the replies that are kept for the callers. After them come the replies of the current group.
     pub(super) batch: BytesMut,
@@ -36,9 +36,9 @@ pub(super) struct Collected {
     group: Vec<(Number, usize)>,
 }
 
-impl Collected {
+impl ReplyCollector {
     pub(super) fn new(is_awaited: bool, when_full: WhenFull) -> Self {
-        Collected { when_full, batch: BytesMut::new(), kept: 0, is_open: is_awaited, group: Vec::new() }
+        ReplyCollector { when_full, batch: BytesMut::new(), kept: 0, is_open: is_awaited, group: Vec::new() }
     }
 
     /// Called after the reply to this command was appended to `batch`.
@@ -102,7 +102,7 @@ mod tests {
         const MIB: usize = 1 << 20;
         let (sessions, reply) = (Mutex::default(), vec![7; MIB]);
         for (is_awaited, sent, memory_max) in [(false, 0, 4 * MIB), (true, 31, 80 * MIB)] {
-            let mut replies = Collected::new(is_awaited, WhenFull::Refuse);
+            let mut replies = ReplyCollector::new(is_awaited, WhenFull::Refuse);
             for index in 1..=200 {
                 push_reply(&mut replies.batch, Ok(&reply));
                 replies.push(Number::NONE);

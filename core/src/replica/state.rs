@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use super::growth::Amount;
+use super::snapshot_policy::Amount;
 use super::{Position, Replica, give_up, halt, lock};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
@@ -17,7 +17,7 @@ use crate::service::panics::contain;
 use crate::session::SessionTable;
 
 /// The state, the sessions and the position, captured for a snapshot.
-pub(crate) struct Captured {
+pub(crate) struct CapturedState {
     pub(crate) meta: SnapshotMeta,
     pub(crate) sessions: SessionTable,
     state: Capture,
@@ -26,7 +26,7 @@ pub(crate) struct Captured {
     pub(crate) applied: Amount,
 }
 
-impl Captured {
+impl CapturedState {
     /// Writes the snapshot to a file. Writing a large state may take long.
     pub(crate) fn write(mut self, snapshots: &dyn SnapshotStore) -> io::Result<Arc<dyn SnapshotFile>> {
         let sessions = match planted::is(Bug::SnapshotWithoutSessions) {
@@ -64,7 +64,7 @@ impl Replica {
     ///
     /// # Errors
     /// Fails if nothing was applied yet, if the user's code panics, or if the replica has ended.
-    pub(crate) async fn capture(&self) -> io::Result<Captured> {
+    pub(crate) async fn capture(&self) -> io::Result<CapturedState> {
         let (cluster, group) = (self.cluster, self.group);
         let _whole = self.whole_entries.lock().await;
         let applied = self.growth.applied();
@@ -90,7 +90,7 @@ impl Replica {
                 version_entry: position.version_entry,
             };
             let sessions = lock(&applying.sessions).clone();
-            Ok(Captured { meta, sessions, state, check: machine.state_check(), applied })
+            Ok(CapturedState { meta, sessions, state, check: machine.state_check(), applied })
         });
         captured.await.map_err(io::Error::other)?
     }
@@ -118,7 +118,9 @@ impl Replica {
                     last: Some(last),
                     numbering: meta.numbering,
                     membership: meta.membership,
-                    membership_at: meta.membership_at.map(|(term, number)| EntryId::new(term, number)),
+                    membership_at: meta
+                        .membership_at
+                        .map(|(term, raft_index)| EntryId::new(term, raft_index)),
                     version_entry: meta.version_entry,
                 };
                 applying.reach(meta.numbering.last_index, meta.numbering.time);

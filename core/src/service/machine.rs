@@ -13,7 +13,7 @@ use crate::format::reply::{push_answer_with, push_reply, push_reply_with};
 use crate::planted::{self, Bug};
 use crate::service::Model;
 use crate::service::context::Context;
-use crate::service::panics::{Contained, contain};
+use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
 use crate::service::state_machine::{Snapshot, StateMachine};
 
@@ -24,7 +24,7 @@ pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Sen
 pub(crate) type StateCheck = fn(&mut dyn Read) -> io::Result<()>;
 
 /// Decodes a proposed command. Returns the version of the service that the command needs.
-pub(crate) type Examiner = fn(&[u8]) -> Result<u32, CodecError>;
+pub(crate) type Validator = fn(&[u8]) -> Result<u32, CodecError>;
 
 /// A [`StateMachine`] whose types are hidden.
 pub(crate) trait Machine: Send {
@@ -38,7 +38,7 @@ pub(crate) trait Machine: Send {
     fn support(&mut self, newest: u32);
 
     /// The function that checks proposed commands.
-    fn examiner(&self) -> Examiner;
+    fn validator(&self) -> Validator;
 
     /// Applies one command and appends its reply. `library` is the version of the library's rules that is in force.
     ///
@@ -94,23 +94,23 @@ pub(crate) trait WorkingCopy: Send {
 /// Hides the types of `machine`, which runs in the state machine model.
 pub(crate) fn erase<S: StateMachine>(machine: S) -> Box<dyn Machine> {
     const { assert!(S::VERSION >= 1, "`StateMachine::VERSION` begins with 1") };
-    let machine = Contained::new(machine);
+    let machine = UserValue::new(machine);
     let (model, version) = (Model::StateMachine, S::VERSION);
-    Box::new(Typed { machine, model, version, examiner: examine::<S>, copy: |_| None })
+    Box::new(TypedMachine { machine, model, version, validator: validate::<S>, copy: |_| None })
 }
 
 /// Hides the types of `machine`, which runs in the primary-backup model.
 pub(crate) fn erase_primary<S: PrimaryBackup>(machine: S) -> Box<dyn Machine> {
     const { assert!(S::VERSION >= 1, "`StateMachine::VERSION` begins with 1") };
     let copy = |machine: &S| -> Option<Box<dyn WorkingCopy>> {
-        Some(Box::new(Copy(Contained::new(machine.clone()))))
+        Some(Box::new(TypedCopy(UserValue::new(machine.clone()))))
     };
-    let machine = Contained::new(machine);
+    let machine = UserValue::new(machine);
     let (model, version) = (Model::PrimaryBackup, S::VERSION);
-    Box::new(Typed { machine, model, version, examiner: examine_request, copy })
+    Box::new(TypedMachine { machine, model, version, validator: validate_request, copy })
 }
 
-fn examine<S: StateMachine>(command: &[u8]) -> Result<u32, CodecError> {
+fn validate<S: StateMachine>(command: &[u8]) -> Result<u32, CodecError> {
     if planted::is(Bug::SkipUnreadable) || planted::is(Bug::LogUnread) {
         return Ok(1);
     }
@@ -119,19 +119,19 @@ fn examine<S: StateMachine>(command: &[u8]) -> Result<u32, CodecError> {
 
 /// Accepts every request without a check. The primary makes the check when it executes the request, because the resulting command is not
 /// known earlier.
-fn examine_request(_: &[u8]) -> Result<u32, CodecError> {
+fn validate_request(_: &[u8]) -> Result<u32, CodecError> {
     Ok(1)
 }
 
-struct Typed<S: Send> {
-    machine: Contained<S>,
+struct TypedMachine<S: Send> {
+    machine: UserValue<S>,
     model: Model,
     version: u32,
-    examiner: Examiner,
+    validator: Validator,
     copy: fn(&S) -> Option<Box<dyn WorkingCopy>>,
 }
 
-impl<S: StateMachine> Machine for Typed<S> {
+impl<S: StateMachine> Machine for TypedMachine<S> {
     fn model(&self) -> Model {
         self.model
     }
@@ -144,8 +144,8 @@ impl<S: StateMachine> Machine for Typed<S> {
         self.version = newest;
     }
 
-    fn examiner(&self) -> Examiner {
-        self.examiner
+    fn validator(&self) -> Validator {
+        self.validator
     }
 
     fn apply(
@@ -183,7 +183,7 @@ impl<S: StateMachine> Machine for Typed<S> {
     }
 
     fn capture(&self) -> Result<Capture, String> {
-        let snapshot = Contained::new(contain(|| self.machine.snapshot())?);
+        let snapshot = UserValue::new(contain(|| self.machine.snapshot())?);
         Ok(Box::new(move |out| {
             contain(|| snapshot.write(out)).unwrap_or_else(|panic| {
                 Err(io::Error::other(format!("the state machine panicked in `Snapshot::write`: {panic}")))
@@ -245,9 +245,9 @@ pub(crate) fn check_version(needed: u32, in_force: u32) -> Result<(), CodecError
     Ok(())
 }
 
-struct Copy<S: Send>(Contained<S>);
+struct TypedCopy<S: Send>(UserValue<S>);
 
-impl<S: PrimaryBackup> WorkingCopy for Copy<S> {
+impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
     fn execute(&mut self, context: &Context, library: u32, request: &[u8]) -> Result<Vec<u8>, CodecError> {
         let request = Bincode::decode_new::<S::Request>(request)?;
         let command = self.0.execute(context, request);

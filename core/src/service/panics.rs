@@ -35,15 +35,15 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
 
 /// Owns a value of a user's type. The value may be deeply nested, so it is dropped on a thread with a large stack. If its `drop` panics,
 /// the panic is logged, and the current thread or task continues.
-pub(crate) struct Contained<T: Send>(Option<T>);
+pub(crate) struct UserValue<T: Send>(Option<T>);
 
-impl<T: Send> Contained<T> {
+impl<T: Send> UserValue<T> {
     pub(crate) fn new(value: T) -> Self {
-        Contained(Some(value))
+        UserValue(Some(value))
     }
 }
 
-impl<T: Send> Deref for Contained<T> {
+impl<T: Send> Deref for UserValue<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -51,15 +51,15 @@ impl<T: Send> Deref for Contained<T> {
     }
 }
 
-impl<T: Send> DerefMut for Contained<T> {
+impl<T: Send> DerefMut for UserValue<T> {
     fn deref_mut(&mut self) -> &mut T {
         self.0.as_mut().expect("the value is taken out only when it is dropped")
     }
 }
 
-impl<T: Send> Drop for Contained<T> {
+impl<T: Send> Drop for UserValue<T> {
     fn drop(&mut self) {
-        runtime::deeply(&mut || {
+        runtime::on_large_stack(&mut || {
             if let Err(panic) = contain(|| drop(self.0.take())) {
                 tracing::error!(%panic, "`drop` of {} panicked; the node goes on", std::any::type_name::<T>());
             }
@@ -85,14 +85,14 @@ mod tests {
     fn deeply_nested_value_is_dropped_where_the_stack_is_large() {
         let nested = (0..100_000).fold(Nested(None), |inner, _| Nested(Some(Box::new(inner))));
         assert!(nested.0.is_some());
-        drop(Contained::new(nested));
+        drop(UserValue::new(nested));
     }
 
     #[test]
     fn a_drop_that_panics_goes_no_further_even_while_another_panic_unwinds() {
-        drop(Contained::new(Awkward));
+        drop(UserValue::new(Awkward));
         let unwound = contain(|| {
-            let _owned = Contained::new(Awkward);
+            let _owned = UserValue::new(Awkward);
             panic!("the first panic");
         });
         assert_eq!(unwound, Err::<(), _>("the first panic".to_owned()));

@@ -103,7 +103,7 @@ impl Session {
 
 /// The result of [`Sessions::enter`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entered {
+pub(crate) struct SessionUpdate {
     /// The client no longer needs replies to commands with a lower sequence number.
     pub(crate) lowest: u64,
     /// The sessions that were removed to free memory.
@@ -299,7 +299,7 @@ impl Sessions {
     ///
     /// # Panics
     /// Panics if the session is not open.
-    pub(crate) fn enter(&mut self, number: Number, time: u64, when_full: WhenFull) -> Entered {
+    pub(crate) fn enter(&mut self, number: Number, time: u64, when_full: WhenFull) -> SessionUpdate {
         if let Some(session) = self.live.get(&number.session)
             && session.is_unused()
         {
@@ -327,12 +327,14 @@ impl Sessions {
         let mut evicted = Vec::new();
         while when_full == WhenFull::Forget && self.held > COMMANDS_MAX {
             // One session alone cannot remember so many commands. So another session exists, and can be removed.
-            let Some(other) = self.by_rest().find(|other| *other != number.session) else { break };
+            let Some(other) = self.least_recently_used().find(|other| *other != number.session) else {
+                break;
+            };
             crate::sometimes!("a session is evicted since all hold too many commands");
             self.end(other);
             evicted.push(other);
         }
-        Entered { lowest, evicted }
+        SessionUpdate { lowest, evicted }
     }
 
     /// Whether this command has entered the log. The result is reliable only while the client may still ask for the reply.
@@ -354,7 +356,7 @@ impl Sessions {
     }
 
     /// All sessions, ordered by the time of their last use. The session that was idle for the longest time comes first.
-    pub(crate) fn by_rest(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn least_recently_used(&self) -> impl Iterator<Item = u64> {
         self.uses.iter().map(|(_, session)| *session)
     }
 

@@ -9,7 +9,7 @@ use crate::format::fence::Token;
 use crate::format::versions::VersionEntry;
 
 use super::replies::{KeptReply, Replies, ReplyBytes};
-use super::rules::Entered;
+use super::rules::SessionUpdate;
 use super::{Admission, COMMANDS_MAX, Number, Opened, Opening, REPLY_BYTES_MAX, Sessions, WhenFull};
 
 /// The stored result for a duplicate command.
@@ -92,7 +92,7 @@ impl SessionTable {
 
     /// Stores the reply to an admitted command. Called after the command was applied.
     pub(crate) fn keep(&mut self, number: Number, time: u64, index: u64, reply: &[u8], when_full: WhenFull) {
-        let Entered { lowest, evicted } = self.sessions.enter(number, time, when_full);
+        let SessionUpdate { lowest, evicted } = self.sessions.enter(number, time, when_full);
         for session in evicted {
             self.forget(session);
         }
@@ -110,7 +110,7 @@ impl SessionTable {
             crate::sometimes!(
                 "the memory for answered commands is used up, and the oldest are told apart no more"
             );
-            self.drop_the_oldest();
+            self.evict_oldest();
         }
         if self.bytes > REPLY_BYTES_MAX {
             crate::sometimes!("the room for replies is used up, and the oldest go");
@@ -135,9 +135,10 @@ impl SessionTable {
 
     /// Drops all stored commands of sessions without a name, except the last command of each session. Begins with the sessions that were
     /// idle for the longest time. Stops when these sessions store only half of [`COMMANDS_MAX`] commands.
-    fn drop_the_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         let (mut count, least) = (self.count(), COMMANDS_MAX / 2 + self.sessions.held_by_names());
-        for session in self.sessions.by_rest().filter(|session| !self.sessions.has_name(*session)) {
+        for session in self.sessions.least_recently_used().filter(|session| !self.sessions.has_name(*session))
+        {
             if count <= least {
                 break;
             }
@@ -162,7 +163,7 @@ impl SessionTable {
 
     /// Drops replies until the remaining replies use only half of [`REPLY_BYTES_MAX`]. The other half is then free for the next replies.
     fn make_room(&mut self) {
-        for session in self.sessions.by_rest() {
+        for session in self.sessions.least_recently_used() {
             for reply in self.replies.get_mut(&session).into_iter().flat_map(Replies::iter_mut) {
                 if self.bytes <= REPLY_BYTES_MAX / 2 {
                     return;

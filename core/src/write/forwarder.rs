@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_millis(20);
 const IN_FLIGHT_MAX: usize = 4;
 
 /// If all proposals in flight have timed out, and the leader has sent no reply for this time, the forwarder closes the stream.
-const SILENCE: Duration = Duration::from_millis(500);
+const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// The reason why a forwarder stopped.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl Forwarder {
                 }
                 () = runtime::sleep(TICK), if !self.in_flight.is_empty() => {
                     queue.expire();
-                    let is_silent = self.last_reply.until(Instant::now()) > SILENCE;
+                    let is_silent = self.last_reply.until(Instant::now()) > SILENCE_MAX;
                     if is_silent && self.in_flight.values().all(Batch::has_expired) {
                         crate::sometimes!("a leader does not answer forwarded commands before their deadlines");
                         return End::Broken(no_answer());

@@ -33,7 +33,7 @@ use crate::replica::LeaderStart;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::context::Context;
-use crate::service::machine::{Examiner, WorkingCopy, check_version};
+use crate::service::machine::{Validator, WorkingCopy, check_version};
 use crate::service::panics::{contain, panic_text};
 use crate::session::{Admission, Opening, Sessions, WhenFull};
 use crate::write::proposal::Batch;
@@ -59,13 +59,13 @@ pub(crate) struct LeaderState {
     last_index: u64,
     time: u64,
     version_entry: VersionEntry,
-    examiner: Examiner,
+    validator: Validator,
     sessions: Sessions,
     copy: Option<Box<dyn WorkingCopy>>,
     /// Time at which the primary stops executing requests for the current entry.
     executes_until: Instant,
     /// Whether the service has panicked while it executed a request. After a panic, the working copy may be half-changed.
-    is_spoilt: bool,
+    is_poisoned: bool,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -107,7 +107,7 @@ impl LeaderState {
         origin: ClusterId,
         group: GroupId,
         model: Model,
-        examiner: Examiner,
+        validator: Validator,
         term: u64,
         beginning: LeaderStart,
     ) -> Self {
@@ -123,22 +123,22 @@ impl LeaderState {
             last_index: numbering.last_index,
             time: numbering.time,
             version_entry,
-            examiner,
+            validator,
             sessions,
             copy,
             executes_until: Instant::now(),
-            is_spoilt: false,
+            is_poisoned: false,
         }
     }
 
     /// Whether the leader needs a new working copy. The plans that the leader has already made remain valid.
     pub(crate) fn needs_new_copy(&self) -> bool {
-        self.is_spoilt
+        self.is_poisoned
     }
 
     /// Decides which records of a batch enter the log, and updates the state. `now` is the current log time. When a primary begins to
     /// execute a request, it stores the start time in `executing`.
-    fn plan(&mut self, batch: Batch, now: u64, executing: &Executing) -> Plan {
+    fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
         match batch.kind {
@@ -181,7 +181,7 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
-    fn commands(&mut self, batch: Batch, executing: &Executing) -> Plan {
+    fn commands(&mut self, batch: Batch, executing: &ExecutionTimer) -> Plan {
         let mut decisions = Vec::new();
         let mut outcomes = BytesMut::new();
         self.executes_until = Instant::now() + EXECUTION_MAX;
@@ -270,13 +270,13 @@ impl LeaderState {
         record: RecordRef<'_>,
         index: u64,
         outcomes: &mut BytesMut,
-        executing: &Executing,
+        executing: &ExecutionTimer,
     ) -> Result<(), Decision> {
         let number = record.number;
         self.admit(number)?;
         let in_force = self.version_entry.versions.service;
         let Some(copy) = &mut self.copy else {
-            let examined = contain(|| (self.examiner)(record.payload))
+            let examined = contain(|| (self.validator)(record.payload))
                 .unwrap_or_else(|panic| {
                     tracing::error!(%panic, "the service panicked while it decoded a command; the command is refused");
                     Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
@@ -297,7 +297,7 @@ impl LeaderState {
                 "earlier requests took too long to execute; try again",
             )));
         }
-        if self.is_spoilt {
+        if self.is_poisoned {
             return Err(Decision::Refused(not_committed(
                 "the primary is copying its state again after a panic; try again",
             )));
@@ -317,7 +317,7 @@ impl LeaderState {
             Err(panic) => {
                 crate::sometimes!("a request makes the primary panic, and is refused");
                 tracing::error!(index, %panic, "the service panicked on a request; the request is refused, and the primary copies its state again");
-                self.is_spoilt = true;
+                self.is_poisoned = true;
                 Err(Decision::Refused(malformed(
                     "the service panicked on the request; see the primary's log",
                 )))
@@ -364,14 +364,14 @@ fn malformed(reason: &str) -> Outcome {
 pub(crate) struct Planner {
     worker: Option<Worker>,
     stop: Arc<Stop>,
-    executing: Arc<Executing>,
+    executing: Arc<ExecutionTimer>,
 }
 
 /// The time at which a primary's service began the current request. `None` if the service is idle.
 #[derive(Default)]
-pub(crate) struct Executing(Mutex<Option<Instant>>);
+pub(crate) struct ExecutionTimer(Mutex<Option<Instant>>);
 
-impl Executing {
+impl ExecutionTimer {
     pub(crate) fn since(&self) -> Option<Instant> {
         *lock(&self.0)
     }
@@ -386,7 +386,7 @@ impl Executing {
 }
 
 impl Planner {
-    pub(crate) fn new(model: Model, stop: Arc<Stop>, executing: Arc<Executing>) -> Self {
+    pub(crate) fn new(model: Model, stop: Arc<Stop>, executing: Arc<ExecutionTimer>) -> Self {
         let worker = (model == Model::PrimaryBackup).then(|| Worker::start("lovebird-execute"));
         Planner { worker, stop, executing }
     }
@@ -400,7 +400,7 @@ impl Planner {
         now: u64,
     ) -> Option<(LeaderState, Plan)> {
         let Some(worker) = &self.worker else {
-            let plan = state.plan(batch, now, &Executing::default());
+            let plan = state.plan(batch, now, &ExecutionTimer::default());
             return Some((state, plan));
         };
         let (done, planned) = oneshot::channel();
@@ -465,7 +465,12 @@ mod tests {
         let mut state = state(Sessions::default());
         for (now, time) in [(50, 100), (120, 120), (110, 120)] {
             assert_eq!(
-                state.plan(batch(&[Number::NONE]), now, &Executing::default()).entry.unwrap().header.time,
+                state
+                    .plan(batch(&[Number::NONE]), now, &ExecutionTimer::default())
+                    .entry
+                    .unwrap()
+                    .header
+                    .time,
                 time
             );
         }
@@ -480,11 +485,14 @@ mod tests {
         let number = |sequence| Number { session: 1, sequence, window: sequence as u16 - 1 };
         let whole = batch(&[number(1), Number::NONE]);
         let sent = whole.batch.clone();
-        let plan = state.plan(whole, 100, &Executing::default());
+        let plan = state.plan(whole, 100, &ExecutionTimer::default());
         let entry = plan.entry.unwrap();
         assert_eq!(entry.body.as_ptr(), sent.as_ptr(), "a batch that enters as a whole is not copied");
-        let plan =
-            state.plan(batch(&[number(1), number(2), number(9), Number::NONE]), 100, &Executing::default());
+        let plan = state.plan(
+            batch(&[number(1), number(2), number(9), Number::NONE]),
+            100,
+            &ExecutionTimer::default(),
+        );
         let entry = plan.entry.unwrap();
         let entered: Vec<Number> = records(entry.body).map(|record| record.unwrap().number).collect();
         assert_eq!(entered, [number(2), Number::NONE]);

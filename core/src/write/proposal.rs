@@ -49,7 +49,7 @@ impl Queued for Proposal {
         self.deadline
     }
 
-    fn goes_with(&self, first: &Self) -> bool {
+    fn can_batch_with(&self, first: &Self) -> bool {
         self.codec == first.codec && self.kind == first.kind
     }
 
@@ -75,8 +75,8 @@ pub(crate) struct Sender {
     /// The id of the proposal in its stream.
     id: u64,
     replies: Option<mpsc::UnboundedSender<ProposeReply>>,
-    /// The memory that the proposal holds until the sender gets a reply. After that, [`Unread`] counts the memory of the reply.
-    held: Option<(Held, Arc<Unread>)>,
+    /// The memory that the proposal holds until the sender gets a reply. After that, [`UnreadReplies`] counts the memory of the reply.
+    held: Option<(Held, Arc<UnreadReplies>)>,
 }
 
 impl Sender {
@@ -85,7 +85,7 @@ impl Sender {
     }
 
     /// Sets the memory that the proposal holds, and the counter for the stream's unread replies.
-    pub(crate) fn holding(mut self, held: Held, unread: Arc<Unread>) -> Self {
+    pub(crate) fn holding(mut self, held: Held, unread: Arc<UnreadReplies>) -> Self {
         self.held = Some((held, unread));
         self
     }
@@ -114,11 +114,11 @@ impl Drop for Sender {
 
 /// The memory of one stream's unread replies.
 #[derive(Debug)]
-pub(crate) struct Unread(Mutex<Held>);
+pub(crate) struct UnreadReplies(Mutex<Held>);
 
-impl Unread {
+impl UnreadReplies {
     pub(crate) fn on(account: &Account) -> Arc<Self> {
-        Arc::new(Unread(Mutex::new(account.hold_unchecked(0))))
+        Arc::new(UnreadReplies(Mutex::new(account.hold_unchecked(0))))
     }
 
     /// Counts the memory of a reply. If too little memory is left, the sender gets the outcome `Unknown` instead. The sender can ask again

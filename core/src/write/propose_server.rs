@@ -19,7 +19,7 @@ use crate::ports::transport::{
 };
 use crate::raft::Consensus;
 use crate::session::Opening;
-use crate::write::proposal::{Proposal, Sender, Unread, reply_bytes};
+use crate::write::proposal::{Proposal, Sender, UnreadReplies, reply_bytes};
 
 /// Maximum number of unanswered requests in one stream. Further requests wait in the transport.
 const UNANSWERED_MAX: usize = 1024;
@@ -43,7 +43,7 @@ impl ProposeServer {
         let (replies, outgoing) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(UNANSWERED_MAX));
         let permits = room.clone();
-        let unread = Unread::on(&self.account);
+        let unread = UnreadReplies::on(&self.account);
         let unread_replies = unread.clone();
         runtime::spawn(async move {
             loop {
@@ -85,7 +85,7 @@ impl ProposeServer {
         open: ProposeOpen,
         request: ProposeRequest,
         replies: &mpsc::UnboundedSender<ProposeReply>,
-        unread: &Arc<Unread>,
+        unread: &Arc<UnreadReplies>,
     ) -> Result<(), Outcome> {
         let malformed = |reason: String| Outcome::NotCommitted { reason, retry: false };
         if request.codec != Bincode::ID {

@@ -17,6 +17,7 @@
 //! command. If a command of the old session may have entered the log, nobody can find out its outcome any more. So its caller gets an
 //! "expired" error.
 
+mod in_flight;
 mod resend;
 
 use std::collections::BTreeMap;
@@ -27,8 +28,7 @@ use bytes::BytesMut;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
-use super::command::{Command, Numbered, number, timeout_for};
-use super::in_flight::InFlight;
+use super::command::{Command, Numbering, number, timeout_for};
 use super::{Nodes, millis, read_opened};
 use crate::client::queue::{Queue, Queued};
 use crate::format::codec::{Bincode, Codec};
@@ -40,13 +40,14 @@ use crate::ports::transport::{
     Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, Replies, TransportResult,
 };
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
+use in_flight::InFlight;
 use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
 
 /// Timeout for connecting to a node and opening a stream.
-const OPENING: Duration = Duration::from_secs(1);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(15);
+const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 
 /// Interval between two checks for callers whose deadline has passed.
 const TICK: Duration = Duration::from_millis(20);
@@ -145,7 +146,7 @@ impl CommandSender {
             if self.serve(&endpoint).await.is_err() {
                 crate::sometimes!("a client turns to another node");
                 self.nodes.try_next(turn);
-                runtime::sleep(PAUSE).await;
+                runtime::sleep(RETRY_INTERVAL).await;
             }
             self.check_deadlines(None);
         }
@@ -191,12 +192,12 @@ impl CommandSender {
         let now = Instant::now();
         self.next_check = now + TICK;
         self.waiting.expire();
-        self.in_flight.iter().for_each(|(_, command)| command.remind(now));
+        self.in_flight.iter().for_each(|(_, command)| command.wake_if_late(now));
         for slot in
             stream.into_iter().flat_map(|stream| stream.messages.values()).flat_map(|sent| &sent.slots)
         {
             if let Slot::Other(command) = slot {
-                command.remind(now);
+                command.wake_if_late(now);
             }
         }
     }
@@ -249,14 +250,14 @@ impl CommandSender {
 
     /// Sends queued commands. If the first queued command needs a session and no session is open, opens a session instead.
     fn send(&mut self, stream: &mut Stream) {
-        let Some(numbered) = self.waiting.peek(|command| command.numbered) else { return };
-        if numbered == Numbered::Own && self.session.is_none() {
+        let Some(numbering) = self.waiting.peek(|command| command.numbering) else { return };
+        if numbering == Numbering::Own && self.session.is_none() {
             return self.open_session(stream);
         }
         let mut commands = self.waiting.take(MESSAGE_BYTES_MAX, MESSAGE_COMMANDS_MAX);
         // If no session is open, stop before the first command that needs a session.
         if self.session.is_none()
-            && let Some(first) = commands.iter().position(|command| command.numbered == Numbered::Own)
+            && let Some(first) = commands.iter().position(|command| command.numbering == Numbering::Own)
         {
             self.waiting.put_back(commands.split_off(first));
         }
@@ -268,16 +269,16 @@ impl CommandSender {
         let lowest = self.in_flight.lowest();
         let mut slots = Vec::with_capacity(commands.len());
         for command in commands {
-            let number = match command.numbered {
-                Numbered::None => Number::NONE,
-                Numbered::Given(number) => number,
-                Numbered::Own => {
+            let number = match command.numbering {
+                Numbering::None => Number::NONE,
+                Numbering::Given(number) => number,
+                Numbering::Own => {
                     let session = self.session.expect("commands that need a session wait until it is open");
                     number(session, self.in_flight.next(), lowest)
                 }
             };
             command.content.push(&mut batch, number);
-            if command.numbered == Numbered::Own {
+            if command.numbering == Numbering::Own {
                 slots.push(Slot::Own(self.in_flight.push(command)));
             } else {
                 slots.push(Slot::Other(Box::new(command)));
@@ -326,7 +327,7 @@ impl CommandSender {
     fn refuse_waiting(&mut self) {
         let waiting = self.waiting.take(usize::MAX, usize::MAX);
         let (refused, others): (Vec<_>, Vec<_>) =
-            waiting.into_iter().partition(|command| command.numbered == Numbered::Own);
+            waiting.into_iter().partition(|command| command.numbering == Numbering::Own);
         self.waiting.put_back(others);
         for command in refused {
             let reason = format!(
@@ -366,7 +367,7 @@ impl Stream {
     async fn open(nodes: &Nodes, endpoint: &Arc<dyn Endpoint>) -> TransportResult<Stream> {
         let open =
             ProposeOpen { cluster: nodes.cluster, group: nodes.group, forwarded: false, incarnation: 0 };
-        let (requests, replies) = open_stream(endpoint, open, OPENING).await?;
+        let (requests, replies) = open_stream(endpoint, open, OPEN_TIMEOUT).await?;
         let (messages, again) = (BTreeMap::new(), Vec::new());
         Ok(Stream { requests, replies, messages, next_id: 0, failed: false, again })
     }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
+use super::in_flight::InFlight;
 use super::{CommandSender, MESSAGE_BYTES_MAX, Message, Slot, Stream, TICK};
 use crate::client::command::{Command, number};
-use crate::client::in_flight::InFlight;
 use crate::client::queue::Queued;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;

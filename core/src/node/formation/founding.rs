@@ -20,28 +20,28 @@ use crate::ports::transport::{Hello, HelloReply, Route, TransportError, Transpor
 use crate::raft::{Consensus, STOPPED};
 
 /// While the cluster is not formed, this node waits this long before it asks the other nodes again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A node that does not form a cluster itself waits this long before it asks the other nodes again.
-const LONG_PAUSE: Duration = Duration::from_millis(500);
+const SLOW_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A founder without other initial members first waits at least this long for messages from a former cluster. During this time, the other
 /// members of that cluster can elect a new leader. The new leader tries to reach every member.
-const LISTEN: Duration = Duration::from_secs(1);
+const LISTEN_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// A founder without other initial members waits for at least this many election timeouts. The wait is never shorter than [`LISTEN`].
-const LISTEN_ELECTIONS: u32 = 3;
+/// A founder without other initial members waits for at least this many election timeouts. The wait is never shorter than [`LISTEN_TIME_MIN`].
+const LISTEN_ELECTION_TIMEOUTS: u32 = 3;
 
 /// When founders outbid each other, their claim numbers stay below this limit.
 const OUTBIDDING_MAX: u64 = 1 << 32;
 
-/// Timeout for contacting the founder at its own address. Must be shorter than [`super::ANSWER`], because the founder meanwhile waits for
+/// Timeout for contacting the founder at its own address. Must be shorter than [`super::REPLY_TIMEOUT`], because the founder meanwhile waits for
 /// this node's answer.
-const ASKED_BACK: Duration = Duration::from_millis(500);
+const VERIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Marks a leader's request that may write the first entry of the log. This value is created when the request is checked. It is dropped
 /// when consensus has taken the request.
-pub(crate) struct Entering(
+pub(crate) struct FirstEntryGuard(
     #[expect(dead_code, reason = "held for what dropping it does")] Option<OwnedRwLockReadGuard<()>>,
 );
 
@@ -72,7 +72,7 @@ impl Formation {
         if asked.number > OUTBIDDING_MAX
             && held.is_none_or(|held| held.incarnation != asked.incarnation)
             && peers.configured().contains_key(&hello.from.node)
-            && peers.greet(hello.from, &Membership::default(), ASKED_BACK).await.is_none()
+            && peers.greet(hello.from, &Membership::default(), VERIFY_TIMEOUT).await.is_none()
         {
             crate::sometimes!("a founder that is not where it should be is not followed");
             return Ok(Some(held.unwrap_or(Claim { number: 0, incarnation: 0 })));
@@ -137,12 +137,12 @@ impl Formation {
     }
 
     /// Like [`Formation::check_route`], but for a request that may write the first entry of the log.
-    pub(crate) async fn enter(&self, route: &Route) -> Result<Entering, String> {
+    pub(crate) async fn enter(&self, route: &Route) -> Result<FirstEntryGuard, String> {
         if self.is_formed() {
-            return self.check_route(route).map(|()| Entering(None));
+            return self.check_route(route).map(|()| FirstEntryGuard(None));
         }
         let entering = self.entering.clone().read_owned().await;
-        self.check_route(route).map(|()| Entering(Some(entering)))
+        self.check_route(route).map(|()| FirstEntryGuard(Some(entering)))
     }
 
     // ----- the founder -----
@@ -181,7 +181,8 @@ impl Formation {
             if self.is_formed() {
                 break;
             }
-            runtime::sleep(if self.if_empty == IfEmpty::Form { PAUSE } else { LONG_PAUSE }).await;
+            runtime::sleep(if self.if_empty == IfEmpty::Form { RETRY_INTERVAL } else { SLOW_RETRY_INTERVAL })
+                .await;
         }
         Ok(())
     }
@@ -191,7 +192,7 @@ impl Formation {
     /// for such messages. It cannot notice members that start later.
     async fn listen(&self, members: usize) -> Result<(), Stopped> {
         if members == 1 {
-            runtime::sleep(LISTEN.max(self.election * LISTEN_ELECTIONS)).await;
+            runtime::sleep(LISTEN_TIME_MIN.max(self.election * LISTEN_ELECTION_TIMEOUTS)).await;
         }
         let Some(member) = *lock(&self.existing_member) else { return Ok(()) };
         crate::sometimes!("a founder hears from the cluster that it has founded before");

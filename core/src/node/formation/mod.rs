@@ -46,11 +46,11 @@ use crate::ports::transport::{Hello, HelloReply, MembershipVersion, TransportErr
 use crate::raft::{Consensus, STOPPED};
 use crate::replica::stop::Stop;
 
-pub(crate) use founding::Entering;
+pub(crate) use founding::FirstEntryGuard;
 use old_copies::Leaders;
 
 /// Timeout for the answer of one node.
-const ANSWER: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The action of a node that starts with an empty log. It has no effect if the log is not empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Hash)]
@@ -156,7 +156,7 @@ impl Formation {
         answer.acknowledged = consensus.acknowledged(hello.from);
         answer.held = self.leaders.held_by(hello.from);
         answer.run = self.metadata.get().runs.last().copied();
-        self.recognise(hello, membership, peers, &mut answer).await;
+        self.check_sender_runs(hello, membership, peers, &mut answer).await;
         Ok(answer)
     }
 
@@ -193,20 +193,23 @@ impl Formation {
         let given: BTreeMap<&String, NodeId> = given.map(|(node, address)| (address, *node)).collect();
         let members_at = version.filter(|_| is_member || was_member).map(id);
         let others = peers.others(&membership);
-        let mut round =
-            self.present(&others, Hello { members_at, claim: self.claim_number(), ..peers.hello() }, peers);
+        let mut round = self.send_hellos(
+            &others,
+            Hello { members_at, claim: self.claim_number(), ..peers.hello() },
+            peers,
+        );
         let mut answers = Vec::new();
         // Check each answer at once. If this node must not take part, it should find out without waiting for silent nodes.
         while let Some((address, answer)) = round.next().await {
             self.check_copy(consensus, &answer).await?;
-            self.judge(address, given.get(address).copied(), &answer, is_member)?;
+            self.check_hello_reply(address, given.get(address).copied(), &answer, is_member)?;
             answers.push(answer);
         }
         Ok(answers)
     }
 
     /// Sends `hello` and the list of this node's runs to `addresses`. Returns the answers as they arrive.
-    fn present<'a>(
+    fn send_hellos<'a>(
         &self,
         addresses: &'a BTreeSet<String>,
         hello: Hello,
@@ -216,7 +219,7 @@ impl Formation {
         let calls = addresses.iter().map(|address| {
             let (endpoint, hello) = (peers.endpoint(address), hello.clone());
             async move {
-                match runtime::timeout(ANSWER, endpoint.hello(hello)).await {
+                match runtime::timeout(REPLY_TIMEOUT, endpoint.hello(hello)).await {
                     Ok(Ok(answer)) => return Some((address, answer)),
                     Ok(Err(error)) => tracing::debug!(address, %error, "does not answer yet"),
                     Err(_) => tracing::debug!(address, "does not answer yet"),
@@ -229,7 +232,7 @@ impl Formation {
 
     /// Checks the answer of the node at `address`. `given` is the node that should be at that address, according to this node's
     /// configuration.
-    fn judge(
+    fn check_hello_reply(
         &self,
         address: &str,
         given: Option<NodeId>,

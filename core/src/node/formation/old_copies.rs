@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 
-use super::{ANSWER, Formation};
+use super::{Formation, REPLY_TIMEOUT};
 use crate::error::{StartError, Stopped};
 use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
@@ -41,14 +41,14 @@ use crate::raft::Consensus;
 use crate::replica::stop::Stop;
 
 /// Pause before a starting node asks the silent nodes again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Shortest and longest pause between two attempts to introduce this run to members that do not remember it yet.
-const PAUSE_LEAST: Duration = Duration::from_millis(500);
-const PAUSE_MOST: Duration = Duration::from_secs(30);
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// Timeout for contacting a member to verify a message. Shorter than [`super::ANSWER`], because another node waits for the result.
-const ASKED_BACK: Duration = Duration::from_millis(500);
+/// Timeout for contacting a member to verify a message. Shorter than [`super::REPLY_TIMEOUT`], because another node waits for the result.
+const VERIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of former leaders that a node remembers.
 const LEADERS_KEPT: usize = 16;
@@ -80,7 +80,7 @@ impl Leaders {
 impl Formation {
     /// Checks the runs that a member lists. If the member already takes part in the cluster, this node remembers the member's current run.
     /// Writes the results to `answer`.
-    pub(super) async fn recognise(
+    pub(super) async fn check_sender_runs(
         &self,
         hello: &Hello,
         membership: Membership,
@@ -97,7 +97,7 @@ impl Formation {
         if answer.remembers_run || answer.is_old_copy || !hello.takes_part {
             return;
         }
-        let Some(asked) = ask_back(peer, &membership, peers).await else { return };
+        let Some(asked) = ask_identity(peer, &membership, peers).await else { return };
         if asked.run != Some(last) {
             answer.has_double = asked.run.is_some();
             return;
@@ -189,7 +189,7 @@ impl Formation {
         if self.holds(consensus, acknowledged).await {
             return Ok(true);
         }
-        if let Some(answer) = ask_back(leader, &consensus.membership(), peers).await {
+        if let Some(answer) = ask_identity(leader, &consensus.membership(), peers).await {
             self.check_copy(consensus, &answer).await?;
         }
         Ok(false)
@@ -204,10 +204,10 @@ impl Formation {
         StartError::OldCopy { node: self.identity.id.node, reason }
     }
 
-    /// Asks the other nodes until every member has answered. Starts no new round after the timeout [`ANSWER`]. Several rounds are useful
+    /// Asks the other nodes until every member has answered. Starts no new round after the timeout [`REPLY_TIMEOUT`]. Several rounds are useful
     /// because some nodes start a little later than others after a power cut.
     async fn ask_all(&self, consensus: &Consensus, peers: &Peers) -> Result<Vec<HelloReply>, StartError> {
-        let until = Instant::now() + ANSWER;
+        let until = Instant::now() + REPLY_TIMEOUT;
         loop {
             let answers = self.ask(consensus, peers, false).await?;
             let members = consensus.membership().members;
@@ -216,7 +216,7 @@ impl Formation {
             if Instant::now() >= until || members.keys().all(has_answered) {
                 return Ok(answers);
             }
-            runtime::sleep(PAUSE).await;
+            runtime::sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -229,7 +229,7 @@ impl Formation {
             let has_answered = |id: &RaftId| answers.iter().any(|answer| answer.id == *id);
             let others = members.iter().filter(|(id, _)| has_answered(id));
             let others = others.map(|(id, recorded)| peers.address(*id, recorded)).collect();
-            let mut round = self.present(&others, Hello { takes_part: true, ..peers.hello() }, peers);
+            let mut round = self.send_hellos(&others, Hello { takes_part: true, ..peers.hello() }, peers);
             while let Some((_, answer)) = round.next().await {
                 self.check_copy(consensus, &answer).await?;
             }
@@ -252,18 +252,18 @@ impl Formation {
     /// knows a later run, stops the node.
     pub(super) async fn introduce(&self, consensus: &Consensus, peers: &Peers, stop: &Stop) {
         let mut informed = BTreeSet::from([peers.local()]);
-        let mut pause = PAUSE_LEAST;
+        let mut pause = BACKOFF_MIN;
         while consensus.fatal().is_none() {
             runtime::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MOST);
+            pause = (pause * 2).min(BACKOFF_MAX);
             let membership = consensus.membership();
             if membership.members.keys().all(|id| informed.contains(id)) {
-                pause = PAUSE_LEAST;
+                pause = BACKOFF_MIN;
                 continue;
             }
             let others = peers.others(&membership);
             let hello = Hello { claim: self.settled_claim(consensus), takes_part: true, ..peers.hello() };
-            let mut round = self.present(&others, hello, peers);
+            let mut round = self.send_hellos(&others, hello, peers);
             while let Some((_, answer)) = round.next().await {
                 if let Err(copy) = self.check_copy(consensus, &answer).await {
                     return stop.set(Stopped::Refused(copy.to_string()));
@@ -277,8 +277,8 @@ impl Formation {
 }
 
 /// Asks a member at its own address who it is.
-async fn ask_back(peer: RaftId, membership: &Membership, peers: &Peers) -> Option<HelloReply> {
-    let answer = peers.greet(peer, membership, ASKED_BACK).await;
+async fn ask_identity(peer: RaftId, membership: &Membership, peers: &Peers) -> Option<HelloReply> {
+    let answer = peers.greet(peer, membership, VERIFY_TIMEOUT).await;
     if answer.is_none() {
         peers.report_failure(peer);
     }

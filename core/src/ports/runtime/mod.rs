@@ -67,8 +67,8 @@ pub fn random_u64() -> u64 {
 }
 
 /// Runs `job` on a stack as large as that of a [`Worker`]. Blocks this thread until the job has ended.
-pub(crate) fn deeply(job: &mut (impl FnMut() + Send)) {
-    chosen::deeply(job);
+pub(crate) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
+    chosen::on_large_stack(job);
 }
 
 /// Runs a job that may wait for a disk. The job runs on a separate thread, so it does not block other tasks.

@@ -114,7 +114,7 @@ thread_local! {
     static IS_DEEP: Cell<bool> = const { Cell::new(false) };
 }
 
-pub(super) fn deeply(job: &mut (impl FnMut() + Send)) {
+pub(super) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
     let is_done = !IS_DEEP.get()
         && thread::scope(|scope| {
             // The scope waits for the thread. If the system cannot start a thread, this thread runs the job itself.

@@ -17,14 +17,14 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{AppendReply, AppendRequest, Replies, TransportError};
-use crate::raft::log::Durable;
-use crate::raft::log_clock::LogClock;
+use crate::raft::log::LastDurable;
+use crate::raft::log_time::LogClock;
 use crate::raft::types::{Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
 
 pub(super) fn to_append_request(
     request: AppendEntriesRequest<Types>,
     clock: &LogClock,
-    durable: &Durable,
+    durable: &LastDurable,
 ) -> AppendRequest {
     let vote = from_raft_vote(&request.vote);
     AppendRequest {
@@ -49,14 +49,14 @@ fn to_append_result(reply: AppendReply) -> StreamAppendResult<Types> {
 }
 
 /// An append stream that its peer has accepted.
-pub(super) struct Opened {
+pub(super) struct AppendStream {
     pub(super) replies: Replies<AppendReply>,
-    pub(super) sent: Arc<Sent>,
+    pub(super) sent: Arc<SentAppends>,
 }
 
 /// The requests sent on an append stream.
 #[derive(Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct SentAppends {
     /// Number of requests, plus one as soon as the request stream has ended.
     pub(super) requests: AtomicU64,
     /// The leader's term; 0 before the first request. All requests have the same term.
@@ -85,7 +85,7 @@ impl InFlight {
     }
 }
 
-impl Sent {
+impl SentAppends {
     /// Called before a request is sent. Stores the request until its reply arrives.
     pub(super) fn begin(&self, request: &AppendEntriesRequest<Types>) {
         let previous = request.prev_log_id.map(from_log_id);
@@ -99,14 +99,14 @@ impl Sent {
     }
 }
 
-impl Opened {
+impl AppendStream {
     pub(super) fn watched(
         self,
         connection: &Connection,
     ) -> BoxStream<'_, Result<StreamAppendResult<Types>, RPCError<Types>>> {
-        let Opened { replies, sent } = self;
-        let watched = Watched { connection, replies, sent, received: 0, ended: false };
-        stream::unfold(watched, async |mut watched: Watched<'_>| {
+        let AppendStream { replies, sent } = self;
+        let watched = AppendReplies { connection, replies, sent, received: 0, ended: false };
+        stream::unfold(watched, async |mut watched: AppendReplies<'_>| {
             watched.next().await.map(|reply| (reply, watched))
         })
         .boxed()
@@ -114,15 +114,15 @@ impl Opened {
 }
 
 /// A stream of replies. The stream fails with a timeout if requests are in flight and no reply arrives within `stall`.
-struct Watched<'a> {
+struct AppendReplies<'a> {
     connection: &'a Connection,
     replies: Replies<AppendReply>,
-    sent: Arc<Sent>,
+    sent: Arc<SentAppends>,
     received: u64,
     ended: bool,
 }
 
-impl Watched<'_> {
+impl AppendReplies<'_> {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
         let next = self.wait().await;
         if matches!(next, Some(Err(_))) {

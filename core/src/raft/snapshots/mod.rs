@@ -6,4 +6,4 @@ mod receive;
 
 pub(crate) use export::{EXPORT_BYTES, export};
 pub(crate) use manager::{SnapshotManager, SnapshotManagerHandle};
-pub(crate) use receive::Receiving;
+pub(crate) use receive::SnapshotInstaller;

@@ -20,12 +20,12 @@ use crate::raft::Consensus;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Receives snapshots from a leader, one at a time. A new transfer cancels the current one.
-pub(crate) struct Receiving {
+pub(crate) struct SnapshotInstaller {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) transfers: AtomicU64,
 }
 
-impl Receiving {
+impl SnapshotInstaller {
     /// Receives one transfer. Sends replies while the transfer is in progress.
     pub(crate) fn receive(
         self: &Arc<Self>,
@@ -55,7 +55,7 @@ impl Receiving {
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let snapshots = self.snapshots.clone();
         let mut receiver = runtime::blocking(move || snapshots.receive(offer.id)).await.map_err(storage)?;
-        tell(replies, SnapshotReply::Received(receiver.offset())).await?;
+        send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         while receiver.offset() < offer.id.length {
             let Some(chunk) = chunks.next().await else {
                 crate::sometimes!("a snapshot transfer ends before the snapshot does");
@@ -68,7 +68,7 @@ impl Receiving {
                 return Err(TransportError::Refused("a later transfer has begun".to_owned()));
             }
             receiver = write(receiver, chunk).await?;
-            tell(replies, SnapshotReply::Received(receiver.offset())).await?;
+            send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         }
         let finishing = async {
             let file = runtime::blocking(move || receiver.finish()).await.map_err(storage)?;
@@ -79,15 +79,15 @@ impl Receiving {
             match runtime::timeout(PROGRESS_INTERVAL, &mut finishing).await {
                 Ok(vote) => break vote?,
                 // The snapshot is not installed yet. This reply only prevents a timeout at the leader.
-                Err(_) => tell(replies, SnapshotReply::Received(offer.id.length)).await?,
+                Err(_) => send_reply(replies, SnapshotReply::Received(offer.id.length)).await?,
             }
         };
         crate::sometimes!("a snapshot is installed from a leader");
-        tell(replies, SnapshotReply::Done(vote)).await
+        send_reply(replies, SnapshotReply::Done(vote)).await
     }
 }
 
-async fn tell(
+async fn send_reply(
     replies: &mpsc::Sender<TransportResult<SnapshotReply>>,
     reply: SnapshotReply,
 ) -> TransportResult<()> {

@@ -12,7 +12,7 @@
 //! answered by further jobs. At most [`JOBS_MAX`] jobs are queued at a time. So the replica can apply new commands between two jobs, even
 //! if there are many queries.
 //!
-//! While a message waits, the node sends the client a heartbeat at the interval [`SIGN`]. So the client knows that the node is still alive.
+//! While a message waits, the node sends the client a heartbeat at the interval [`HEARTBEAT_INTERVAL`]. So the client knows that the node is still alive.
 //!
 //! Waiting queries and unread answers use memory of the client's [`Account`]. If the account has too little memory left, the node refuses
 //! new queries, and the client sends them again later.
@@ -44,13 +44,13 @@ use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
-use waiting::{Part, Waiting, parts};
+use waiting::{Part, PendingParts, parts};
 
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
 /// Interval between heartbeats for a message that waits.
-pub(crate) const SIGN: Duration = Duration::from_millis(500);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum number of unread replies in a stream. When a stream has this number of unread replies, the node answers no further query of the
 /// stream until the client reads a reply.
@@ -120,20 +120,20 @@ impl QueryServer {
 
     /// Waits until this replica has applied everything that was acknowledged before this call.
     async fn catch_up(&self, reads: &ReadRounds, deadline: Instant) -> Result<(), String> {
-        let number = reads.number(deadline).await?;
+        let raft_index = reads.read_index(deadline).await?;
         crate::sometimes!(
-            self.replica.position().last.is_none_or(|last| last.raft_index < number),
+            self.replica.position().last.is_none_or(|last| last.raft_index < raft_index),
             "a read waits until its replica has applied what was committed"
         );
         if !planted::is(Bug::ReadBeforeApplied) {
-            self.replica.wait_applied(number).await;
+            self.replica.wait_applied(raft_index).await;
         }
         Ok(())
     }
 }
 
 /// The error for a client that has disconnected.
-struct Gone;
+struct ClientGone;
 
 /// A reply and its reserved memory. The memory is released when the reply is sent.
 type Reply = (TransportResult<QueryReply>, Option<Held>);
@@ -148,7 +148,7 @@ struct Stream {
 }
 
 impl Stream {
-    async fn receive_all(self, mut requests: BoxStream<'static, QueryRequest>) -> Result<(), Gone> {
+    async fn receive_all(self, mut requests: BoxStream<'static, QueryRequest>) -> Result<(), ClientGone> {
         while let Some(request) = self.with_heartbeats(requests.next()).await? {
             let id = request.id;
             let message = Message {
@@ -162,7 +162,7 @@ impl Stream {
                 Ok(parts) => parts,
                 Err(reason) => {
                     let error = TransportError::Malformed(reason.to_owned());
-                    return self.replies.send((Err(error), None)).await.map_err(|_| Gone);
+                    return self.replies.send((Err(error), None)).await.map_err(|_| ClientGone);
                 }
             };
             let Some(held) = self.account.hold(bytes) else {
@@ -193,15 +193,15 @@ impl Stream {
     }
 
     /// Waits for `future`, and meanwhile sends heartbeats for the messages with unanswered queries.
-    async fn with_heartbeats<F: Future>(&self, future: F) -> Result<F::Output, Gone> {
+    async fn with_heartbeats<F: Future>(&self, future: F) -> Result<F::Output, ClientGone> {
         let mut future = pin!(future);
         loop {
             let waits = !lock(&self.waiting).is_empty();
             tokio::select! {
                 biased;
-                () = self.replies.closed() => return Err(Gone),
+                () = self.replies.closed() => return Err(ClientGone),
                 output = &mut future => return Ok(output),
-                () = runtime::sleep(SIGN), if waits => self.send_heartbeats(),
+                () = runtime::sleep(HEARTBEAT_INTERVAL), if waits => self.send_heartbeats(),
             }
         }
     }
@@ -225,9 +225,9 @@ struct Message {
 
 impl Message {
     /// Answers the queries in `parts`, or tells the client why they cannot be answered.
-    async fn answer_parts(&self, freshness: Freshness, parts: Vec<Part>) -> Result<(), Gone> {
+    async fn answer_parts(&self, freshness: Freshness, parts: Vec<Part>) -> Result<(), ClientGone> {
         let Some(last) = parts.iter().map(|part| part.deadline).max() else { return Ok(()) };
-        let mut waiting = Waiting::new(parts);
+        let mut waiting = PendingParts::new(parts);
         let QueryServer { replica, reads, lease_reads, .. } = &self.server;
         let reads = match freshness {
             Freshness::Quorum => Some(reads),
@@ -265,9 +265,9 @@ impl Message {
     async fn wait_or_expire<F: Future>(
         &self,
         freshness: Freshness,
-        waiting: &mut Waiting,
+        waiting: &mut PendingParts,
         ready: F,
-    ) -> Result<Option<F::Output>, Gone> {
+    ) -> Result<Option<F::Output>, ClientGone> {
         let mut ready = pin!(ready);
         while let Some(next) = waiting.next_deadline() {
             if let Ok(output) = runtime::timeout(Instant::now().until(next), &mut ready).await {
@@ -291,7 +291,7 @@ impl Message {
 
     /// Tells the client that the queries in `parts` have failed. For each part, the client gets the reason, and learns whether a retry may
     /// help.
-    async fn fail(&self, parts: Vec<(Part, String, bool)>) -> Result<(), Gone> {
+    async fn fail(&self, parts: Vec<(Part, String, bool)>) -> Result<(), ClientGone> {
         if parts.is_empty() {
             return Ok(());
         }
@@ -302,16 +302,16 @@ impl Message {
             outcome: QueryOutcome::Failed { reason, applied, retry },
         };
         let answers = parts.into_iter().map(failed).collect();
-        self.replies.send((Ok(QueryReply { id: self.id, answers }), None)).await.map_err(|_| Gone)
+        self.replies.send((Ok(QueryReply { id: self.id, answers }), None)).await.map_err(|_| ClientGone)
     }
 
     /// Answers the queries in `parts`. If necessary, uses several jobs on the replica's thread.
-    async fn answer(&self, parts: Vec<Part>) -> Result<(), Gone> {
+    async fn answer(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
         let parts: Arc<[Part]> = parts.into();
         let mut cursor = Cursor::default();
         while cursor.part < parts.len() {
-            let room = self.replies.reserve().await.map_err(|_| Gone)?;
-            let permit = self.server.jobs.clone().acquire_owned().await.map_err(|_| Gone)?;
+            let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
+            let permit = self.server.jobs.clone().acquire_owned().await.map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
             let job = move |machine: &dyn Machine, context: &Context| {
                 let _permit = permit;

@@ -13,7 +13,7 @@ use crate::format::query_batch::push_query;
 use crate::format::reply::{Reply, replies};
 use crate::ports::budget::Budget;
 use crate::ports::transport::QueryPart;
-use crate::replica::{Committed, SnapshotPolicy};
+use crate::replica::{CommittedEntry, SnapshotPolicy};
 use crate::service::context::Context;
 use crate::service::state_machine::StateMachine;
 use crate::service::{Model, Service};
@@ -140,7 +140,7 @@ async fn a_waiting_query_delays_no_other_query_and_gets_heartbeats() {
     // Every query of the message now has a result. So the node sends no more heartbeats for this message, and serves the next one.
     client.ask(8, &[(Freshness::Any, 0, MINUTE, 1)]);
     is_answered(&client.next().await.answers[0], 0, 1);
-    assert!(tokio::time::timeout(2 * SIGN, client.replies.next()).await.is_err());
+    assert!(tokio::time::timeout(2 * HEARTBEAT_INTERVAL, client.replies.next()).await.is_err());
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn message_is_answered_by_a_round_that_began_after_it_had_come() {
     let blank = |number| {
         let mut entry = Entry::new(EntryKind::Blank, Bytes::new());
         (entry.header.term, entry.header.raft_index) = (1, number);
-        Committed { entry, is_awaited: false }
+        CommittedEntry { entry, is_awaited: false }
     };
     server.replica.apply(vec![blank(0)], drop).await.unwrap();
     let mut client = Client::of(&server);

@@ -62,7 +62,7 @@ pub(super) fn parts(request: QueryRequest, arrived: Instant) -> Result<[Vec<Part
 /// The parts that still wait. Two lists refer to the parts: one is sorted by log index, the other by deadline. So the node finds the next
 /// part quickly, even if there are many parts.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingParts {
     /// `None` if the part was taken.
     parts: Vec<Option<Part>>,
     /// `by_index` and `by_deadline` contain positions in `parts`. The last part in `by_index` has the lowest log index. The last part in
@@ -71,13 +71,13 @@ pub(super) struct Waiting {
     by_deadline: Vec<usize>,
 }
 
-impl Waiting {
+impl PendingParts {
     pub(super) fn new(parts: Vec<Part>) -> Self {
         let mut by_index: Vec<usize> = (0..parts.len()).collect();
         let mut by_deadline = by_index.clone();
         by_index.sort_by_key(|slot| Reverse(parts[*slot].at_least));
         by_deadline.sort_by_key(|slot| Reverse(parts[*slot].deadline));
-        Waiting { parts: parts.into_iter().map(Some).collect(), by_index, by_deadline }
+        PendingParts { parts: parts.into_iter().map(Some).collect(), by_index, by_deadline }
     }
 
     /// Returns the lowest log index that a part waits for.
@@ -146,7 +146,7 @@ mod tests {
         let now = Instant::now();
         let asked = [part(3, 9_000), part(1, 1_000), part(2, 9_000), part(7, 1_000), part(3, 5_000)];
         let [_, _, any] = parts(request(asked.into()), now).unwrap();
-        let mut waiting = Waiting::new(any);
+        let mut waiting = PendingParts::new(any);
         let firsts = |parts: Vec<Part>| parts.iter().map(|part| part.first).collect::<Vec<_>>();
         assert_eq!(firsts(waiting.take_ready(0)), []);
         assert_eq!(waiting.lowest_index(), Some(1));

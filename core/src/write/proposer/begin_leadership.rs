@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{CLONE_PAUSE, PAUSE, Proposer};
+use super::{CLONE_PAUSE, Proposer, RETRY_INTERVAL};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::Fence;
 use crate::planted::{self, Bug};
@@ -44,7 +44,7 @@ impl Proposer {
                         self.origin,
                         self.group,
                         self.replica.model(),
-                        self.replica.examiner(),
+                        self.replica.validator(),
                         term,
                         beginning,
                     ));
@@ -53,11 +53,11 @@ impl Proposer {
                     crate::sometimes!(
                         "a barrier comes before a quorum has answered the leader, and is proposed again"
                     );
-                    runtime::sleep(PAUSE).await;
+                    runtime::sleep(RETRY_INTERVAL).await;
                 }
                 Err(_) => {
                     // The leadership has ended or is about to end. Wait until `watch` reports this change.
-                    let _ = runtime::timeout(PAUSE, watch.changed()).await;
+                    let _ = runtime::timeout(RETRY_INTERVAL, watch.changed()).await;
                     return None;
                 }
             }

@@ -5,7 +5,7 @@
 //!
 //! 1. The proposer creates a new token and proposes the barrier.
 //! 2. The proposer waits until *this node* has applied the barrier. While applying the barrier, the replica copies the state for the
-//!    leader. The proposer continues with this copy ([`LeaderState`]), and continues log time ([`crate::raft::log_time_rules`]).
+//!    leader. The proposer continues with this copy ([`LeaderState`]), and continues log time ([`crate::raft::log_time::rules`]).
 //! 3. The proposer combines all queued proposals that may enter the log into one entry. The entry gets the token and the next position. The
 //!    proposer does not wait for the result of an entry before it makes the next entry.
 //! 4. The proposer drops the working state after a failure, a change of leadership, or a panic of a primary's service. Then the proposer
@@ -42,8 +42,8 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{joined, not_committed, unknown};
 use crate::ports::transport::{Outcome, Part, ProposeOpen, Role};
-use crate::raft::{Consensus, Leadership, LeadershipWatch, ProposeFailure, Proposed, STOPPED};
-use crate::replica::Applied;
+use crate::raft::{Consensus, Leadership, LeadershipWatch, ProposalHandle, ProposeFailure, STOPPED};
+use crate::replica::AppliedEntry;
 use crate::replica::Replica;
 use crate::session::Kept;
 use crate::write::forwarder::{End, forward_queued};
@@ -54,22 +54,22 @@ use crate::write::proposal::{Batch, Proposal};
 const TICK: Duration = Duration::from_millis(20);
 
 /// Pause before a barrier is proposed again, or before commands are forwarded again after a failure.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// If the `clone` of a primary's service has panicked, the primary tries again after this pause.
 const CLONE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Timeout for opening a stream to the leader.
-const OPENING: Duration = Duration::from_secs(1);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first commands of a new log wait for the log's version entry, but at most for this time. The commands wait this long only if a
 /// member does not answer.
-const FIRST_VERSION: Duration = Duration::from_secs(1);
+const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of entries in flight. When the maximum is reached, new proposals are collected into a larger entry.
 const IN_FLIGHT_MAX: usize = 4;
 
-const TOO_MUCH: &str = "the replies are too long for one message";
+const REPLIES_TOO_LONG: &str = "the replies are too long for one message";
 
 /// Creates unique tokens. This node never uses a token twice, not even after a restart or with a new data directory.
 pub(crate) struct Tokens {
@@ -140,7 +140,7 @@ impl Proposer {
         // case occurs after a cluster was restored from a backup of release 0.1.
         let is_alone = self.consensus.membership().members.len() == 1;
         let needs_version = working.is_new() || (is_alone && working.has_no_version());
-        let mut first_version = needs_version.then(|| Instant::now() + FIRST_VERSION);
+        let mut first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
         loop {
             let held = self.pause.is_paused();
             let may_propose = in_flight.len() < IN_FLIGHT_MAX && !held;
@@ -197,7 +197,7 @@ impl Proposer {
 
     /// Hands the plan's entry to consensus. If consensus has stopped, the callers get the outcome "not committed", and this function
     /// returns `None`.
-    async fn submit(&self, term: u64, mut plan: Plan) -> Option<(Plan, Option<Proposed>)> {
+    async fn submit(&self, term: u64, mut plan: Plan) -> Option<(Plan, Option<ProposalHandle>)> {
         let Some(entry) = plan.entry.take() else { return Some((plan, None)) };
         match self.consensus.propose(term, entry).await {
             Ok(proposed) => Some((plan, Some(proposed))),
@@ -255,14 +255,14 @@ impl Proposer {
                 }
             }
         };
-        match forward_queued(&endpoint, open, &self.queue, OPENING, changed).await {
+        match forward_queued(&endpoint, open, &self.queue, OPEN_TIMEOUT, changed).await {
             End::Told => {}
             End::Broken(error) => {
                 tracing::debug!(leader = leader.node, %error, "cannot forward commands to the leader");
                 self.peers.report_failure(leader);
-                runtime::sleep(PAUSE).await;
+                runtime::sleep(RETRY_INTERVAL).await;
             }
-            End::Refused => runtime::sleep(PAUSE).await,
+            End::Refused => runtime::sleep(RETRY_INTERVAL).await,
         }
     }
 }
@@ -274,8 +274,8 @@ fn leads(now: Leadership, term: u64) -> bool {
 /// Waits for the result of the plan's entry. The result is `None` if the plan has no entry.
 async fn outcome_of(
     plan: Plan,
-    proposed: Option<Proposed>,
-) -> (Plan, Option<Result<Applied, ProposeFailure>>) {
+    proposed: Option<ProposalHandle>,
+) -> (Plan, Option<Result<AppliedEntry, ProposeFailure>>) {
     let outcome = match proposed {
         Some(proposed) => Some(proposed.outcome().await),
         None => None,
@@ -286,7 +286,7 @@ async fn outcome_of(
 /// Waits in the background for the entries in flight, and tells their callers the outcomes. Called when the leader drops its working state.
 fn finish_in_background<F>(mut in_flight: FuturesOrdered<F>, replica: Arc<Replica>)
 where
-    F: Future<Output = (Plan, Option<Result<Applied, ProposeFailure>>)> + Send + 'static,
+    F: Future<Output = (Plan, Option<Result<AppliedEntry, ProposeFailure>>)> + Send + 'static,
 {
     if in_flight.is_empty() {
         return;
@@ -305,7 +305,7 @@ fn outcome_of_duplicate(number: Number, replica: &Replica, room: &mut usize) -> 
         Kept::Reply(index, replies) if replies.len() > MESSAGE_REPLY_BYTES_MAX => {
             Outcome::ReplyGone { index }
         }
-        Kept::Reply(_, replies) if replies.len() > *room => unknown(TOO_MUCH),
+        Kept::Reply(_, replies) if replies.len() > *room => unknown(REPLIES_TOO_LONG),
         Kept::Reply(index, replies) => {
             crate::sometimes!("a retry is answered with the reply that was kept");
             *room -= replies.len();
@@ -325,7 +325,7 @@ fn outcome_of_duplicate(number: Number, replica: &Replica, room: &mut usize) -> 
 }
 
 /// Tells the callers of a batch their outcomes. Returns `false` if the leader must start again with a new barrier.
-fn finish(plan: Plan, outcome: Option<Result<Applied, ProposeFailure>>, replica: &Replica) -> bool {
+fn finish(plan: Plan, outcome: Option<Result<AppliedEntry, ProposeFailure>>, replica: &Replica) -> bool {
     let applied = match outcome {
         None => None,
         Some(Ok(applied)) if applied.first_index.is_some() => Some(applied),
@@ -416,7 +416,7 @@ fn outcomes_of_records(
                 parts.push(Part { count: 1, outcome: Outcome::ReplyGone { index } });
             }
             Some(Part { count, outcome: Outcome::Unknown { .. } }) => *count += 1,
-            _ => parts.push(Part { count: 1, outcome: unknown(TOO_MUCH) }),
+            _ => parts.push(Part { count: 1, outcome: unknown(REPLIES_TOO_LONG) }),
         }
     }
     parts

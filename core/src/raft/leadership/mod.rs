@@ -1,5 +1,9 @@
 //! The current leader, and a watch for changes.
 
+pub(super) mod confirm;
+pub(super) mod followers;
+pub(super) mod former_lease;
+
 use futures_util::FutureExt;
 use openraft::ServerState;
 use openraft::alias::WatchReceiverOf;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::command::Command;
+use crate::client::command::Command;
 
 /// A ring of commands, ordered by sequence number. New commands get consecutive numbers, and their outcomes arrive in nearly the same
 /// order. If a command gets its outcome before an earlier command, the slot of the finished command becomes a hole.
@@ -66,8 +66,8 @@ impl InFlight {
 
     /// The commands in the order of their sequence numbers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &Command)> {
-        let numbered = (self.first..).zip(&self.slots);
-        numbered.filter_map(|(sequence, slot)| Some((sequence, slot.as_ref()?)))
+        let numbering = (self.first..).zip(&self.slots);
+        numbering.filter_map(|(sequence, slot)| Some((sequence, slot.as_ref()?)))
     }
 
     /// The commands in the order of their sequence numbers.

@@ -33,7 +33,7 @@ const CLOCK_MARGIN: u32 = 10;
 
 /// A lease that may still be valid. See the module documentation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FormerLease {
+pub(crate) struct FormerLease {
     leader: RaftId,
     ends: Instant,
 }
@@ -41,19 +41,19 @@ pub(super) struct FormerLease {
 impl FormerLease {
     /// Returns the lease that the node `local` may have given before it restarted. `vote` is the vote that the node has stored, and `now`
     /// is the time of the restart. Returns `None` if no such lease can still be valid.
-    pub(super) fn new(vote: Option<Vote>, local: RaftId, now: Instant, lease: Duration) -> Option<Self> {
+    pub(crate) fn new(vote: Option<Vote>, local: RaftId, now: Instant, lease: Duration) -> Option<Self> {
         let is_remembered = !planted::is(Bug::ForgetLease);
         let vote = vote.filter(|vote| vote.committed && vote.node != local && is_remembered)?;
         Some(FormerLease { leader: vote.node, ends: now + lease + lease / CLOCK_MARGIN })
     }
 
     /// Whether this node must still refuse to vote at the time `now`.
-    pub(super) fn forbids(&self, request: &VoteRequest, now: Instant) -> bool {
+    pub(crate) fn forbids(&self, request: &VoteRequest, now: Instant) -> bool {
         now < self.ends && request.vote.node != self.leader && !request.leadership_transfer
     }
 
     /// The time from `now` until the lease ends.
-    pub(super) fn remaining(&self, now: Instant) -> Duration {
+    pub(crate) fn remaining(&self, now: Instant) -> Duration {
         now.until(self.ends)
     }
 }

@@ -4,7 +4,7 @@
 //! apply:
 //!
 //! - Log time never goes back. While the cluster is available, log time runs as fast as real time, with an error of at most one part in
-//!   [`STEERING`].
+//!   [`SLEW_DIVISOR`].
 //! - The leader's monotonic clock drives log time. The leader also moves log time slowly towards its own wall clock. This correction never
 //!   exceeds the error bound above.
 //! - Followers learn log time from every append, including heartbeats. When a follower becomes the leader, it continues from the log time
@@ -12,7 +12,7 @@
 //! - After a restart of all voters, no voter knows log time. Then log time starts at the lower median of the voters' wall clocks.
 //! - Log time never starts earlier than the latest log time in the log.
 //!
-//! Times are nanoseconds since the Unix epoch. [`crate::raft::log_clock`] reads the clocks.
+//! Times are nanoseconds since the Unix epoch. [`crate::raft::log_time`] reads the clocks.
 
 use std::time::Duration;
 
@@ -20,24 +20,24 @@ use crate::ports::transport::ClockReading;
 
 /// Limits how much faster or slower log time may run than the leader's monotonic clock. The value 1000 allows a difference of one part in
 /// 1000, which is 3.6 s an hour.
-pub(crate) const STEERING: u64 = 1000;
+pub(crate) const SLEW_DIVISOR: u64 = 1000;
 
 /// One node's knowledge of log time. In all methods, the parameter `now` is the current value of the node's monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogTime {
     /// The term in which the node learned log time.
     term: u64,
-    known: Option<Known>,
+    known: Option<Anchor>,
 }
 
 /// Log time was `time` at the moment when the monotonic clock showed `at`.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct Anchor {
     at: Duration,
     time: u64,
 }
 
-impl Known {
+impl Anchor {
     fn passed(&self, now: Duration) -> u64 {
         u64::try_from(now.saturating_sub(self.at).as_nanos()).unwrap_or(u64::MAX)
     }
@@ -54,7 +54,7 @@ impl LogTime {
         // Messages of one leader may arrive out of order. A deposed leader may still send messages.
         let is_news = self.known.is_none_or(|known| known.time < time);
         if term > self.term || (term == self.term && is_news) {
-            *self = LogTime { term, known: Some(Known { at: now, time }) };
+            *self = LogTime { term, known: Some(Anchor { at: now, time }) };
         }
     }
 
@@ -69,7 +69,7 @@ impl LogTime {
     pub(crate) fn lead(&mut self, now: Duration, term: u64, least: u64) {
         if term >= self.term {
             let time = self.at(now).map_or(least, |time| time.max(least));
-            *self = LogTime { term, known: Some(Known { at: now, time }) };
+            *self = LogTime { term, known: Some(Anchor { at: now, time }) };
         }
     }
 
@@ -79,15 +79,15 @@ impl LogTime {
         let known = self.known.as_mut().filter(|_| self.term == term)?;
         let passed = known.passed(now);
         let unsteered = known.time.saturating_add(passed);
-        let bound = passed / STEERING;
+        let bound = passed / SLEW_DIVISOR;
         let time = wall.clamp(unsteered - bound, unsteered.saturating_add(bound));
-        *known = Known { at: now.max(known.at), time };
+        *known = Anchor { at: now.max(known.at), time };
         Some(time)
     }
 }
 
 /// Computes the first log time from the voters' clocks. Used by a leader that does not know log time. `None` if there are no readings.
-pub(crate) fn beginning(readings: &[ClockReading]) -> Option<u64> {
+pub(crate) fn initial_time(readings: &[ClockReading]) -> Option<u64> {
     let known = readings.iter().filter_map(|reading| reading.log_time_ns).max();
     known.or_else(|| lower_median(readings.iter().map(|reading| reading.wall_ns).collect()))
 }
@@ -166,7 +166,7 @@ mod tests {
             }
         }
 
-        fn carry_out(&mut self, step: Step) {
+        fn execute(&mut self, step: Step) {
             match step {
                 Step::Pass { millis } => {
                     for _ in 0..millis * MILLI / HEARTBEAT {
@@ -195,7 +195,7 @@ mod tests {
             cluster.heartbeat();
             for step in steps {
                 let (began, before) = (cluster.now, cluster.last);
-                cluster.carry_out(step);
+                cluster.execute(step);
                 let time = cluster.advance();
                 let (passed, gained) = (cluster.now - began, time.checked_sub(before).expect("log time goes back"));
                 // A new leader continues from the log time in the last message that it received. That time is too low by one network delay.
@@ -253,7 +253,7 @@ mod tests {
                 wall_ns: *wall_ns,
                 log_time_ns: *log_time_ns,
             };
-            beginning(&clocks.iter().map(reading).collect::<Vec<_>>())
+            initial_time(&clocks.iter().map(reading).collect::<Vec<_>>())
         };
         assert_eq!(begins(&[(1, None), (1000, None), (1001, None)]), Some(1000));
         assert_eq!(begins(&[(1001, None), (5000, None), (1000, None)]), Some(1001));

@@ -20,21 +20,21 @@ use crate::ports::transport::Acknowledged;
 /// trust a lease that had already expired. The leader could also answer a new read too early, because the reply to an older request seemed
 /// to confirm the read. The simulator found this bug.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Followers {
+pub(crate) struct Followers {
     all: Arc<Mutex<BTreeMap<RaftId, Arc<Follower>>>>,
     /// Wakes the waiting reads whenever a follower replies.
     answered: Arc<Notify>,
 }
 
 impl Followers {
-    pub(super) fn get(&self, id: RaftId) -> Arc<Follower> {
+    pub(crate) fn get(&self, id: RaftId) -> Arc<Follower> {
         let make = || Arc::new(Follower { notify: self.answered.clone(), ..Follower::default() });
         lock(&self.all).entry(id).or_insert_with(make).clone()
     }
 
     /// Whether the voters have confirmed that the node `own` leads in `term`. For this, a majority of each set of voters must have answered
     /// a recent request. `counts` gets the time at which the leader sent a request, and returns whether this request is recent.
-    pub(super) fn confirm(
+    pub(crate) fn confirm(
         &self,
         voters: &[BTreeSet<RaftId>],
         own: RaftId,
@@ -51,14 +51,14 @@ impl Followers {
 
     /// Returns a future that completes at the next reply of any follower. The reply may arrive at any time after this call, even before the
     /// caller awaits the future.
-    pub(super) fn answered(&self) -> Notified<'_> {
+    pub(crate) fn answered(&self) -> Notified<'_> {
         self.answered.notified()
     }
 }
 
 /// One follower.
 #[derive(Debug, Default)]
-pub(super) struct Follower {
+pub(crate) struct Follower {
     /// Whether an append to this follower has failed since its last reply.
     suspect: AtomicBool,
     /// The last entry that this follower has acknowledged, and the leader's term at that time.
@@ -70,17 +70,17 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn is_suspect(&self) -> bool {
+    pub(crate) fn is_suspect(&self) -> bool {
         self.suspect.load(Ordering::Relaxed)
     }
 
-    pub(super) fn suspect(&self, suspect: bool) {
+    pub(crate) fn suspect(&self, suspect: bool) {
         self.suspect.store(suspect, Ordering::Relaxed);
     }
 
     /// Called when this follower has answered a request. The leader of `term` sent the request at the time `sent`. The answer shows that
     /// the follower accepts this leader.
-    pub(super) fn answer(&self, term: u64, sent: Instant) {
+    pub(crate) fn answer(&self, term: u64, sent: Instant) {
         let mut answered = lock(&self.answered);
         if answered.is_none_or(|before| before < (term, sent)) {
             *answered = Some((term, sent));
@@ -90,7 +90,7 @@ impl Follower {
     }
 
     /// Called when this follower has acknowledged the entry `last` to the leader of `term`.
-    pub(super) fn acknowledge(&self, term: u64, last: EntryId) {
+    pub(crate) fn acknowledge(&self, term: u64, last: EntryId) {
         let mut acknowledged = lock(&self.acknowledged);
         if acknowledged.is_none_or(|before| (before.term, before.last) < (term, last)) {
             *acknowledged = Some(Acknowledged { term, last });
@@ -98,7 +98,7 @@ impl Follower {
     }
 
     /// The last entry that this follower has acknowledged to the leader of `term`.
-    pub(super) fn acknowledged(&self, term: u64) -> Option<EntryId> {
+    pub(crate) fn acknowledged(&self, term: u64) -> Option<EntryId> {
         let acknowledged = *lock(&self.acknowledged);
         acknowledged.filter(|acknowledged| acknowledged.term == term).map(|acknowledged| acknowledged.last)
     }

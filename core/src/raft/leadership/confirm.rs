@@ -3,10 +3,10 @@
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
 
-use super::consensus::{Consensus, STOPPED};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
+use crate::raft::consensus::{Consensus, STOPPED};
 
 impl Consensus {
     /// Makes sure that this node still leads. Returns the raft index that a replica must have applied before it answers a
@@ -25,7 +25,7 @@ impl Consensus {
             Confirm::Lease => ReadPolicy::LeaseRead,
         };
         match self.raft().get_read_log_id(policy).await {
-            Ok(_) if !self.is_followed(confirm, begun, term).await => {
+            Ok(_) if !self.is_confirmed_by_quorum(confirm, begun, term).await => {
                 Err("no majority has confirmed that this node still leads".to_owned())
             }
             Ok((read, _)) => {
@@ -42,12 +42,12 @@ impl Consensus {
     }
 
     /// Whether a majority has confirmed that this node leads in `term`. openraft itself may confirm a read too early
-    /// ([`Followers`](super::follower::Followers)).
+    /// ([`Followers`](super::followers::Followers)).
     ///
     /// - For a quorum read, this function waits until a majority has answered messages that this node sent after `begun`.
     /// - For a lease read, this function does not wait. A majority must already have answered messages that this node sent at most one
     ///   lease length ago.
-    async fn is_followed(&self, confirm: Confirm, begun: Instant, term: u64) -> bool {
+    async fn is_confirmed_by_quorum(&self, confirm: Confirm, begun: Instant, term: u64) -> bool {
         if planted::is(Bug::CountEarlyAnswers) {
             return true;
         }

@@ -19,9 +19,9 @@ use bytes::BytesMut;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
-use super::query::{Failure, PendingQuery};
-use super::{GRACE, Nodes, millis};
+use super::{Failure, PendingQuery};
 use crate::client::queue::{Queue, Queued};
+use crate::client::{GRACE, Nodes, millis};
 use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
 use crate::ports::limits::REQUEST_QUERIES_MAX;
@@ -33,16 +33,16 @@ use crate::ports::transport::{
 };
 
 /// Timeout for connecting to a node and opening a stream.
-const OPENING: Duration = Duration::from_secs(1);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Interval between two checks for callers whose deadline has passed.
 const TICK: Duration = Duration::from_millis(20);
 
 /// Maximum time without a reply to a message. After this time, the client asks another node. A node that is still working on a message
-/// sends a heartbeat every [`crate::read::query_server::SIGN`], which is less than this time.
+/// sends a heartbeat every [`crate::read::query_server::HEARTBEAT_INTERVAL`], which is less than this time.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum number of recent messages that wait for their first answer. When this limit is reached, new queries stay in the queue. The next
@@ -62,21 +62,21 @@ const MESSAGE_QUERIES_MAX: usize = REQUEST_QUERIES_MAX as usize;
 
 /// If the deadlines of several queries are at most this far apart, the queries share one timeout. The shared timeout ends at the latest of
 /// these deadlines. This value must be less than [`GRACE`], the time that a caller waits after its deadline.
-const SPREAD: Duration = Duration::from_millis(20);
+const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(20);
 
 /// State of the task that sends queries.
-pub(super) struct QuerySender {
+pub(in crate::client) struct QuerySender {
     waiting: Arc<Queue<PendingQuery>>,
     nodes: Arc<Nodes>,
 }
 
 impl QuerySender {
-    pub(super) fn new(waiting: Arc<Queue<PendingQuery>>, nodes: Arc<Nodes>) -> Self {
+    pub(in crate::client) fn new(waiting: Arc<Queue<PendingQuery>>, nodes: Arc<Nodes>) -> Self {
         QuerySender { waiting, nodes }
     }
 
     /// Runs until the client is closed.
-    pub(super) async fn run(self) {
+    pub(in crate::client) async fn run(self) {
         loop {
             self.waiting.wait_or_closed().await;
             if self.waiting.is_closed() {
@@ -114,7 +114,7 @@ impl QuerySender {
                 }
             };
             if pause {
-                runtime::sleep(PAUSE).await;
+                runtime::sleep(RETRY_INTERVAL).await;
             }
             self.waiting.expire();
         }
@@ -128,7 +128,7 @@ impl QuerySender {
         let (requests, outgoing) = outgoing();
         let opening =
             endpoint.query(QueryOpen { cluster: self.nodes.cluster, group: self.nodes.group }, outgoing);
-        let mut opening = pin!(runtime::timeout(OPENING, opening));
+        let mut opening = pin!(runtime::timeout(OPEN_TIMEOUT, opening));
         loop {
             tokio::select! {
                 biased;
@@ -177,7 +177,7 @@ struct Message {
     bytes: usize,
     sent: Instant,
     /// Time of the node's last reply about this message.
-    heard: Instant,
+    last_reply: Instant,
     /// Whether the node has answered a part of the message.
     is_begun: bool,
     /// The earliest deadline of the message's queries. The query with this deadline may already have its answer.
@@ -251,7 +251,7 @@ impl Stream {
         self.next_id += 1;
         let request = QueryRequest { id, parts: parts(&queries, now), batch: batch.freeze() };
         let (left, queries) = (queries.len(), queries.into_iter().map(Some).collect());
-        let message = Message { queries, left, bytes, sent: now, heard: now, is_begun: false, deadline };
+        let message = Message { queries, left, bytes, sent: now, last_reply: now, is_begun: false, deadline };
         self.bytes += bytes;
         self.messages.insert(id, message);
         // If the stream has ended, `send` fails. The error can be ignored, because `replies` reports the end of the stream, too.
@@ -261,7 +261,7 @@ impl Stream {
     /// Handles a reply of the node.
     fn take(&mut self, reply: QueryReply) -> Result<(), End> {
         let Some(message) = self.messages.get_mut(&reply.id) else { return Ok(()) };
-        message.heard = Instant::now();
+        message.last_reply = Instant::now();
         let mut failed = Vec::new();
         for answers in reply.answers {
             message.is_begun = true;
@@ -299,7 +299,7 @@ impl Stream {
             *bytes -= if stays { 0 } else { message.bytes };
             stays
         });
-        if self.messages.values().any(|message| message.heard.until(now) > SILENCE_MAX) {
+        if self.messages.values().any(|message| message.last_reply.until(now) > SILENCE_MAX) {
             crate::sometimes!("a node gives no sign, and its queries are asked elsewhere");
             late.into_iter().for_each(PendingQuery::expire);
             return Err(self.give_up("the node does not answer"));
@@ -412,7 +412,7 @@ fn parts(queries: &[PendingQuery], now: Instant) -> Vec<QueryPart> {
     let alike = |a: &PendingQuery, b: &PendingQuery| {
         a.freshness == b.freshness
             && grouping_index(a) == grouping_index(b)
-            && a.deadline.until(b.deadline) <= SPREAD
+            && a.deadline.until(b.deadline) <= DEADLINE_SPREAD_MAX
     };
     let mut parts = Vec::new();
     let mut rest = queries;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::copy_for_leader::begin;
-use super::replies::{Collected, session_time};
+use super::replies::{ReplyCollector, session_time};
 use super::{AppliedState, give_up, halt, lock};
 use crate::error::Stopped;
 use crate::format::codec::{Bincode, Codec, CodecError};
@@ -27,7 +27,7 @@ use crate::session::{Opening, SessionTable, WhenFull};
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedEntry {
     /// The log index of the entry's first record. An entry with session openings or versions has no records. For such an entry, this is the
     /// log index that the next record will get. `None` for all other kinds of entries, and for entries that are not valid (see
     /// [`crate::format::fence`]).
@@ -44,7 +44,7 @@ const JOB_TIME: Duration = Duration::from_millis(2);
 const JOB_STEPS_MAX: u32 = if cfg!(madsim) { 8 } else { 1_000_000 };
 
 /// A committed entry.
-pub(crate) struct Committed {
+pub(crate) struct CommittedEntry {
     pub(crate) entry: Entry,
     /// Whether a caller on this node waits for the replies.
     pub(crate) is_awaited: bool,
@@ -52,13 +52,13 @@ pub(crate) struct Committed {
 
 /// Committed entries that are not applied yet. Applying them takes one or more jobs.
 pub(super) struct Backlog {
-    entries: std::vec::IntoIter<Committed>,
+    entries: std::vec::IntoIter<CommittedEntry>,
     /// The entry that the previous job has applied only partly.
     begun: Option<Step>,
 }
 
 impl Backlog {
-    pub(super) fn new(entries: Vec<Committed>) -> Self {
+    pub(super) fn new(entries: Vec<CommittedEntry>) -> Self {
         Backlog { entries: entries.into_iter(), begun: None }
     }
 
@@ -72,7 +72,11 @@ impl Backlog {
     }
 
     /// Applies entries until the job's time is over. Returns the results of the entries that are complete.
-    pub(super) fn apply_some(&mut self, applying: &AppliedState, machine: &mut dyn Machine) -> Vec<Applied> {
+    pub(super) fn apply_some(
+        &mut self,
+        applying: &AppliedState,
+        machine: &mut dyn Machine,
+    ) -> Vec<AppliedEntry> {
         let mut job = Job { until: Instant::now() + JOB_TIME, steps: 0 };
         let mut applied = Vec::new();
         while !job.is_over() {
@@ -111,7 +115,7 @@ struct Step {
     after: FenceState,
     /// The versions for the records of this entry and for later entries.
     version_entry: VersionEntry,
-    /// The value for [`Applied::first_index`].
+    /// The value for [`AppliedEntry::first_index`].
     reply_index: Option<u64>,
     /// Whether the entry is valid and has records. If `false`, [`Step::begin`] has already applied the whole entry.
     has_records: bool,
@@ -119,13 +123,13 @@ struct Step {
     offset: usize,
     /// The log index of the next record.
     next: u64,
-    replies: Collected,
+    replies: ReplyCollector,
 }
 
 impl Step {
     /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry.
-    fn begin(applying: &AppliedState, machine: &dyn Machine, committed: Committed) -> Step {
-        let Committed { entry, is_awaited } = committed;
+    fn begin(applying: &AppliedState, machine: &dyn Machine, committed: CommittedEntry) -> Step {
+        let CommittedEntry { entry, is_awaited } = committed;
         let (last, before, mut version_entry) = {
             let position = lock(&applying.position);
             (position.last, position.numbering, position.version_entry)
@@ -146,7 +150,7 @@ impl Step {
             header.first_index
         );
         let when_full = WhenFull::of(version_entry.versions.library);
-        let mut replies = Collected::new(is_awaited, when_full);
+        let mut replies = ReplyCollector::new(is_awaited, when_full);
         let mut reply_index = first_index;
         let mut has_records = false;
         match header.kind {
@@ -226,7 +230,7 @@ impl Step {
     }
 
     /// Moves the position to the end of the entry.
-    fn finish(self, applying: &AppliedState) -> Applied {
+    fn finish(self, applying: &AppliedState) -> AppliedEntry {
         let Step { entry, after, version_entry, reply_index, replies, .. } = self;
         let membership = Membership::of(&entry);
         let mut position = lock(&applying.position);
@@ -238,7 +242,7 @@ impl Step {
         position.numbering = after;
         position.version_entry = version_entry;
         drop(position);
-        Applied { first_index: reply_index, replies: replies.finish() }
+        AppliedEntry { first_index: reply_index, replies: replies.finish() }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Queries. The client asks one node after the other, until a node answers or the deadline passes.
 //!
-//! One task sends all queries of a client and watches their deadlines ([`super::query_sender`]). So a query needs no timer of its own.
+//! One task sends all queries of a client and watches their deadlines ([`sender`]). So a query needs no timer of its own.
+
+pub(super) mod sender;
 
 use std::sync::Arc;
 
@@ -59,7 +61,7 @@ impl<S: Service> Client<S> {
             let reason = "the node or the client's runtime ended while the query was in flight";
             Err(QueryError::Unavailable { reason: reason.to_owned(), applied: None })
         })?;
-        self.see(index);
+        self.observe(index);
         let answer = Bincode::decode(&answer).map_err(|e| disagree(e.to_string()))?;
         Ok(Answered { index, answer })
     }
@@ -129,7 +131,7 @@ impl Queued for PendingQuery {
         self.deadline
     }
 
-    fn goes_with(&self, _: &Self) -> bool {
+    fn can_batch_with(&self, _: &Self) -> bool {
         true
     }
 

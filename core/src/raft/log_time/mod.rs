@@ -1,4 +1,6 @@
-//! Reads this node's clocks, and computes log time from them. The rules are in [`crate::raft::log_time_rules`].
+//! Reads this node's clocks, and computes log time from them. The rules are in [`crate::raft::log_time::rules`].
+
+pub(crate) mod rules;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +13,7 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::ClockReading;
-use crate::raft::log_time_rules::{LogTime, beginning};
+use crate::raft::log_time::rules::{LogTime, initial_time};
 
 /// If the wall clock and log time differ by more than this limit, the node warns.
 const TOLERANCE: Duration = Duration::from_secs(1);
@@ -20,10 +22,10 @@ const TOLERANCE: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Timeout for asking the leader for log time.
-const ASKED_BACK: Duration = Duration::from_secs(1);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// If too few voters have answered, the leader asks them again after this pause.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The clocks and the log time of this node. See the module documentation.
 pub(crate) struct LogClock {
@@ -92,7 +94,7 @@ impl LogClock {
         }
         let (clock, peers) = (self.clone(), peers.clone());
         runtime::spawn(async move {
-            let status = peers.status(leader, &Membership::default(), ASKED_BACK).await;
+            let status = peers.status(leader, &Membership::default(), VERIFY_TIMEOUT).await;
             let reading = status.filter(|status| status.term == term).and_then(|status| status.clock);
             if let Some(time) = reading.and_then(|reading| reading.log_time_ns) {
                 crate::sometimes!("a node asks the leader whether log time is really that far ahead");
@@ -133,7 +135,7 @@ impl LogClock {
                 readings.iter().all(|reading| reading.log_time_ns.is_none()),
                 "no voter knows log time, which begins at the median of their clocks"
             );
-            begins = begins.max(beginning(&readings).unwrap_or(0));
+            begins = begins.max(initial_time(&readings).unwrap_or(0));
         }
         self.state().log_time.lead(self.monotonic(), term, begins);
     }
@@ -150,7 +152,7 @@ impl LogClock {
                 let own = self.reading();
                 return answers.into_iter().filter_map(|status| status.clock).chain([own]).collect();
             }
-            runtime::sleep(PAUSE).await;
+            runtime::sleep(RETRY_INTERVAL).await;
         }
     }
 

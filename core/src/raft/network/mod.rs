@@ -44,10 +44,10 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use appends::{Opened, Sent, to_append_request};
+use appends::{AppendStream, SentAppends, to_append_request};
 
-use super::follower::{Follower, Followers};
-use super::log::Durable;
+use super::leadership::followers::{Follower, Followers};
+use super::log::LastDurable;
 use super::machine::{MachineAdapter, SnapshotHandle};
 use super::terms;
 use super::types::{MemberNode, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
@@ -60,7 +60,7 @@ use crate::ports::transport::{
     AppendReply, AppendRequest, Endpoint, Replies, Sending, SnapshotChunk, SnapshotOffer, SnapshotReply,
     TransferRequest, TransportError, VoteReply, VoteRequest,
 };
-use crate::raft::log_clock::LogClock;
+use crate::raft::log_time::LogClock;
 
 /// Maximum number of bytes of a snapshot file in one message. The simulator uses small messages, so that even a small state needs several
 /// messages.
@@ -69,21 +69,21 @@ const CHUNK_BYTES: usize = if cfg!(madsim) { 1 << 10 } else { 1 << 20 };
 /// Maximum number of chunks in flight. With this maximum, a transfer needs only a few megabytes of memory, even if the snapshot is large.
 const CHUNKS_AHEAD: usize = 4;
 
-/// Pause before the first retry to open a stream. The pause doubles with each failure, up to [`REOPEN_MOST`].
+/// Pause before the first retry to open a stream. The pause doubles with each failure, up to [`BACKOFF_MAX`].
 ///
 /// openraft itself pauses only after an open stream has failed. If a peer is down, no stream can be opened, and openraft would retry
 /// without any pause.
-const REOPEN_LEAST: Duration = Duration::from_millis(20);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
 
 /// Longest pause before a retry. When a peer has come back, the leader sends entries to it again within this time.
-const REOPEN_MOST: Duration = Duration::from_millis(320);
+const BACKOFF_MAX: Duration = Duration::from_millis(320);
 
 /// Creates connections to peers.
 pub(crate) struct Network {
     peers: Arc<Peers>,
     machine: MachineAdapter,
     clock: Arc<LogClock>,
-    durable: Durable,
+    durable: LastDurable,
     stall: Duration,
     followers: Followers,
 }
@@ -93,7 +93,7 @@ impl Network {
         peers: Arc<Peers>,
         machine: MachineAdapter,
         clock: Arc<LogClock>,
-        durable: Durable,
+        durable: LastDurable,
         stall: Duration,
         followers: Followers,
     ) -> Self {
@@ -106,7 +106,7 @@ pub(crate) struct Connection {
     peers: Arc<Peers>,
     machine: MachineAdapter,
     clock: Arc<LogClock>,
-    durable: Durable,
+    durable: LastDurable,
     target: RaftId,
     /// The peer's address in the membership at the time when this connection was created.
     recorded: String,
@@ -239,11 +239,11 @@ impl Connection {
     }
 
     /// Opens an append stream for openraft's requests.
-    async fn stream<S>(&self, input: S) -> Result<Opened, RPCError<Types>>
+    async fn stream<S>(&self, input: S) -> Result<AppendStream, RPCError<Types>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let sent = Arc::new(Sent::default());
+        let sent = Arc::new(SentAppends::default());
         let (counter, last, follower) = (sent.clone(), sent.clone(), self.follower.clone());
         let (clock, durable) = (self.clock.clone(), self.durable.clone());
         // After the last request, this node waits until the peer ends the reply stream. This wait needs a timeout, too. So the end of the
@@ -265,14 +265,14 @@ impl Connection {
             .chain(end)
             .boxed();
         let replies = self.open(requests).await?;
-        Ok(Opened { replies, sent })
+        Ok(AppendStream { replies, sent })
     }
 
     /// Pauses if the last stream could not be opened.
     async fn wait_to_reopen(&self) {
         if let Some(doublings) = self.unopened.and_then(|unopened| unopened.checked_sub(1)) {
             crate::sometimes!("a stream of appends that could not be opened is tried again after a while");
-            runtime::sleep((REOPEN_LEAST * (1 << doublings.min(8))).min(REOPEN_MOST)).await;
+            runtime::sleep((BACKOFF_MIN * (1 << doublings.min(8))).min(BACKOFF_MAX)).await;
         }
     }
 
