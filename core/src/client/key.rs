@@ -7,6 +7,7 @@ use super::{Client, Committed, encode, millis, read_opened};
 use crate::error::ProposeError;
 use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::runtime::Instant;
+use crate::ports::runtime::lock;
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::service::Service;
 use crate::session::{KEY_BYTES_MAX, Opened, Opening, Order};
@@ -138,6 +139,6 @@ impl<S: Service> Client<S> {
     }
 
     fn names(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u64>> {
-        self.core.shared.names.lock().expect("no code panics while it holds this lock")
+        lock(&self.core.shared.names)
     }
 }

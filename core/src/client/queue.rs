@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::ports::runtime::Instant;
+use crate::ports::runtime::lock;
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::not_committed;
 
@@ -85,7 +86,7 @@ impl<T> Default for Queue<T> {
 
 impl<T: Queued> Queue<T> {
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().expect("no code panics while it holds this lock")
+        lock(&self.state)
     }
 
     /// Adds an item. Refuses the item at once if the queue is full or closed.

@@ -18,6 +18,7 @@ use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
+use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, Following, MembershipVersion, Replies, Role, Standing,
@@ -63,7 +64,7 @@ pub(super) struct ChangePermit<'a>(&'a Changer);
 
 impl Drop for ChangePermit<'_> {
     fn drop(&mut self) {
-        *self.0.current_change.lock().expect("no code panics while it holds this lock") = None;
+        *lock(&self.0.current_change) = None;
     }
 }
 
@@ -130,7 +131,7 @@ impl Changer {
     }
 
     pub(super) fn acquire_permit(&self, change: &str) -> Result<ChangePermit<'_>, Refusal> {
-        let mut current_change = self.current_change.lock().expect("no code panics while it holds this lock");
+        let mut current_change = lock(&self.current_change);
         if let Some(other) = &*current_change {
             crate::sometimes!("a second change of the members is refused");
             if other == UPGRADE_DESCRIPTION {
@@ -146,7 +147,7 @@ impl Changer {
 
     /// Whether no change is in progress on this node.
     pub(super) fn is_idle(&self) -> bool {
-        self.current_change.lock().expect("no code panics while it holds this lock").is_none()
+        lock(&self.current_change).is_none()
     }
 
     async fn execute(

@@ -10,6 +10,7 @@ use super::changer::Changer;
 use crate::format::identity::Membership;
 use crate::format::versions::{Versions, unsupported_reason};
 use crate::planted::{self, Bug};
+use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Refusal;
@@ -36,16 +37,14 @@ pub(crate) struct VersionUpgrade {
 
 impl VersionUpgrade {
     fn ask(&self, versions: Option<Versions>) {
-        *self.versions.lock().expect("no code panics while it holds this lock") = versions;
+        *lock(&self.versions) = versions;
         self.changed.notify_one();
     }
 
     /// Waits until somebody requests a version entry, and takes the request.
     pub(crate) async fn asked(&self) -> Versions {
         loop {
-            if let Some(versions) =
-                self.versions.lock().expect("no code panics while it holds this lock").take()
-            {
+            if let Some(versions) = lock(&self.versions).take() {
                 return versions;
             }
             self.changed.notified().await;

@@ -21,6 +21,7 @@ use futures_util::future::{BoxFuture, Shared};
 use crate::peers::metadata::NodeMetadata;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
+use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::raft::Consensus;
@@ -73,7 +74,7 @@ struct State {
 impl Tasks {
     /// Adds a task that ends with the others. If the other tasks have already ended, aborts the new task at once.
     pub(crate) fn add(&self, task: Task) {
-        let mut state = self.0.lock().expect("no code panics while it holds this lock");
+        let mut state = lock(&self.0);
         if state.has_ended {
             task.abort();
         } else {
@@ -83,7 +84,7 @@ impl Tasks {
 
     /// Aborts all tasks. Returns the tasks, so that the caller can wait until they have ended.
     pub(crate) fn abort(&self) -> Vec<Task> {
-        let mut state = self.0.lock().expect("no code panics while it holds this lock");
+        let mut state = lock(&self.0);
         state.has_ended = true;
         state.tasks.iter().for_each(Task::abort);
         std::mem::take(&mut state.tasks)

@@ -15,6 +15,7 @@ use crate::members::changer::Changer;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
 use crate::node::formation::Formation;
 use crate::peers::Peers;
+use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Role;
 use crate::raft::Consensus;
@@ -34,11 +35,11 @@ impl Default for LeaderContact {
 impl LeaderContact {
     /// Records that a message from a leader has just arrived.
     pub(crate) fn now(&self) {
-        *self.0.lock().expect("no code panics while it holds this lock") = Instant::now();
+        *lock(&self.0) = Instant::now();
     }
 
     fn silence(&self) -> Duration {
-        self.0.lock().expect("no code panics while it holds this lock").until(Instant::now())
+        lock(&self.0).until(Instant::now())
     }
 }
 

@@ -18,6 +18,7 @@ use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::metadata_store::Run;
 use crate::ports::runtime;
+use crate::ports::runtime::lock;
 use crate::ports::transport::{Endpoint, Hello, HelloReply, Route, Sending, Status, Transport};
 use crate::service::Model;
 
@@ -67,11 +68,11 @@ impl Peers {
     }
 
     fn book(&self) -> MutexGuard<'_, AddressBook> {
-        self.book.lock().expect("no code panics while it holds this lock")
+        lock(&self.book)
     }
 
     fn endpoints(&self) -> MutexGuard<'_, BTreeMap<String, Arc<dyn Endpoint>>> {
-        self.endpoints.lock().expect("no code panics while it holds this lock")
+        lock(&self.endpoints)
     }
 
     /// This node.

@@ -12,6 +12,7 @@ use super::types::{Types, to_log_id, to_raft_meta, to_stored_membership};
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
+use crate::ports::runtime::lock;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
 use crate::replica::{CommittedEntry, Replica};
 
@@ -83,7 +84,7 @@ impl MachineAdapter {
     /// The snapshot that openraft gets the next time it asks for a new snapshot. It must be a snapshot that this replica has written
     /// itself. The newest snapshot file may be a different one: a leader may have sent it, and the replica may not have restored it yet.
     pub(super) fn written(&self) -> MutexGuard<'_, Option<SnapshotHandle>> {
-        self.written.lock().expect("no code panics while it holds this lock")
+        lock(&self.written)
     }
 
     /// A planted bug: changes the snapshot's metadata, so that the snapshot seems to end one entry earlier than it does.

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Consensus;
@@ -41,16 +42,13 @@ impl ReadRounds {
     /// acknowledged before this call.
     pub(crate) async fn read_index(&self, deadline: Instant) -> Result<u64, String> {
         let (found, raft_index) = oneshot::channel();
-        self.waiting
-            .lock()
-            .expect("no code panics while it holds this lock")
-            .push(PendingRead { deadline, found });
+        lock(&self.waiting).push(PendingRead { deadline, found });
         self.arrived.notify_one();
         raft_index.await.unwrap_or_else(|_| Err("the node has stopped".to_owned()))
     }
 
     fn take(&self) -> Vec<PendingRead> {
-        std::mem::take(&mut *self.waiting.lock().expect("no code panics while it holds this lock"))
+        std::mem::take(&mut *lock(&self.waiting))
     }
 
     /// Runs one round after another, and never returns. `ask` runs one round and returns the read index, or an error. If a round takes

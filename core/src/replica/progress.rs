@@ -5,6 +5,8 @@ use std::sync::Mutex;
 
 use tokio::sync::oneshot;
 
+use crate::ports::runtime::lock;
+
 /// A number that only grows, and the tasks that wait until this number reaches their target. Tasks with a lower target are woken first.
 /// Tasks with the same target are woken in order of arrival.
 #[derive(Debug, Default)]
@@ -21,7 +23,7 @@ impl Progress {
     /// Sets the progress to `index`, unless the progress is already higher. Wakes the tasks whose target is reached.
     pub(crate) fn reach(&self, index: u64) {
         let woken = {
-            let mut state = self.0.lock().expect("no code panics while it holds this lock");
+            let mut state = lock(&self.0);
             state.reached = state.reached.max(index + 1);
             let reached = state.reached;
             let later = state.waiters.split_off(&reached);
@@ -39,7 +41,7 @@ impl Progress {
         // already closed.
         let _forget = ForgetOnDrop { progress: self, index };
         let reached = {
-            let mut state = self.0.lock().expect("no code panics while it holds this lock");
+            let mut state = lock(&self.0);
             if state.reached > index {
                 return;
             }
@@ -56,7 +58,7 @@ impl Progress {
     /// Removes the waiters for `index` whose tasks have stopped waiting. If `index` is never reached, these waiters would otherwise stay
     /// in memory.
     fn forget(&self, index: u64) {
-        let mut state = self.0.lock().expect("no code panics while it holds this lock");
+        let mut state = lock(&self.0);
         if let Some(waiters) = state.waiters.get_mut(&index) {
             waiters.retain(|waiter| !waiter.is_closed());
             if waiters.is_empty() {

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::Stopped;
+use crate::ports::runtime::lock;
 
 /// Stores the first reason, and sends it to all tasks that wait for it.
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ impl Stop {
     /// Stops the node for this reason. Later reasons are only logged.
     pub(crate) fn set(&self, reason: Stopped) {
         let waiters = {
-            let mut state = self.0.lock().expect("no code panics while it holds this lock");
+            let mut state = lock(&self.0);
             if let Some(first) = &state.reason {
                 tracing::debug!(%first, also = %reason, "the node has stopped already; ignoring another reason");
                 return;
@@ -38,13 +39,13 @@ impl Stop {
 
     /// The reason, or `None` if the node has not stopped.
     pub(crate) fn get(&self) -> Option<Stopped> {
-        self.0.lock().expect("no code panics while it holds this lock").reason.clone()
+        lock(&self.0).reason.clone()
     }
 
     /// Waits until the node stops, and returns the reason.
     pub(crate) async fn wait(&self) -> Stopped {
         let receiver = {
-            let mut state = self.0.lock().expect("no code panics while it holds this lock");
+            let mut state = lock(&self.0);
             if let Some(reason) = &state.reason {
                 return reason.clone();
             }

@@ -3,23 +3,19 @@
 //! If the stream ends, the outcome of all unanswered proposals is unknown. The forwarder does not change the leader's replies, and never
 //! retries a refused proposal. Only the client can retry its commands in the right order.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use tokio::sync::mpsc;
 
 use crate::client::queue::Queue;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::calls::{no_answer, open_stream};
 use crate::ports::transport::outcome::{not_committed, unknown};
-use crate::ports::transport::{
-    Endpoint, Outcome, ProposeOpen, ProposeReply, ProposeRequest, Replies, TransportError,
-};
+use crate::ports::transport::request_stream::{RequestStream, no_answer};
+use crate::ports::transport::{Endpoint, Outcome, ProposeOpen, ProposeReply, ProposeRequest, TransportError};
 use crate::write::proposal::{Batch, Proposal};
 
 /// Interval at which a forwarder checks for timeouts.
@@ -35,7 +31,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) enum End {
     /// The future `until` has completed. A background task still waits for the batches in flight.
-    Told,
+    Interrupted,
     /// The stream could not be opened, the stream broke, or the leader gave no answer in time.
     Broken(TransportError),
     /// The leader refused a proposal. The client may send it again.
@@ -47,7 +43,7 @@ pub(crate) async fn forward_queued(
     endpoint: &Arc<dyn Endpoint>,
     open: ProposeOpen,
     queue: &Arc<Queue<Proposal>>,
-    opening: Duration,
+    open_timeout: Duration,
     until: impl Future<Output = ()>,
 ) -> End {
     let mut until = pin!(until);
@@ -55,27 +51,20 @@ pub(crate) async fn forward_queued(
         biased;
         // If the leader has failed, the attempt to open a stream may end only after a long timeout. If the nodes elect a new leader before
         // this timeout, `until` completes and stops the attempt.
-        () = &mut until => return End::Told,
-        opened = open_stream(endpoint, open, opening) => opened,
+        () = &mut until => return End::Interrupted,
+        opened = RequestStream::open(open_timeout, |requests| endpoint.propose(open, requests)) => opened,
     };
-    let (requests, replies) = match opened {
+    let stream = match opened {
         Ok(stream) => stream,
         Err(error) => return End::Broken(error),
     };
-    let mut forwarder = Forwarder {
-        queue: queue.clone(),
-        requests,
-        replies,
-        in_flight: BTreeMap::new(),
-        next_id: 0,
-        last_reply: Instant::now(),
-    };
+    let mut forwarder = Forwarder { queue: queue.clone(), stream, last_reply: Instant::now() };
     let end = forwarder.run(until).await;
     match end {
         End::Broken(ref error) => {
             let reason =
                 format!("the connection to the leader broke while the command was in flight: {error}");
-            for batch in std::mem::take(&mut forwarder.in_flight).into_values() {
+            for batch in std::mem::take(&mut forwarder.stream.in_flight).into_values() {
                 crate::sometimes!("the way to the leader breaks under a forwarded command");
                 batch.finish(match planted::is(Bug::RefuseForwarded) {
                     true => not_committed(reason.clone()),
@@ -83,17 +72,14 @@ pub(crate) async fn forward_queued(
                 });
             }
         }
-        End::Told | End::Refused => forwarder.finish_in_background(),
+        End::Interrupted | End::Refused => forwarder.finish_in_background(),
     }
     end
 }
 
 struct Forwarder {
     queue: Arc<Queue<Proposal>>,
-    requests: mpsc::UnboundedSender<ProposeRequest>,
-    replies: Replies<ProposeReply>,
-    in_flight: BTreeMap<u64, Batch>,
-    next_id: u64,
+    stream: RequestStream<ProposeRequest, ProposeReply, Batch>,
     /// The time of the leader's last reply. If no batch was in flight after that reply, this is the time at which the next batch was sent.
     last_reply: Instant,
 }
@@ -103,18 +89,17 @@ impl Forwarder {
         let mut until = pin!(until.fuse());
         let queue = self.queue.clone();
         loop {
-            let free = self.in_flight.len() < IN_FLIGHT_MAX;
+            let free = self.stream.in_flight.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                () = &mut until => return End::Told,
-                reply = self.replies.next() => match reply {
-                    Some(Ok(reply)) => {
+                () = &mut until => return End::Interrupted,
+                reply = self.stream.next_reply() => match reply {
+                    Ok(reply) => {
                         if !self.finish_one(reply) {
                             return End::Refused;
                         }
                     }
-                    Some(Err(error)) => return End::Broken(error),
-                    None => return End::Broken(no_answer()),
+                    Err(error) => return End::Broken(error),
                 },
                 () = queue.wait(), if free => {
                     runtime::yield_now().await;
@@ -122,10 +107,10 @@ impl Forwarder {
                         self.send(batch);
                     }
                 }
-                () = runtime::sleep(TICK), if !self.in_flight.is_empty() => {
+                () = runtime::sleep(TICK), if !self.stream.in_flight.is_empty() => {
                     queue.expire();
                     let is_silent = self.last_reply.until(Instant::now()) > SILENCE_MAX;
-                    if is_silent && self.in_flight.values().all(Batch::has_expired) {
+                    if is_silent && self.stream.in_flight.values().all(Batch::has_expired) {
                         crate::sometimes!("a leader does not answer forwarded commands before their deadlines");
                         return End::Broken(no_answer());
                     }
@@ -135,29 +120,24 @@ impl Forwarder {
     }
 
     fn send(&mut self, batch: Batch) {
-        let id = self.next_id;
-        self.next_id += 1;
-        if self.in_flight.is_empty() {
+        if self.stream.in_flight.is_empty() {
             self.last_reply = Instant::now();
         }
-        let request = ProposeRequest {
+        self.stream.send(batch, |id, batch| ProposeRequest {
             id,
             kind: batch.kind,
             timeout_ms: u64::try_from(batch.time_left().as_millis()).unwrap_or(u64::MAX),
             codec: batch.codec,
             count: batch.count,
             batch: batch.batch.clone(),
-        };
-        self.in_flight.insert(id, batch);
-        // This call fails only if the stream is closed. In this case, `replies` ends or returns an error, and `run` handles it.
-        let _ = self.requests.send(request);
+        });
     }
 
     /// Passes the leader's reply to the senders of the batch. Returns `false` if the leader has refused the batch while a sender was still
     /// waiting.
     fn finish_one(&mut self, reply: ProposeReply) -> bool {
         self.last_reply = Instant::now();
-        let Some(batch) = self.in_flight.remove(&reply.id) else { return true };
+        let Some(batch) = self.stream.in_flight.remove(&reply.id) else { return true };
         // If all senders of a batch have timed out, the leader refuses the batch for this reason. The leader will still accept the next
         // batch, so the stream stays open.
         let refused =
@@ -168,12 +148,11 @@ impl Forwarder {
 
     /// Sends no more batches, and waits in the background for the replies to the batches in flight.
     fn finish_in_background(self) {
-        if self.in_flight.is_empty() {
+        if self.stream.in_flight.is_empty() {
             return;
         }
         crate::sometimes!("the leader changes while forwarded commands are under way");
-        let Forwarder { requests, mut replies, mut in_flight, .. } = self;
-        drop(requests);
+        let (mut replies, mut in_flight) = self.stream.close();
         runtime::spawn(async move {
             while !in_flight.values().all(Batch::has_expired) {
                 match runtime::timeout(TICK, replies.next()).await {
@@ -196,6 +175,7 @@ impl Forwarder {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use bytes::BytesMut;
+    use tokio::sync::mpsc;
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
@@ -219,10 +199,7 @@ mod tests {
         let (answers, replies) = mpsc::unbounded_channel();
         let mut forwarder = Forwarder {
             queue: queue.clone(),
-            requests,
-            replies: UnboundedReceiverStream::new(replies).boxed(),
-            in_flight: BTreeMap::new(),
-            next_id: 0,
+            stream: RequestStream::new(requests, UnboundedReceiverStream::new(replies).boxed()),
             last_reply: Instant::now(),
         };
         let end = runtime::spawn(async move {

@@ -15,6 +15,7 @@ use crate::client::queue::{Queue, Queued, too_late};
 use crate::ports::budget::{Account, Held};
 use crate::ports::limits::ITEM_BYTES;
 use crate::ports::runtime::Instant;
+use crate::ports::runtime::lock;
 use crate::ports::transport::outcome::{Pieces, not_committed, unknown};
 use crate::ports::transport::{Outcome, ProposalKind, ProposeReply};
 
@@ -124,8 +125,7 @@ impl UnreadReplies {
     /// Counts the memory of a reply. If too little memory is left, the sender gets the outcome `Unknown` instead. The sender can ask again
     /// after it has read other replies.
     fn add(&self, outcome: Outcome) -> Outcome {
-        let fits =
-            self.0.lock().expect("no code panics while it holds this lock").grow(reply_bytes(&outcome));
+        let fits = lock(&self.0).grow(reply_bytes(&outcome));
         if fits {
             return outcome;
         }
@@ -135,7 +135,7 @@ impl UnreadReplies {
 
     /// Called when the sender has read `bytes` bytes of replies.
     pub(crate) fn read(&self, bytes: usize) {
-        self.0.lock().expect("no code panics while it holds this lock").shrink(bytes);
+        lock(&self.0).shrink(bytes);
     }
 }
 

@@ -20,13 +20,10 @@
 mod in_flight;
 mod resend;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::StreamExt;
-use tokio::sync::mpsc;
 
 use super::command::{Command, Numbering, number, timeout_for};
 use super::{Nodes, millis, read_opened};
@@ -34,10 +31,10 @@ use crate::client::queue::{Queue, Queued};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::calls::open_stream;
 use crate::ports::transport::outcome::{Pieces, unknown};
+use crate::ports::transport::request_stream::RequestStream;
 use crate::ports::transport::{
-    Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, Replies, TransportResult,
+    Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, TransportResult,
 };
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
 use in_flight::InFlight;
@@ -108,10 +105,7 @@ struct Message {
 
 /// A stream to one node.
 struct Stream {
-    requests: mpsc::UnboundedSender<ProposeRequest>,
-    replies: Replies<ProposeReply>,
-    messages: BTreeMap<u64, Message>,
-    next_id: u64,
+    messages: RequestStream<ProposeRequest, ProposeReply, Message>,
     /// Whether a message on this stream has failed. If a message has failed, the client sends no new commands on this stream.
     failed: bool,
     /// Commands to send again.
@@ -193,8 +187,10 @@ impl CommandSender {
         self.next_check = now + TICK;
         self.waiting.expire();
         self.in_flight.iter().for_each(|(_, command)| command.wake_if_late(now));
-        for slot in
-            stream.into_iter().flat_map(|stream| stream.messages.values()).flat_map(|sent| &sent.slots)
+        for slot in stream
+            .into_iter()
+            .flat_map(|stream| stream.messages.in_flight.values())
+            .flat_map(|sent| &sent.slots)
         {
             if let Slot::Other(command) = slot {
                 command.wake_if_late(now);
@@ -209,31 +205,30 @@ impl CommandSender {
             if self.next_check <= now {
                 self.check_deadlines(Some(stream));
             }
-            if stream.messages.is_empty() && (stream.failed || waiting.is_closed()) {
+            if stream.messages.in_flight.is_empty() && (stream.failed || waiting.is_closed()) {
                 return if stream.failed { Err(()) } else { Ok(()) };
             }
             let free = !stream.failed
-                && stream.messages.len() < MESSAGES_MAX
-                && !stream.messages.values().any(|message| message.opens)
+                && stream.messages.in_flight.len() < MESSAGES_MAX
+                && !stream.messages.in_flight.values().any(|message| message.opens)
                 && self.window_has_room()
                 && !waiting.is_closed();
             tokio::select! {
                 biased;
-                reply = stream.replies.next() => match reply {
-                    Some(Ok(reply)) => self.take_reply(stream, reply),
-                    Some(Err(error)) => {
+                reply = stream.messages.next_reply() => match reply {
+                    Ok(reply) => self.take_reply(stream, reply),
+                    Err(error) => {
                         tracing::debug!(%error, "a client's stream of commands broke");
                         return Err(());
                     }
-                    None => return Err(()),
                 },
                 () = waiting.wait_or_closed(), if free => {
                     runtime::yield_now().await;
                     self.send(stream);
                 }
-                () = runtime::sleep(now.until(self.next_check)), if !stream.messages.is_empty() => {
+                () = runtime::sleep(now.until(self.next_check)), if !stream.messages.in_flight.is_empty() => {
                     self.check_deadlines(Some(stream));
-                    if stream.messages.values().any(|message| message.is_overdue(self.answer_timeout)) {
+                    if stream.messages.in_flight.values().any(|message| message.is_overdue(self.answer_timeout)) {
                         crate::sometimes!("a node does not answer a client in time");
                         self.answer_timeout = (self.answer_timeout * 2).min(ANSWER_TIMEOUT_MAX);
                         return Err(());
@@ -296,7 +291,7 @@ impl CommandSender {
 
     /// Handles the answer to a message.
     fn take_reply(&mut self, stream: &mut Stream, reply: ProposeReply) {
-        let Some(message) = stream.messages.remove(&reply.id) else { return };
+        let Some(message) = stream.messages.in_flight.remove(&reply.id) else { return };
         if message.sent.until(Instant::now()) < ANSWER_TIMEOUT / 2 {
             self.answer_timeout = ANSWER_TIMEOUT;
         }
@@ -367,9 +362,8 @@ impl Stream {
     async fn open(nodes: &Nodes, endpoint: &Arc<dyn Endpoint>) -> TransportResult<Stream> {
         let open =
             ProposeOpen { cluster: nodes.cluster, group: nodes.group, forwarded: false, incarnation: 0 };
-        let (requests, replies) = open_stream(endpoint, open, OPEN_TIMEOUT).await?;
-        let (messages, again) = (BTreeMap::new(), Vec::new());
-        Ok(Stream { requests, replies, messages, next_id: 0, failed: false, again })
+        let messages = RequestStream::open(OPEN_TIMEOUT, |requests| endpoint.propose(open, requests)).await?;
+        Ok(Stream { messages, failed: false, again: Vec::new() })
     }
 
     fn send(
@@ -380,19 +374,14 @@ impl Stream {
         answer_timeout: Duration,
         opens: bool,
     ) {
-        let id = self.next_id;
-        self.next_id += 1;
-        let request = ProposeRequest {
+        self.messages.send(Message { slots, sent: Instant::now(), opens }, |id, message| ProposeRequest {
             id,
             kind,
             timeout_ms: millis(answer_timeout),
             codec: Bincode::ID,
-            count: if opens { 1 } else { slots.iter().map(Slot::count).sum() },
+            count: if opens { 1 } else { message.slots.iter().map(Slot::count).sum() },
             batch: batch.freeze(),
-        };
-        self.messages.insert(id, Message { slots, sent: Instant::now(), opens });
-        // If the stream has ended, `send` fails. The error can be ignored, because `replies` reports the end of the stream, too.
-        let _ = self.requests.send(request);
+        });
     }
 
     fn finish_other(&mut self, mut command: Command, outcome: Outcome) {

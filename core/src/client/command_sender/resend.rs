@@ -44,7 +44,7 @@ impl CommandSender {
     /// error to its caller.
     pub(super) fn recover(&mut self, stream: Stream) {
         let Stream { messages, mut again, .. } = stream;
-        for slot in messages.into_values().flat_map(|message| message.slots) {
+        for slot in messages.in_flight.into_values().flat_map(|message| message.slots) {
             match slot {
                 Slot::Own(sequence) => {
                     if let Some(command) = self.in_flight.get_mut(sequence) {

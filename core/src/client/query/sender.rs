@@ -10,14 +10,10 @@
 //! prefers another node, the client opens a new stream for new queries. On the old stream, the client only waits for the answers to the
 //! queries in flight.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::StreamExt;
-use tokio::sync::mpsc;
 
 use super::{Failure, PendingQuery};
 use crate::client::queue::{Queue, Queued};
@@ -26,9 +22,9 @@ use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
 use crate::ports::limits::REQUEST_QUERIES_MAX;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::calls::{no_answer, outgoing};
+use crate::ports::transport::request_stream::{RequestStream, no_answer};
 use crate::ports::transport::{
-    Answers, Endpoint, Freshness, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, Replies,
+    Answers, Endpoint, Freshness, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest,
     TransportResult,
 };
 
@@ -84,20 +80,17 @@ impl QuerySender {
             }
             let (turn, endpoint) = self.nodes.preferred();
             let pause = match self.open(&endpoint).await {
-                Ok((requests, replies)) => {
+                Ok(messages) => {
                     let mut stream = Stream {
                         waiting: self.waiting.clone(),
                         nodes: self.nodes.clone(),
                         turn,
-                        requests,
-                        replies,
-                        messages: BTreeMap::new(),
+                        messages,
                         bytes: 0,
-                        next_id: 0,
                         next_tick: Instant::now() + TICK,
                     };
                     let end = stream.run().await;
-                    if !stream.messages.is_empty() {
+                    if !stream.messages.in_flight.is_empty() {
                         crate::sometimes!(
                             "a client turns to another node and still waits for the one before"
                         );
@@ -124,18 +117,13 @@ impl QuerySender {
     async fn open(
         &self,
         endpoint: &Arc<dyn Endpoint>,
-    ) -> TransportResult<(mpsc::UnboundedSender<QueryRequest>, Replies<QueryReply>)> {
-        let (requests, outgoing) = outgoing();
-        let opening =
-            endpoint.query(QueryOpen { cluster: self.nodes.cluster, group: self.nodes.group }, outgoing);
-        let mut opening = pin!(runtime::timeout(OPEN_TIMEOUT, opening));
+    ) -> TransportResult<RequestStream<QueryRequest, QueryReply, Message>> {
+        let open = QueryOpen { cluster: self.nodes.cluster, group: self.nodes.group };
+        let mut opening = RequestStream::open(OPEN_TIMEOUT, |requests| endpoint.query(open, requests));
         loop {
             tokio::select! {
                 biased;
-                opened = &mut opening => return match opened {
-                    Ok(replies) => Ok((requests, replies?)),
-                    Err(_) => Err(no_answer()),
-                },
+                opened = &mut opening => return opened,
                 () = runtime::sleep(TICK) => if self.waiting.expire() {
                     return Err(no_answer());
                 }
@@ -160,12 +148,9 @@ struct Stream {
     nodes: Arc<Nodes>,
     /// The value of `turn` that [`Nodes::preferred`] returned together with the node of this stream.
     turn: usize,
-    requests: mpsc::UnboundedSender<QueryRequest>,
-    replies: Replies<QueryReply>,
-    messages: BTreeMap<u64, Message>,
+    messages: RequestStream<QueryRequest, QueryReply, Message>,
     /// Bytes of queries in flight.
     bytes: usize,
-    next_id: u64,
     next_tick: Instant,
 }
 
@@ -196,7 +181,7 @@ impl Stream {
 
     /// Waits for the answers to the queries in flight. Sends no new queries.
     async fn drain(mut self) {
-        while self.messages.values().any(Message::is_awaited) {
+        while self.messages.in_flight.values().any(Message::is_awaited) {
             // The client already uses another stream, so the reason why this stream ends does not matter.
             let _ = self.step(false).await;
         }
@@ -211,33 +196,33 @@ impl Stream {
         let is_free = asks && self.is_free(now);
         tokio::select! {
             biased;
-            reply = self.replies.next() => match reply {
-                Some(Ok(reply)) => self.take(reply),
-                Some(Err(error)) => Err(self.give_up(&error.to_string())),
-                None => Err(self.give_up("the node ended the stream")),
+            reply = self.messages.next_reply() => match reply {
+                Ok(reply) => self.take(reply),
+                Err(error) => Err(self.give_up(&error.to_string())),
             },
             () = self.waiting.wait_or_closed(), if is_free => {
                 runtime::yield_now().await;
                 if self.waiting.is_closed() || self.nodes.preferred().0 != self.turn {
                     return Err(End::Left);
                 }
-                self.ask();
+                self.send();
                 Ok(())
             }
-            () = runtime::sleep(now.until(self.next_tick)), if !self.messages.is_empty() => Ok(()),
+            () = runtime::sleep(now.until(self.next_tick)), if !self.messages.in_flight.is_empty() => Ok(()),
         }
     }
 
     /// Whether another message may be sent.
     fn is_free(&self, now: Instant) -> bool {
-        let fresh = self.messages.values().rev().take_while(|message| message.sent.until(now) < TICK);
-        self.messages.len() < MESSAGES_MAX
+        let fresh =
+            self.messages.in_flight.values().rev().take_while(|message| message.sent.until(now) < TICK);
+        self.messages.in_flight.len() < MESSAGES_MAX
             && self.bytes < IN_FLIGHT_BYTES_MAX
             && fresh.filter(|message| !message.is_begun).count() < FRESH_MAX
     }
 
     /// Sends queued queries as one message.
-    fn ask(&mut self) {
+    fn send(&mut self) {
         let mut queries = self.waiting.take(MESSAGE_BYTES_MAX, MESSAGE_QUERIES_MAX);
         let Some(deadline) = queries.iter().map(|pending| pending.deadline).min() else { return };
         crate::sometimes!(queries.len() > 1, "several queries travel in one message");
@@ -247,20 +232,16 @@ impl Stream {
         for pending in &queries {
             push_query(&mut batch, &pending.query);
         }
-        let (id, bytes) = (self.next_id, batch.len());
-        self.next_id += 1;
-        let request = QueryRequest { id, parts: parts(&queries, now), batch: batch.freeze() };
+        let (bytes, parts) = (batch.len(), parts(&queries, now));
         let (left, queries) = (queries.len(), queries.into_iter().map(Some).collect());
         let message = Message { queries, left, bytes, sent: now, last_reply: now, is_begun: false, deadline };
         self.bytes += bytes;
-        self.messages.insert(id, message);
-        // If the stream has ended, `send` fails. The error can be ignored, because `replies` reports the end of the stream, too.
-        let _ = self.requests.send(request);
+        self.messages.send(message, |id, _| QueryRequest { id, parts, batch: batch.freeze() });
     }
 
     /// Handles a reply of the node.
     fn take(&mut self, reply: QueryReply) -> Result<(), End> {
-        let Some(message) = self.messages.get_mut(&reply.id) else { return Ok(()) };
+        let Some(message) = self.messages.in_flight.get_mut(&reply.id) else { return Ok(()) };
         message.last_reply = Instant::now();
         let mut failed = Vec::new();
         for answers in reply.answers {
@@ -269,7 +250,7 @@ impl Stream {
         }
         if message.left == 0 {
             self.bytes -= message.bytes;
-            self.messages.remove(&reply.id);
+            self.messages.in_flight.remove(&reply.id);
         }
         if failed.is_empty() {
             return Ok(());
@@ -290,16 +271,16 @@ impl Stream {
     fn tick(&mut self, now: Instant) -> Result<(), End> {
         self.waiting.expire();
         let mut late = Vec::new();
-        for message in self.messages.values_mut() {
+        for message in self.messages.in_flight.values_mut() {
             message.take_late(now, &mut late);
         }
         let bytes = &mut self.bytes;
-        self.messages.retain(|_, message| {
+        self.messages.in_flight.retain(|_, message| {
             let stays = message.left > 0;
             *bytes -= if stays { 0 } else { message.bytes };
             stays
         });
-        if self.messages.values().any(|message| message.last_reply.until(now) > SILENCE_MAX) {
+        if self.messages.in_flight.values().any(|message| message.last_reply.until(now) > SILENCE_MAX) {
             crate::sometimes!("a node gives no sign, and its queries are asked elsewhere");
             late.into_iter().for_each(PendingQuery::expire);
             return Err(self.give_up("the node does not answer"));
@@ -326,7 +307,7 @@ impl Stream {
         tracing::debug!(reason, "a client's stream of queries broke");
         self.bytes = 0;
         let failure = Failure::without_answer(reason);
-        let messages = std::mem::take(&mut self.messages);
+        let messages = std::mem::take(&mut self.messages.in_flight);
         let mut left: Vec<PendingQuery> =
             messages.into_values().flat_map(|message| message.queries).flatten().collect();
         if left.is_empty() {

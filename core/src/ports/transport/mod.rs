@@ -15,7 +15,7 @@
 mod clients;
 mod operators;
 pub(crate) mod outcome;
-pub(crate) mod calls;
+pub(crate) mod request_stream;
 
 use std::sync::Arc;
 

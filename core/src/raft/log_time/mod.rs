@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use crate::format::identity::{Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::ClockReading;
 use crate::raft::log_time::rules::{LogTime, initial_time};
@@ -61,7 +62,7 @@ impl LogClock {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while it holds this lock")
+        lock(&self.state)
     }
 
     fn monotonic(&self) -> Duration {

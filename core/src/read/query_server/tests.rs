@@ -67,7 +67,7 @@ impl Client {
     }
 
     fn with(server: &QueryServer, account: Account) -> Client {
-        let (requests, outgoing) = crate::ports::transport::calls::outgoing();
+        let (requests, outgoing) = crate::ports::transport::request_stream::outgoing();
         Client { requests, replies: server.clone().serve(account, outgoing) }
     }
 

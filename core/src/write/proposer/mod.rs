@@ -256,7 +256,7 @@ impl Proposer {
             }
         };
         match forward_queued(&endpoint, open, &self.queue, OPEN_TIMEOUT, changed).await {
-            End::Told => {}
+            End::Interrupted => {}
             End::Broken(error) => {
                 tracing::debug!(leader = leader.node, %error, "cannot forward commands to the leader");
                 self.peers.report_failure(leader);
