@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use futures_util::future::BoxFuture;
 use lovebird_core::client::operator::Operator;
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::StartError;
@@ -15,7 +16,7 @@ use lovebird_core::node::{Node, Options, Parts};
 use lovebird_core::ports::limits::Limits;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::ClusterInfo;
+use lovebird_core::ports::transport::{ClusterInfo, Endpoint};
 use lovebird_core::service::{Model, Service};
 use lovebird_storage::{
     Compression, DataDirectory, Expected, Log, LogOptions, Origin, RealDisk, SnapshotDirectory,
@@ -61,9 +62,14 @@ const GROUP: u32 = 0;
 ///
 /// You must set [`NodeBuilder::cluster`], [`NodeBuilder::id`], [`NodeBuilder::listen`], [`NodeBuilder::data_dir`], and either members or
 /// nodes to join. All other settings have defaults. To start a node again, use the same settings.
-#[derive(Clone)]
 pub struct NodeBuilder<S> {
     make: Arc<dyn Fn() -> S + Send + Sync>,
+    settings: Settings,
+}
+
+/// The part of a builder that does not depend on the service's types.
+#[derive(Clone, Default)]
+struct Settings {
     cluster: String,
     id: NodeId,
     members: BTreeMap<NodeId, String>,
@@ -82,29 +88,18 @@ impl<S: Service> NodeBuilder<S> {
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        NodeBuilder {
-            make: Arc::new(make),
-            cluster: String::new(),
-            id: 0,
-            members: BTreeMap::new(),
-            contacts: Vec::new(),
-            replaces: false,
-            listen: String::new(),
-            data_dir: PathBuf::new(),
-            snapshot_options: SnapshotOptions::default(),
-            options: Options::default(),
-        }
+        NodeBuilder { make: Arc::new(make), settings: Settings::default() }
     }
 
     /// Sets the cluster's name. It must be the same on all nodes. The node refuses clients and nodes that use another name.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
-        self.cluster = name.into();
+        self.settings.cluster = name.into();
         self
     }
 
     /// Sets this node's id, which is at least 1. Each node needs a different id. Always start a node with the same id.
     pub fn id(mut self, id: NodeId) -> Self {
-        self.id = id;
+        self.settings.id = id;
         self
     }
 
@@ -114,7 +109,7 @@ impl<S: Service> NodeBuilder<S> {
     /// The ids of the initial members are part of the cluster's identity. So pass the same ids at every start, even after the cluster's
     /// members have changed. The addresses may change.
     pub fn member(mut self, id: NodeId, address: impl Into<String>) -> Self {
-        self.members.insert(id, address.into());
+        self.settings.members.insert(id, address.into());
         self
     }
 
@@ -125,7 +120,7 @@ impl<S: Service> NodeBuilder<S> {
     /// The other nodes reach this node at the address in [`NodeBuilder::listen`]. If the other nodes need a different address for this
     /// node, pass that address with [`NodeBuilder::member`]. Do not call [`NodeBuilder::member`] for other nodes.
     pub fn join(mut self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.contacts.extend(addresses.into_iter().map(Into::into));
+        self.settings.contacts.extend(addresses.into_iter().map(Into::into));
         self
     }
 
@@ -137,13 +132,13 @@ impl<S: Service> NodeBuilder<S> {
     /// available. For example, if the cluster has three voters, the other two must run. The cluster gives up any data that was only on the
     /// lost disk. So use this method only if the disk is lost for good.
     pub fn replace(mut self) -> Self {
-        self.replaces = true;
+        self.settings.replaces = true;
         self
     }
 
     /// Sets the address on which this node listens to other nodes, clients and operators.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.listen = address.into();
+        self.settings.listen = address.into();
         self
     }
 
@@ -151,28 +146,28 @@ impl<S: Service> NodeBuilder<S> {
     /// directory at a time. Never restore the directory from a copy. An old copy lacks the node's newest votes and log entries, so
     /// acknowledged commands could be lost. If the node notices that its data is old, it stops.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
-        self.data_dir = path.into();
+        self.settings.data_dir = path.into();
         self
     }
 
     /// Takes a snapshot when the log has grown by this many records, or by this many bytes. The default is 100,000 records or 64 MiB.
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
-        self.options.snapshot_records = records;
-        self.options.snapshot_bytes = bytes;
+        self.settings.options.snapshot_records = records;
+        self.settings.options.snapshot_bytes = bytes;
         self
     }
 
     /// Sets the compression of new snapshot files. The default is LZ4. Nodes can read snapshots with any compression. So you can change
     /// this setting at any time, on one node after the other.
     pub fn compress_snapshots(mut self, compression: Compression) -> Self {
-        self.snapshot_options.compression = compression;
+        self.settings.snapshot_options.compression = compression;
         self
     }
 
     /// Sets how many old records stay in the log after a snapshot. The default is 10,000. With these records, a follower that was offline
     /// for a short time can catch up without a snapshot.
     pub fn keep_records(mut self, records: u64) -> Self {
-        self.options.keep_records = records;
+        self.settings.options.keep_records = records;
         self
     }
 
@@ -180,33 +175,33 @@ impl<S: Service> NodeBuilder<S> {
     /// [`NodeBuilder::keep_records`] records are larger than this size, the log keeps fewer records. After a follower has received a
     /// snapshot, the log keeps up to 4 GiB of old records until this follower has caught up.
     pub fn keep_bytes(mut self, bytes: u64) -> Self {
-        self.options.keep_bytes = bytes;
+        self.settings.options.keep_bytes = bytes;
         self
     }
 
     /// Sets the interval of the leader's heartbeats. The default is 100 ms. [`Options::heartbeat`] explains how to choose the interval.
     pub fn heartbeat(mut self, interval: Duration) -> Self {
-        self.options.heartbeat = interval;
+        self.settings.options.heartbeat = interval;
         self
     }
 
     /// Sets the election timeout. The default is 500 ms. The timeout must be the same on all nodes. [`Options::election`] explains how to
     /// choose it.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
-        self.options.election = timeout;
+        self.settings.options.election = timeout;
         self
     }
 
     /// Sets the options of the clients that [`Node::client`] returns, such as their timeout.
     pub fn client_options(mut self, options: ClientOptions) -> Self {
-        self.options.client = options;
+        self.settings.options.client = options;
         self
     }
 
     /// Limits the number of connections from other machines, and the memory that the node uses for their requests. [`crate::limits`] lists
     /// all limits.
     pub fn limits(mut self, limits: Limits) -> Self {
-        self.options.limits = limits;
+        self.settings.options.limits = limits;
         self
     }
 
@@ -234,66 +229,15 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     async fn start_here(self) -> Result<Node<S>, StartError> {
-        let NodeBuilder {
-            make, cluster, id, mut members, listen, data_dir, snapshot_options, options, ..
-        } = self;
-        let NodeBuilder { mut contacts, replaces, .. } = self;
-        check(&cluster, &data_dir, id, &members, &contacts)?;
-        let if_empty = match (replaces, contacts.is_empty()) {
-            (true, _) => IfEmpty::Replace,
-            (false, true) => IfEmpty::Form,
-            (false, false) => IfEmpty::Wait,
-        };
-        let transport = Arc::new(GrpcTransport::new());
-        let joins = !contacts.is_empty();
-        if joins {
-            members.entry(id).or_insert_with(|| listen.clone());
-        } else {
-            contacts.extend(
-                members.iter().filter(|(member, _)| **member != id).map(|(_, address)| address.clone()),
-            );
-        }
-        let listener = TcpListener::bind(&listen)
-            .await
-            .map_err(|source| StartError::Listen { address: listen.clone(), source })?;
-        let path = data_dir.clone();
-        let is_new = !runtime::blocking(move || DataDirectory::exists(&RealDisk, &path)).await?;
-        let told = match is_new && if_empty != IfEmpty::Form {
-            true => Some(contacts::ask(&*transport, &contacts, GROUP).await?),
-            false => None,
-        };
-        let cluster_key = told.as_ref().map_or(0, |info| info.key);
-        let origin = match (told, joins) {
-            (Some(info), _) => read_told(info, &cluster, S::MODEL)?,
-            // If a node joins or replaces its disk, the user may have passed the current members instead of the initial ones. So such a
-            // node must not store `members` as the initial members.
-            (None, _) if joins || replaces => Origin::Found,
-            (None, _) => Origin::Initial(members.keys().copied().collect()),
-        };
-        let expected = Expected { cluster_name: cluster, node: id, model: S::MODEL, origin };
-        let incarnation = runtime::random_u64();
-        let storage = move || open_storage(&data_dir, &expected, incarnation, cluster_key, snapshot_options);
-        let (directory, log, snapshots) = runtime::blocking(storage).await?;
-        let parts = Parts {
-            identity: directory.identity().clone(),
-            group: GROUP,
-            members,
-            contacts,
-            if_empty,
-            log: log.group(GROUP),
-            snapshots,
-            metadata: Arc::new(directory.metadata()),
-            transport,
-            guard: Box::new(directory),
-        };
-        let connections = options.limits.connections;
-        let node = Node::open(make(), parts, options).await?;
+        let (listen, options) = (self.settings.listen.clone(), self.settings.options);
+        let (parts, listener) = self.settings.open(S::MODEL).await?;
+        let node = Node::open((self.make)(), parts, options).await?;
         let (endpoint, served) = (node.endpoint(), node.clone());
         node.attach(runtime::spawn(async move {
-            let stopped = async {
+            let stopped = Box::pin(async {
                 served.stopped().await;
-            };
-            if let Err(error) = serve(listener, endpoint, connections, stopped).await {
+            });
+            if let Err(error) = serve_boxed(listener, endpoint, options.limits.connections, stopped).await {
                 served.fail(format!("it can no longer listen on {listen}: {error}"));
             }
         }));
@@ -305,9 +249,85 @@ impl<S: Service> NodeBuilder<S> {
     }
 }
 
+impl Settings {
+    /// Opens the socket and the data directory. The future is boxed, so that the user's crate need not compile it.
+    fn open(self, model: Model) -> BoxFuture<'static, Result<(Parts, TcpListener), StartError>> {
+        Box::pin(async move {
+            let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;
+            check(&cluster, &data_dir, id, &members, &contacts)?;
+            let if_empty = match (replaces, contacts.is_empty()) {
+                (true, _) => IfEmpty::Replace,
+                (false, true) => IfEmpty::Form,
+                (false, false) => IfEmpty::Wait,
+            };
+            let transport = Arc::new(GrpcTransport::new());
+            let joins = !contacts.is_empty();
+            if joins {
+                members.entry(id).or_insert_with(|| listen.clone());
+            } else {
+                contacts.extend(
+                    members.iter().filter(|(member, _)| **member != id).map(|(_, address)| address.clone()),
+                );
+            }
+            let listener = TcpListener::bind(&listen)
+                .await
+                .map_err(|source| StartError::Listen { address: listen.clone(), source })?;
+            let path = data_dir.clone();
+            let is_new = !runtime::blocking(move || DataDirectory::exists(&RealDisk, &path)).await?;
+            let told = match is_new && if_empty != IfEmpty::Form {
+                true => Some(contacts::ask(&*transport, &contacts, GROUP).await?),
+                false => None,
+            };
+            let cluster_key = told.as_ref().map_or(0, |info| info.key);
+            let origin = match (told, joins) {
+                (Some(info), _) => origin_from_contacts(info, &cluster, model)?,
+                // If a node joins or replaces its disk, the user may have passed the current members instead of the initial ones. So such a
+                // node must not store `members` as the initial members.
+                (None, _) if joins || replaces => Origin::Found,
+                (None, _) => Origin::Initial(members.keys().copied().collect()),
+            };
+            let expected = Expected { cluster_name: cluster, node: id, model: model, origin };
+            let incarnation = runtime::random_u64();
+            let storage =
+                move || open_storage(&data_dir, &expected, incarnation, cluster_key, self.snapshot_options);
+            let (directory, log, snapshots) = runtime::blocking(storage).await?;
+            let parts = Parts {
+                identity: directory.identity().clone(),
+                group: GROUP,
+                members,
+                contacts,
+                if_empty,
+                log: log.group(GROUP),
+                snapshots,
+                metadata: Arc::new(directory.metadata()),
+                transport,
+                guard: Box::new(directory),
+            };
+            Ok((parts, listener))
+        })
+    }
+}
+
+/// Calls [`serve`]. The future is boxed, so that the user's crate need not compile the gRPC server.
+fn serve_boxed(
+    listener: TcpListener,
+    endpoint: Arc<dyn Endpoint>,
+    connections_max: usize,
+    shutdown: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, io::Result<()>> {
+    Box::pin(serve(listener, endpoint, connections_max, shutdown))
+}
+
+// `derive` would require `S: Clone`.
+impl<S> Clone for NodeBuilder<S> {
+    fn clone(&self) -> Self {
+        NodeBuilder { make: self.make.clone(), settings: self.settings.clone() }
+    }
+}
+
 impl<S> fmt::Debug for NodeBuilder<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NodeBuilder { cluster, id, members, listen, data_dir, .. } = self;
+        let Settings { cluster, id, members, listen, data_dir, .. } = &self.settings;
         f.debug_struct("NodeBuilder")
             .field("cluster", cluster)
             .field("id", id)
@@ -347,7 +367,7 @@ fn check(
 }
 
 /// Checks the cluster identity that another node has sent. Returns the [`Origin`] for a new data directory.
-fn read_told(info: ClusterInfo, name: &str, model: Model) -> Result<Origin, StartError> {
+fn origin_from_contacts(info: ClusterInfo, name: &str, model: Model) -> Result<Origin, StartError> {
     if info.name != name {
         return Err(StartError::Config(format!(
             "the nodes to join belong to the cluster {:?}, not to {name:?}: correct the name or the addresses",

@@ -4,6 +4,7 @@
 //! the snapshot manager. [`Node::join`] then finds the cluster or forms it. (`lovebird::NodeBuilder` calls both functions. It uses gRPC,
 //! and a log on the local disk.) If any part breaks, the whole node stops, and [`Node::stopped`] returns the reason. The process continues.
 
+mod lifecycle;
 mod wiring;
 mod handler;
 pub mod formation;
@@ -16,33 +17,18 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{Client, ClientOptions, Core};
+use crate::client::{Client, ClientOptions};
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::members::replace_lost_disk::replace_lost_disk;
-use crate::node::formation::{Formation, IfEmpty};
-use crate::node::handler::Handler;
-use crate::node::shutdown::{OpenStorage, Shutdown, Tasks};
-use crate::peers::Peers;
-use crate::peers::cluster::Cluster;
-use crate::peers::metadata::NodeMetadata;
+use crate::node::formation::IfEmpty;
 use crate::ports::limits::Limits;
 use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
 use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role, Status, Transport};
-use crate::raft::{Consensus, ConsensusConfig};
-use crate::replica::stop::Stop;
-use crate::replica::{Replica, SnapshotPolicy};
-use crate::service::{Model, Service};
-use wiring::Wiring;
-
-/// During its shutdown, a node waits at most this long for the results of its clients' last requests.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Interval for checking whether the results of the last requests have arrived.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+use crate::ports::transport::{Endpoint, Status, Transport};
+use crate::service::Service;
+use lifecycle::UntypedNode;
 
 /// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
 /// themselves.
@@ -138,18 +124,8 @@ impl Default for Options {
 /// Call [`Node::shutdown`] for every node, even if the node has stopped by itself. If you drop all handles of a node from [`Node::open`],
 /// the node stops as in a crash. But a node from `lovebird::NodeBuilder` continues, because its listener holds a handle, too.
 pub struct Node<S> {
-    inner: Arc<Inner>,
+    inner: Arc<UntypedNode>,
     types: PhantomData<fn() -> S>,
-}
-
-/// Refuses new requests. Ends the waiting requests with an error. Returns the reason for the stop, or the first reason if there are
-/// several.
-fn close(handler: &Handler, client: &Core, reason: Stopped) -> Stopped {
-    handler.stop.set(reason.clone());
-    let reason = handler.stop.get().unwrap_or(reason);
-    handler.queue.close(reason.summary());
-    client.close(reason.summary());
-    reason
 }
 
 impl<S> Clone for Node<S> {
@@ -161,27 +137,6 @@ impl<S> Clone for Node<S> {
 impl<S> std::fmt::Debug for Node<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Node").field("id", &self.inner.handler.identity.id).finish_non_exhaustive()
-    }
-}
-
-struct Inner {
-    handler: Arc<Handler>,
-    client: Core,
-    tasks: Arc<Tasks>,
-    shutdown: Shutdown,
-}
-
-impl Inner {
-    fn close(&self) {
-        close(&self.handler, &self.client, Stopped::Shutdown);
-    }
-}
-
-/// Runs when the last handle is dropped. After that, nobody can shut the node down any more. Dropping the fields closes the node's files.
-impl Drop for Inner {
-    fn drop(&mut self) {
-        self.close();
-        drop(self.tasks.abort());
     }
 }
 
@@ -200,62 +155,7 @@ impl<S: Service> Node<S> {
     /// - [`StartError::Stopped`]: the state machine panicked on a record of the log or on the snapshot, or this build is too old.
     /// - [`StartError::OldCopy`]: an earlier start found that the directory is an older copy.
     pub async fn open(service: S, parts: Parts, options: Options) -> Result<Self, StartError> {
-        let Parts {
-            identity,
-            group,
-            members,
-            contacts,
-            if_empty,
-            log,
-            snapshots,
-            metadata,
-            transport,
-            guard,
-        } = parts;
-        let metadata = Arc::new(NodeMetadata::new(metadata));
-        let storage =
-            OpenStorage { log: log.clone(), snapshots: snapshots.clone(), metadata: metadata.clone(), guard };
-        check(&identity, S::MODEL, &members)?;
-        begin_run(&metadata, &identity).await?;
-        let stop = Arc::new(Stop::default());
-        let policy = snapshot_policy(&options);
-        let replica = Arc::new(Replica::new(&identity, group, service.erase().0, policy, stop.clone()));
-        let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
-        let peers =
-            Peers::new(transport, group, &identity, cluster.clone(), metadata.clone(), members, contacts);
-        let peers = Arc::new(peers);
-        let Options { heartbeat, election, wall_clock, .. } = options;
-        let config = ConsensusConfig { heartbeat, election, wall_clock };
-        let consensus = Consensus::start(
-            identity.cluster_name.clone(),
-            group,
-            config,
-            peers.clone(),
-            log.clone(),
-            snapshots.clone(),
-            replica.clone(),
-        )
-        .await
-        .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
-        let formation = Arc::new(Formation::new(
-            identity.clone(),
-            cluster,
-            log.clone(),
-            metadata.clone(),
-            if_empty,
-            replica.supported(),
-            election,
-        ));
-        let tasks = Arc::new(Tasks::default());
-        let wiring =
-            Wiring { identity, group, options, log, snapshots, peers, consensus, formation, replica, stop };
-        let handler = wiring.start(S::MODEL, &tasks);
-        let endpoint: Arc<dyn Endpoint> = handler.clone();
-        let client = Core::new(vec![endpoint], ClientOptions { group, ..options.client });
-        tasks.add(runtime::spawn(watch(handler.clone(), client.clone())));
-        let shutdown =
-            Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
-        let inner = Inner { handler, client, tasks, shutdown };
+        let inner = UntypedNode::open(service.erase(), parts, options).await?;
         Ok(Node { inner: Arc::new(inner), types: PhantomData })
     }
 
@@ -270,14 +170,7 @@ impl<S: Service> Node<S> {
     /// [`StartError::Removed`], [`StartError::Namesake`] or [`StartError::ForeignPeer`]. The node may learn only later that it must not
     /// take part. It then stops with [`Stopped::Refused`].
     pub async fn join(&self) -> Result<(), StartError> {
-        let Handler { formation, peers, consensus, stop, .. } = &*self.inner.handler;
-        formation.take_part(consensus, peers).await?;
-        self.attach(runtime::spawn(formation.clone().run(consensus.clone(), peers.clone(), stop.clone())));
-        if formation.replaces() {
-            let group = self.inner.handler.group;
-            self.attach(runtime::spawn(replace_lost_disk(consensus.clone(), peers.clone(), group)));
-        }
-        Ok(())
+        self.inner.join().await
     }
 
     /// Returns the endpoint of this node. A transport passes incoming calls to it. After the node has stopped, all calls except `status`
@@ -334,12 +227,7 @@ impl<S: Service> Node<S> {
     /// Returns an error if this node does not lead, or if no other node could take over. The error is a sentence with the reason.
     /// [`Operator::hand_over`](crate::client::operator::Operator::hand_over) works through any node.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<NodeId, String> {
-        let group = self.inner.handler.group;
-        let request = HandOverRequest { group, to, forwarded: true, incarnation: 0 };
-        match self.inner.handler.changer.hand_over.serve(request).await {
-            HandOverReply::Done { leader } => Ok(leader),
-            HandOverReply::Refused { reason, .. } => Err(reason),
-        }
+        self.inner.hand_over(to).await
     }
 
     /// Stops the node and waits until it has stopped. If another voter is available, a leader first hands over leadership. When the node
@@ -355,92 +243,12 @@ impl<S: Service> Node<S> {
     /// Several tasks may call this. All of them wait for the same shutdown. If you drop this future, call the function again, because the
     /// shutdown may be incomplete.
     pub async fn shutdown(&self) {
-        if self.inner.handler.stop.get().is_none() {
-            if self.status().role == Role::Leader {
-                match self.inner.handler.changer.hand_over.run_briefly().await {
-                    Ok(successor) => tracing::info!(leader = successor.node, "handed leadership over"),
-                    Err(refusal) => tracing::info!(reason = refusal.reason, "could not hand leadership over"),
-                }
-            }
-            let answered = async {
-                while self.inner.client.is_awaited() {
-                    runtime::sleep(POLL_INTERVAL).await;
-                }
-            };
-            // After the timeout `DRAIN_TIMEOUT`, requests without an answer end with an error.
-            let _ = runtime::timeout(DRAIN_TIMEOUT, answered).await;
-        }
-        self.abort().await;
+        self.inner.shutdown().await;
     }
 
     /// Stops the node without handing over leadership and without waiting for answers. The other nodes notice this in the same way as a
     /// crash. As with [`Node::shutdown`], the node cannot write any more after this function has returned.
     pub async fn abort(&self) {
-        self.inner.close();
-        self.inner.shutdown.wait().await;
-    }
-}
-
-fn check(identity: &Identity, model: Model, members: &BTreeMap<NodeId, String>) -> Result<(), StartError> {
-    if identity.model != model {
-        return Err(StartError::Config(format!(
-            "the log was written in the {} model, but the service uses the {model} model: start it in the log's model",
-            identity.model
-        )));
-    }
-    if !members.contains_key(&identity.id.node) {
-        return Err(StartError::Config(format!(
-            "node {} is missing from the list of members: add it with its address",
-            identity.id.node
-        )));
-    }
-    if members.contains_key(&0) {
-        return Err(StartError::Config("node id 0 is not allowed: use 1 or higher".to_owned()));
-    }
-    Ok(())
-}
-
-/// Loads the metadata, and adds the current run to the list of runs.
-async fn begin_run(metadata: &Arc<NodeMetadata>, identity: &Identity) -> Result<(), StartError> {
-    metadata.load().await.map_err(StartError::Storage)?;
-    if metadata.get().is_old_copy {
-        let reason = "an earlier start found this out".to_owned();
-        return Err(StartError::OldCopy { node: identity.id.node, reason });
-    }
-    let token = runtime::random_u64();
-    metadata.change(move |metadata| metadata.begin_run(token)).await.map_err(StartError::Storage)?;
-    Ok(())
-}
-
-fn snapshot_policy(options: &Options) -> SnapshotPolicy {
-    SnapshotPolicy {
-        records: options.snapshot_records.max(1),
-        bytes: options.snapshot_bytes.max(1),
-        keep_bytes: options.keep_bytes,
-    }
-}
-
-/// Waits until consensus or another part has failed, and records the reason. If another part failed, this also stops consensus. Otherwise
-/// the broken node could remain leader without answering clients, and the other nodes would not elect a working leader.
-async fn watch(handler: Arc<Handler>, client: Core) {
-    let Handler { consensus, log, stop, .. } = &*handler;
-    let reason = tokio::select! {
-        biased;
-        reason = stop.wait() => reason,
-        fatal = consensus.stopped() => {
-            // openraft reports only that something failed. If the log has failed, the log knows the reason. A panic of the state machine is
-            // already recorded.
-            match log.failure() {
-                Some(failure) => {
-                    crate::sometimes!("a log fails, and its node stops");
-                    Stopped::Storage(failure)
-                }
-                None => Stopped::Internal(fatal),
-            }
-        }
-    };
-    let reason = close(&handler, &client, reason);
-    if reason != Stopped::Shutdown {
-        consensus.shutdown().await;
+        self.inner.abort().await;
     }
 }

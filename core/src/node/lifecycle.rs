@@ -1,0 +1,245 @@
+//! Opens a node, lets it join its cluster, and stops it. [`Node`](super::Node) documents these steps.
+//!
+//! Rust compiles an `async fn` in the crate that polls it. The methods here return boxed futures instead, so that users do not compile
+//! the node and openraft again after each change to their service.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::wiring::Wiring;
+use super::{Options, Parts};
+use crate::client::{ClientOptions, Core};
+use crate::error::{StartError, Stopped};
+use crate::format::identity::{Identity, NodeId};
+use crate::members::replace_lost_disk::replace_lost_disk;
+use crate::node::formation::Formation;
+use crate::node::handler::Handler;
+use crate::node::shutdown::{OpenStorage, Shutdown, Tasks};
+use crate::peers::Peers;
+use crate::peers::cluster::Cluster;
+use crate::peers::metadata::NodeMetadata;
+use crate::ports::runtime;
+use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role};
+use crate::raft::{Consensus, ConsensusConfig};
+use crate::replica::stop::Stop;
+use crate::replica::{Replica, SnapshotPolicy};
+use crate::service::{Erased, Model};
+
+/// During its shutdown, a node waits at most this long for the results of its clients' last requests.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Interval for checking whether the results of the last requests have arrived.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The part of a node that does not depend on the service's types.
+pub(super) struct UntypedNode {
+    pub(super) handler: Arc<Handler>,
+    pub(super) client: Core,
+    pub(super) tasks: Arc<Tasks>,
+    shutdown: Shutdown,
+}
+
+impl UntypedNode {
+    pub(super) fn open(
+        service: Erased,
+        parts: Parts,
+        options: Options,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(open(service, parts, options))
+    }
+
+    pub(super) fn join(&self) -> BoxFuture<'_, Result<(), StartError>> {
+        Box::pin(async move {
+            let Handler { formation, peers, consensus, stop, .. } = &*self.handler;
+            formation.take_part(consensus, peers).await?;
+            self.tasks.add(runtime::spawn(formation.clone().run(
+                consensus.clone(),
+                peers.clone(),
+                stop.clone(),
+            )));
+            if formation.replaces() {
+                let group = self.handler.group;
+                self.tasks.add(runtime::spawn(replace_lost_disk(consensus.clone(), peers.clone(), group)));
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'_, Result<NodeId, String>> {
+        Box::pin(async move {
+            let group = self.handler.group;
+            let request = HandOverRequest { group, to, forwarded: true, incarnation: 0 };
+            match self.handler.changer.hand_over.serve(request).await {
+                HandOverReply::Done { leader } => Ok(leader),
+                HandOverReply::Refused { reason, .. } => Err(reason),
+            }
+        })
+    }
+
+    pub(super) fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.handler.stop.get().is_none() {
+                if self.handler.status_now().role == Role::Leader {
+                    match self.handler.changer.hand_over.run_briefly().await {
+                        Ok(successor) => tracing::info!(leader = successor.node, "handed leadership over"),
+                        Err(refusal) => {
+                            tracing::info!(reason = refusal.reason, "could not hand leadership over")
+                        }
+                    }
+                }
+                let answered = async {
+                    while self.client.is_awaited() {
+                        runtime::sleep(POLL_INTERVAL).await;
+                    }
+                };
+                // After the timeout `DRAIN_TIMEOUT`, requests without an answer end with an error.
+                let _ = runtime::timeout(DRAIN_TIMEOUT, answered).await;
+            }
+            self.abort().await;
+        })
+    }
+
+    pub(super) fn abort(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.close();
+            self.shutdown.wait().await;
+        })
+    }
+
+    fn close(&self) {
+        close(&self.handler, &self.client, Stopped::Shutdown);
+    }
+}
+
+/// Runs when the last handle is dropped. After that, nobody can shut the node down any more. Dropping the fields closes the node's files.
+impl Drop for UntypedNode {
+    fn drop(&mut self) {
+        self.close();
+        drop(self.tasks.abort());
+    }
+}
+
+async fn open(Erased(machine): Erased, parts: Parts, options: Options) -> Result<UntypedNode, StartError> {
+    let model = machine.model();
+    let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
+        parts;
+    let metadata = Arc::new(NodeMetadata::new(metadata));
+    let storage =
+        OpenStorage { log: log.clone(), snapshots: snapshots.clone(), metadata: metadata.clone(), guard };
+    check(&identity, model, &members)?;
+    begin_run(&metadata, &identity).await?;
+    let stop = Arc::new(Stop::default());
+    let policy = snapshot_policy(&options);
+    let replica = Arc::new(Replica::new(&identity, group, machine, policy, stop.clone()));
+    let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
+    let peers = Peers::new(transport, group, &identity, cluster.clone(), metadata.clone(), members, contacts);
+    let peers = Arc::new(peers);
+    let Options { heartbeat, election, wall_clock, .. } = options;
+    let config = ConsensusConfig { heartbeat, election, wall_clock };
+    let consensus = Consensus::start(
+        identity.cluster_name.clone(),
+        group,
+        config,
+        peers.clone(),
+        log.clone(),
+        snapshots.clone(),
+        replica.clone(),
+    )
+    .await
+    .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+    let formation = Arc::new(Formation::new(
+        identity.clone(),
+        cluster,
+        log.clone(),
+        metadata.clone(),
+        if_empty,
+        replica.supported(),
+        election,
+    ));
+    let tasks = Arc::new(Tasks::default());
+    let wiring =
+        Wiring { identity, group, options, log, snapshots, peers, consensus, formation, replica, stop };
+    let handler = wiring.start(model, &tasks);
+    let endpoint: Arc<dyn Endpoint> = handler.clone();
+    let client = Core::new(vec![endpoint], ClientOptions { group, ..options.client });
+    tasks.add(runtime::spawn(watch(handler.clone(), client.clone())));
+    let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
+    Ok(UntypedNode { handler, client, tasks, shutdown })
+}
+
+/// Refuses new requests. Ends the waiting requests with an error. Returns the reason for the stop, or the first reason if there are
+/// several.
+fn close(handler: &Handler, client: &Core, reason: Stopped) -> Stopped {
+    handler.stop.set(reason.clone());
+    let reason = handler.stop.get().unwrap_or(reason);
+    handler.queue.close(reason.summary());
+    client.close(reason.summary());
+    reason
+}
+
+fn check(identity: &Identity, model: Model, members: &BTreeMap<NodeId, String>) -> Result<(), StartError> {
+    if identity.model != model {
+        return Err(StartError::Config(format!(
+            "the log was written in the {} model, but the service uses the {model} model: start it in the log's model",
+            identity.model
+        )));
+    }
+    if !members.contains_key(&identity.id.node) {
+        return Err(StartError::Config(format!(
+            "node {} is missing from the list of members: add it with its address",
+            identity.id.node
+        )));
+    }
+    if members.contains_key(&0) {
+        return Err(StartError::Config("node id 0 is not allowed: use 1 or higher".to_owned()));
+    }
+    Ok(())
+}
+
+/// Loads the metadata, and adds the current run to the list of runs.
+async fn begin_run(metadata: &Arc<NodeMetadata>, identity: &Identity) -> Result<(), StartError> {
+    metadata.load().await.map_err(StartError::Storage)?;
+    if metadata.get().is_old_copy {
+        let reason = "an earlier start found this out".to_owned();
+        return Err(StartError::OldCopy { node: identity.id.node, reason });
+    }
+    let token = runtime::random_u64();
+    metadata.change(move |metadata| metadata.begin_run(token)).await.map_err(StartError::Storage)?;
+    Ok(())
+}
+
+fn snapshot_policy(options: &Options) -> SnapshotPolicy {
+    SnapshotPolicy {
+        records: options.snapshot_records.max(1),
+        bytes: options.snapshot_bytes.max(1),
+        keep_bytes: options.keep_bytes,
+    }
+}
+
+/// Waits until consensus or another part has failed, and records the reason. If another part failed, this also stops consensus. Otherwise
+/// the broken node could remain leader without answering clients, and the other nodes would not elect a working leader.
+async fn watch(handler: Arc<Handler>, client: Core) {
+    let Handler { consensus, log, stop, .. } = &*handler;
+    let reason = tokio::select! {
+        biased;
+        reason = stop.wait() => reason,
+        fatal = consensus.stopped() => {
+            // openraft reports only that something failed. If the log has failed, the log knows the reason. A panic of the state machine is
+            // already recorded.
+            match log.failure() {
+                Some(failure) => {
+                    crate::sometimes!("a log fails, and its node stops");
+                    Stopped::Storage(failure)
+                }
+                None => Stopped::Internal(fatal),
+            }
+        }
+    };
+    let reason = close(&handler, &client, reason);
+    if reason != Stopped::Shutdown {
+        consensus.shutdown().await;
+    }
+}
