@@ -57,17 +57,17 @@ const DRIVERS: &[Driver] = &[
         reason: "the disk of production, behind the Disk traits",
     },
     Driver {
-        file: "storage/src/disk/reserve.rs",
+        file: "storage/src/disk/descriptors.rs",
         names: &["std::fs"],
         reason: "file descriptors that the process reserves for the disk of production",
     },
     Driver {
-        file: "storage/src/log/driver.rs",
+        file: "storage/src/log/write/driver.rs",
         names: &["thread::Builder"],
         reason: "the log's writer thread; a simulator writes in turns",
     },
     Driver {
-        file: "tool/src/online/file.rs",
+        file: "tool/src/online/partial_file.rs",
         names: &["std::fs"],
         reason: "reads and writes the operator's own files, not a node's",
     },

@@ -50,19 +50,13 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod steady;
 mod sync;
-mod text;
 
 pub mod disk;
 
 pub mod log;
 
 pub mod snapshot;
-
-mod identity;
-
-mod metadata;
 
 mod directory;
 
@@ -73,9 +67,9 @@ mod memory;
 #[cfg(feature = "testing")]
 pub mod conformance;
 
+pub use directory::metadata::MetadataFile;
 pub use directory::{DataDirectory, Expected, Origin};
 pub use disk::{Disk, DiskFile, MemoryDisk, ReadOnlyDisk, RealDisk};
 pub use log::{Log, Options as LogOptions};
 pub use memory::MemoryStorage;
-pub use metadata::MetadataFile;
 pub use snapshot::{Compression, SnapshotDirectory, SnapshotOptions};

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 #[allow(unreachable_pub)]
-#[path = "log/support.rs"]
+#[path = "support/log.rs"]
 mod support;
 
 use std::fs::File;

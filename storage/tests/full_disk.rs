@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used)]
 
 #[allow(unreachable_pub)]
-#[path = "log/support.rs"]
+#[path = "support/log.rs"]
 mod support;
 
 use std::io;

@@ -34,7 +34,7 @@ mod online;
 mod offline;
 
 // Output.
-mod words;
+mod render;
 mod output;
 mod failure;
 

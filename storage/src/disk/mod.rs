@@ -18,7 +18,8 @@
 mod memory;
 mod real;
 mod read_only;
-mod reserve;
+mod descriptors;
+pub(crate) mod stable_read;
 
 use std::any::Any;
 use std::fmt;

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::reserve::with_reserve;
+use super::descriptors::with_reserve;
 use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
 
 /// The real disk, for production. Paths are normal paths of the operating system.

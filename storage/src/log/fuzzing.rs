@@ -9,13 +9,13 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use lovebird_core::format::identity::GroupId;
 
-use super::disk_state::DiskState;
-use super::footer::{self, Ending};
-use super::frame::{self, FrameHeader};
-use super::index::Index;
-use super::operation::Operation;
-use super::recovery::{self, Expected, Tail};
-use super::segment::Segment;
+use super::format::footer::{self, Ending};
+use super::format::frame::{self, FrameHeader};
+use super::format::index::Index;
+use super::format::operation::Operation;
+use super::format::segment::Segment;
+use super::group::disk_state::DiskState;
+use super::recovery::scan::{self, Expected, Tail};
 use crate::disk::{Disk, MemoryDisk};
 
 /// The fields of a frame's header.
@@ -75,7 +75,7 @@ pub struct Scanned {
 /// the next segment begins.
 pub fn scan(bytes: &Bytes, first: FrameFields, end: Option<u64>) -> Scanned {
     let FrameFields { log, sequence, stream, .. } = first;
-    let scan = recovery::scan(bytes, Expected { log, stream, sequence, end });
+    let scan = scan::scan(bytes, Expected { log, stream, sequence, end });
     let taken = scan.frames.into_iter().map(|(offset, frame)| {
         let FrameHeader { log, sequence, stream, durable } = frame.header;
         Taken { offset, fields: FrameFields { log, sequence, stream, durable }, payload: frame.payload }

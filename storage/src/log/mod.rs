@@ -3,22 +3,22 @@
 //! # How a write passes through
 //!
 //! 1. A [`LogStore`] checks the entries and gives them their log indexes. The [`LogStore`] then changes the group's state in memory
-//!    (`group`) and queues an operation (`operation`, `queue`). All of this happens under the group's lock. Readers see the change
+//!    (`group`) and queues an operation (`format::operation`, `write::queue`). All of this happens under the group's lock. Readers see the change
 //!    immediately, before it is on disk.
-//! 2. The writer (`writer`) puts all queued operations into one frame (`frame`) and appends this frame to the last segment (`segment`). The
+//! 2. The writer (`write::writer`) puts all queued operations into one frame (`format::frame`) and appends this frame to the last segment (`format::segment`). The
 //!    writer syncs once, then calls the completions in order. Operations that arrive during the sync form the next batch. The writer never
 //!    waits for a timer.
 //! 3. A new commit index alone does not wake the writer. The commit index goes to disk with the next frame, or when the log is closed.
 //! 4. When the queue is empty, the writer adds a mark after the last frame. The mark says that everything before the mark is durable. The
 //!    next frame overwrites the mark.
 //!
-//! The log prepares new segments (`spare`) and removes old ones (`removal`) in the background. Appends do not wait for this work.
+//! The log prepares new segments (`write::spare`) and removes old ones (`write::removal`) in the background. Appends do not wait for this work.
 //!
 //! # How a log is opened
 //!
-//! Opening replays the stream (`open`, `replay`). A full segment ends with a footer, which summarizes all frames of this segment. So when
-//! the log opens, it must read only the last segment completely. A pure function (`recovery`) checks the bytes of this segment. If
-//! acknowledged data is damaged, opening fails, and the error lists the log indexes that may be lost (`damage`, `error`).
+//! Opening replays the stream (`recovery::open`, `recovery::replay`). A full segment ends with a footer, which summarizes all frames of this segment. So when
+//! the log opens, it must read only the last segment completely. A pure function (`recovery::scan`) checks the bytes of this segment. If
+//! acknowledged data is damaged, opening fails, and the error lists the log indexes that may be lost (`recovery::damage`, `error`).
 //!
 //! Each segment begins with a checkpoint of every group. So the log can remove a segment when all entries in it are purged. When the log
 //! opens, it checks that each checkpoint matches the earlier segments.
@@ -48,33 +48,18 @@
 //! Every completion is called exactly once. Some methods take a completion. If such a method returns an error, it first calls the
 //! completion with the same error.
 
-// These modules accept operations and queue them.
-mod group;
-mod operation;
-mod queue;
+// Accepts operations and writes them to disk.
 mod store;
+mod group;
+mod write;
+mod format;
 
-// These modules write the queued operations to disk.
-mod driver;
-mod frame;
-mod spare;
-mod segment;
-mod footer;
-mod removal;
-mod writer;
-mod manual_writer;
-
-// These modules find entries on disk and read them.
-mod disk_state;
-mod index;
+// Reads entries from disk.
 mod read;
 
-// These modules open a log from its files.
+// Opens a log from its files.
 mod recovery;
-mod replay;
-mod damage;
 mod error;
-mod open;
 
 // Read-only access for tools.
 pub mod inspect;
@@ -92,12 +77,12 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::log_store::LogStore;
 
 use crate::disk::Disk;
-use driver::Driver;
-use queue::Shared;
 use store::GroupLog;
+use write::driver::Driver;
+use write::queue::Shared;
 
 pub use error::{Affected, OpenError};
-pub use manual_writer::{ManualWriter, NextStep};
+pub use write::manual_writer::{ManualWriter, NextStep};
 
 /// Selects the thread that writes to disk. Simulators use [`Log::open_in_turns`] instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,7 +185,7 @@ impl Log {
     /// Returns an error of the disk, or an `InvalidData` error that contains an [`OpenError`]. After an [`OpenError`], the files are
     /// unchanged.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Result<Log> {
-        let opened = open::open(disk, dir, options)?;
+        let opened = recovery::open::open(disk, dir, options)?;
         let shared = Arc::new(Shared::new(opened.groups));
         let driver = Driver::start(&shared, opened.writer, options.drive)?;
         Ok(Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })))
@@ -240,7 +225,7 @@ impl Log {
         wake: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Log, ManualWriter)> {
         let options = Options { drive: Drive::InPlace, ..options.clone() };
-        let opened = open::open(disk, dir, &options)?;
+        let opened = recovery::open::open(disk, dir, &options)?;
         let shared = Arc::new(Shared::new(opened.groups));
         let (driver, turns) = Driver::in_turns(&shared, opened.writer, Box::new(wake));
         Ok((Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })), turns))

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use lovebird_core::format::entry::{Entry, EntryId};
 
 use super::error::OpenError;
-use super::index::Piece;
-use super::segment::Segment;
+use super::format::index::Piece;
+use super::format::segment::Segment;
 use crate::disk::read_exact_at;
 
 /// If the gap between two pieces is smaller than this number of bytes, one call reads both pieces. A second call would take more time than

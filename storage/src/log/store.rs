@@ -9,10 +9,10 @@ use lovebird_core::format::fence::FenceState;
 use lovebird_core::ports::log_store::{Completion, LogState, LogStore, Vote};
 
 use super::Inner;
+use super::format::operation::Operation;
 use super::group::{Group, GroupState};
-use super::operation::Operation;
-use super::queue::Pending;
 use super::read::Failure;
+use super::write::queue::Pending;
 use crate::sync::{lock, read};
 
 /// The log of one group. All clones share the group's state.

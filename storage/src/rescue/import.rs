@@ -22,12 +22,12 @@ use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotMeta};
 use lovebird_core::service::Model;
 
-use super::alone::{self, durably};
 use super::error::{RescueError, unfit};
+use super::single_node::{self, durably};
 use super::{GROUP, open_log};
+use crate::directory::identity::{self, IDENTITY, Stated, Unfinished};
 use crate::directory::{self, LOG, SNAPSHOTS};
 use crate::disk::Disk;
-use crate::identity::{self, IDENTITY, Stated, Unfinished};
 use crate::log::IfMissing;
 use crate::snapshot::inspect::{Depth, open_file};
 use crate::snapshot::{SnapshotDirectory, SnapshotOptions};
@@ -168,7 +168,7 @@ fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
         // This field normally contains the id of the entry that set the membership. Here, the log has no such entry, so use the id of the
         // snapshot's last entry.
         membership_at: Some(old.last),
-        membership: alone::membership(RaftId::new(import.node, import.incarnation), &import.address),
+        membership: single_node::membership(RaftId::new(import.node, import.incarnation), &import.address),
         version_entry: VersionEntry { cluster_key, ..old.version_entry },
         ..old.clone()
     }
@@ -205,7 +205,8 @@ fn begin_log(disk: &Arc<dyn Disk>, path: &Path, meta: &SnapshotMeta, id: RaftId)
     let log = open_log(disk, path, IfMissing::Create)?;
     log.install(meta.last_entry(), meta.numbering)?;
     log.purge(meta.last_entry())?;
-    let vote = alone::vote(id, meta.last.0).ok_or_else(|| io::Error::other("there is no later term"))?;
+    let vote =
+        single_node::vote(id, meta.last.0).ok_or_else(|| io::Error::other("there is no later term"))?;
     // The log writes the purge before the vote. So when the vote is durable, the purge is durable, too.
     durably(|done| log.save_vote(vote, done))
 }

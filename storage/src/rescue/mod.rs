@@ -49,8 +49,8 @@ mod survey;
 mod compare;
 
 // Changing and creating directories.
-mod alone;
-mod go_on;
+mod single_node;
+mod force_new_cluster;
 mod import;
 
 mod error;
@@ -67,7 +67,7 @@ use crate::disk::Disk;
 use crate::log::{Drive, IfMissing, Log, Options, Prepare};
 pub use compare::{CompareError, Comparison, compare};
 pub use error::RescueError;
-pub use go_on::{Rescued, rescue};
+pub use force_new_cluster::{Rescued, rescue};
 pub use import::{Import, Imported, import};
 pub use survey::{SnapshotPoint, Survey, survey};
 

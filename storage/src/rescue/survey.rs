@@ -12,9 +12,9 @@ use lovebird_core::ports::snapshot_store::SnapshotMeta;
 
 use super::GROUP;
 use super::error::{RescueError, unfit};
+use crate::directory::identity::{self, IDENTITY, Unfinished};
 use crate::directory::{LOG, SNAPSHOTS};
 use crate::disk::Disk;
-use crate::identity::{self, IDENTITY, Unfinished};
 use crate::log::OpenError;
 use crate::log::inspect::{self, Examined, Held, Report, Verdict};
 use crate::snapshot::inspect::{Depth, SnapshotView, State, look as look_at_snapshots};

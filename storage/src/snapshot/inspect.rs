@@ -10,7 +10,7 @@ use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMet
 use super::file::{self, OpenSnapshot};
 use super::{PARTIAL_SUFFIX, SUFFIX, age, damaged, format, open_finished};
 use crate::disk::Disk;
-use crate::steady::steady;
+use crate::disk::stable_read::steady;
 
 /// How much of each file to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@
 //! 4. Each file contains its format version. So a node can read every file, even if another node wrote the file with different options.
 //! 5. A reader that has opened a file can still read it after the file was removed or replaced.
 //! 6. After [`SnapshotStore::close`] has returned, the directory does not change any more. Even an unfinished write of a snapshot cannot
-//!    change it (module `gate`).
+//!    change it (module `close_gate`).
 //!
 //! # What is not here
 //!
@@ -29,7 +29,7 @@ mod format;
 
 mod chunk;
 
-mod gate;
+mod close_gate;
 mod partial;
 mod receive;
 mod write;
@@ -54,9 +54,9 @@ use lovebird_core::ports::snapshot_store::{
 
 use crate::disk::{Disk, DiskFile};
 use crate::sync::lock;
+use close_gate::Gate;
 pub use compression::Compression;
 use file::OpenSnapshot;
-use gate::Gate;
 use partial::Partial;
 use receive::{FileReceiver, PartialTransfer};
 use write::ChunkWriter;

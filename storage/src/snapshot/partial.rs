@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lovebird_core::planted::{self, Bug};
 
-use super::gate::Gate;
+use super::close_gate::Gate;
 use crate::disk::{Disk, DiskFile};
 
 /// Number of bytes to write between two syncs. A single sync at the end of a large file would delay the log's own syncs for a
@@ -85,7 +85,7 @@ impl Partial {
         })
     }
 
-    /// Syncs the file, gives it its final name, and syncs the directory. The caller must hold a [`Passing`](super::gate::Passing) of the
+    /// Syncs the file, gives it its final name, and syncs the directory. The caller must hold a [`Passing`](super::close_gate::Passing) of the
     /// gate.
     pub(super) fn rename(&mut self, name: &Path) -> io::Result<()> {
         self.unless_failed(|partial| {

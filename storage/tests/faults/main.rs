@@ -4,8 +4,9 @@
 
 mod crashes;
 mod damage;
-mod failures;
-#[path = "../log/support.rs"]
+mod disk_errors;
+mod kill;
+#[path = "../support/log.rs"]
 mod support;
 mod verdict;
 
@@ -33,7 +34,7 @@ fn render(sections: [(&str, Vec<Row>); 3]) -> String {
 fn table_of_faults_in_the_documentation_is_up_to_date() {
     let table = render([
         ("damage or loss on the disk", damage::rows()),
-        ("failure of the disk", failures::rows()),
+        ("failure of the disk", disk_errors::rows()),
         ("moment of a power loss", crashes::rows()),
     ]);
     if std::env::var_os("LOVEBIRD_WRITE_TABLE").is_some() {

@@ -1,15 +1,19 @@
 //! Tests the log engine from the outside: through its API and through its disk.
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
-mod beside;
-mod failing;
-mod inspecting;
-mod meddled;
-mod model;
-mod opening;
-mod reading;
+#[path = "../support/log.rs"]
 mod support;
-mod together;
+#[path = "../support/hooked_disk.rs"]
+mod hooked_disk;
+
+mod writes;
+mod reads;
 mod manual_writer;
-mod unreadable;
-mod writing;
+mod background_work;
+mod concurrency;
+mod allocations;
+mod recovery;
+mod disk_errors;
+mod unreadable_sectors;
+mod inspection;
+mod model;

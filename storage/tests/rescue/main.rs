@@ -3,9 +3,9 @@
 
 mod support;
 
-mod surveying;
-mod comparing;
-mod rescuing;
-mod importing;
-mod crashing;
-mod running;
+mod surveys;
+mod comparisons;
+mod rescues;
+mod imports;
+mod crashes;
+mod node_start;

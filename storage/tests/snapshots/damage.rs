@@ -7,7 +7,7 @@ use std::sync::Arc;
 use lovebird_storage::snapshot::inspect::{Depth, State, look};
 use lovebird_storage::{Compression, Disk, MemoryDisk};
 
-use super::forging::{Forged, ForgedChunk, meta_of_group};
+use super::reference_encoder::{Forged, ForgedChunk, meta_of_group};
 use super::support::{BOTH, MIB, content, files, latest, name, open, place, read, take, try_open};
 
 const REPLACE: &str = "replace this replica";

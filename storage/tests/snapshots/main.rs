@@ -2,12 +2,16 @@
 //! all stores.
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
-mod crashing;
-mod damage;
-mod failing;
-mod forging;
-mod memory;
-mod power;
-mod receiving;
 mod support;
-mod writing;
+mod power_loss_disk;
+mod reference_encoder;
+#[path = "../support/hooked_disk.rs"]
+mod hooked_disk;
+
+mod writes;
+mod transfers;
+mod memory_use;
+mod crashes;
+mod disk_errors;
+mod damage;
+mod inspection;

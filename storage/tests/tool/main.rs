@@ -1,8 +1,8 @@
 //! Runs the tool `lovebird-log` as a separate process. Tests its output and its exit code, and checks that it changes no files.
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
-mod broken;
-mod good;
-mod live;
+mod damaged;
+mod undamaged;
+mod running_node;
 mod support;
-mod untouched;
+mod read_only;

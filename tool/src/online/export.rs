@@ -6,11 +6,11 @@ use lovebird::{Export, Operator, OperatorError};
 use serde_json::json;
 
 use super::Cluster;
-use super::file::{Existing, PartialFile};
+use super::partial_file::{Existing, PartialFile};
 use super::snapshot::{none_did, reason};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
-use crate::words;
+use crate::render;
 
 /// Result of the export.
 struct Written {
@@ -81,7 +81,7 @@ async fn receive(
         Some(written) if written.bytes == expected => Ok(written),
         written => Err(broken(OperatorError::Unavailable(format!(
             "the export ended early, after {} of {}",
-            words::count(written.map_or(0, |written| written.bytes), "byte"),
+            render::count(written.map_or(0, |written| written.bytes), "byte"),
             expected
         )))),
     }
@@ -91,9 +91,9 @@ fn progress(received: u64, length: u64) -> Answer {
     Answer {
         text: format!(
             "{} of {} ({} %)",
-            words::bytes(received),
-            words::bytes(length),
-            words::percent(received, length)
+            render::bytes(received),
+            render::bytes(length),
+            render::percent(received, length)
         ),
         json: json!({ "received": received, "length": length }),
     }
@@ -102,7 +102,7 @@ fn progress(received: u64, length: u64) -> Answer {
 fn answer(node: &str, path: &Path, written: &Written) -> Answer {
     let (path, Written { index, bytes }) = (path.display().to_string(), written);
     let check = format!("ls -l {path}");
-    let size = words::count(*bytes, "byte");
+    let size = render::count(*bytes, "byte");
     Answer {
         text: format!(
             "The state of the node at {node} as of log index {index} is in {path} ({size}).\nCheck: {check}"

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Cluster;
 use crate::failure::Failure;
 use crate::output::Answer;
-use crate::words;
+use crate::render;
 
 pub(super) async fn run(cluster: &Cluster) -> Result<Answer, Failure> {
     match cluster.leader().await {
@@ -25,29 +25,29 @@ const HEADING: [&str; 7] = ["node", "incarnation", "standing", "address", "behin
 
 fn text(leader: &Status) -> String {
     let rows: Vec<Vec<String>> = leader.members.iter().map(|member| row(member, leader)).collect();
-    let version = words::or_dash(leader.version);
+    let version = render::or_dash(leader.version);
     let changing =
         if leader.is_joint() { "The voters are changing." } else { "The voters are not changing." };
-    format!("{}\n\nMembership {version}. {changing}", words::table(&HEADING, &rows))
+    format!("{}\n\nMembership {version}. {changing}", render::table(&HEADING, &rows))
 }
 
 fn row(member: &Member, leader: &Status) -> Vec<String> {
-    let standing = words::standing(member.standing);
+    let standing = render::standing(member.standing);
     let leads = if leads(member, leader) { ", leads" } else { "" };
     let following = member.following.as_ref();
     let silent = |following: &Following| match following.silent_ms {
-        Some(silent) => words::duration(Duration::from_millis(silent)),
+        Some(silent) => render::duration(Duration::from_millis(silent)),
         None => "never heard".to_owned(),
     };
-    let percent = |sending: Sending| format!("{} %", words::percent(sending.sent, sending.length));
+    let percent = |sending: Sending| format!("{} %", render::percent(sending.sent, sending.length));
     vec![
         member.id.to_string(),
         format!("{:x}", member.incarnation),
         format!("{standing}{leads}"),
         member.address.clone(),
-        words::or_dash(following.map(|following| behind(following, leader))),
-        words::or_dash(following.map(silent)),
-        words::or_dash(following.and_then(|following| following.snapshot).map(percent)),
+        render::or_dash(following.map(|following| behind(following, leader))),
+        render::or_dash(following.map(silent)),
+        render::or_dash(following.and_then(|following| following.snapshot).map(percent)),
     ]
 }
 
@@ -76,7 +76,7 @@ fn member_json(member: &Member, leader: &Status) -> Value {
     json!({
         "node": member.id,
         "incarnation": format!("{:x}", member.incarnation),
-        "standing": words::standing(member.standing),
+        "standing": render::standing(member.standing),
         "leads": leads(member, leader),
         "address": member.address,
         "held": following.map(|following| following.held),
@@ -91,7 +91,7 @@ pub(super) fn sending(sending: Sending) -> Value {
     json!({
         "sent": sending.sent,
         "length": sending.length,
-        "percent": words::percent(sending.sent, sending.length),
+        "percent": render::percent(sending.sent, sending.length),
     })
 }
 

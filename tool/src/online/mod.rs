@@ -2,11 +2,11 @@
 
 mod status;
 mod members;
-mod change;
+mod change_members;
 mod transfer;
 mod snapshot;
 mod export;
-mod file;
+mod partial_file;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
@@ -77,12 +77,13 @@ async fn ask(cluster: &Cluster, command: Online, output: &mut Output) -> Result<
         Online::Transfer { node } => transfer::run(cluster, node).await,
         Online::Snapshot => snapshot::run(cluster).await,
         Online::Export { file, force } => {
-            let existing = if force { file::Existing::Replace } else { file::Existing::Refuse };
+            let existing =
+                if force { partial_file::Existing::Replace } else { partial_file::Existing::Refuse };
             export::run(cluster, &file, existing, output).await
         }
         change => {
-            let (change, expected) = change::asked(change);
-            change::run(cluster, change, expected, output).await
+            let (change, expected) = change_members::asked(change);
+            change_members::run(cluster, change, expected, output).await
         }
     }
 }

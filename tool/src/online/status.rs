@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Cluster;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
-use crate::words;
+use crate::render;
 
 /// The address of a node, and the answer: the node's status, or the reason why there is no status.
 type AskedNode = (String, Result<Status, String>);
@@ -56,14 +56,14 @@ fn text(answers: &[AskedNode], leader: Option<&Status>) -> String {
     };
     let unasked = leader.filter(|leader| !was_asked(leader));
     rows.extend(unasked.map(|leader| row(&(address(leader), Ok(leader.clone())))));
-    let mut lines = vec![words::table(&HEADING, &rows), String::new()];
+    let mut lines = vec![render::table(&HEADING, &rows), String::new()];
     lines.extend(clusters(answers, leader));
     lines.extend(wrong_clocks(answers));
     lines.push(match leader {
         Some(leader) => format!(
             "Node {} leads; membership {}: {}.",
             leader.id,
-            words::or_dash(leader.version),
+            render::or_dash(leader.version),
             standings(leader)
         ),
         None => "No leader is known.".to_owned(),
@@ -76,9 +76,9 @@ fn row((address, status): &AskedNode) -> Vec<String> {
         Ok(status) => vec![
             address.clone(),
             status.id.to_string(),
-            words::role(status.role).to_owned(),
+            render::role(status.role).to_owned(),
             status.term.to_string(),
-            words::or_dash(status.leader),
+            render::or_dash(status.leader),
             status.committed.to_string(),
             status.applied.to_string(),
             status.snapshot.to_string(),
@@ -108,7 +108,7 @@ fn clusters(answers: &[AskedNode], leader: Option<&Status>) -> Vec<String> {
     }
     let several = clusters.len() > 1;
     let line = |(cluster, nodes): (String, Vec<NodeId>)| match several {
-        true => format!("{cluster}: {}.", words::nodes(nodes)),
+        true => format!("{cluster}: {}.", render::nodes(nodes)),
         false => format!("{cluster}."),
     };
     let mut lines: Vec<String> = clusters.into_iter().map(line).collect();
@@ -136,7 +136,7 @@ fn cluster(info: &ClusterInfo) -> String {
 fn standings(leader: &Status) -> String {
     let verb = |ids: &std::collections::BTreeSet<NodeId>, verb: &str| {
         let plural = if ids.len() == 1 { "s" } else { "" };
-        format!("{} {verb}{plural}", words::nodes(ids.iter().copied()))
+        format!("{} {verb}{plural}", render::nodes(ids.iter().copied()))
     };
     let (voters, learners) = (leader.voters(), leader.learners());
     match learners.is_empty() {
@@ -159,7 +159,7 @@ fn json(answers: &[AskedNode], leader: Option<&Status>) -> Value {
 fn status_json(status: &Status) -> Value {
     json!({
         "node": status.id,
-        "role": words::role(status.role),
+        "role": render::role(status.role),
         "term": status.term,
         "leader": status.leader,
         "committed": status.committed,

@@ -5,9 +5,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod tool;
+mod support;
 
-mod walk;
+mod grow_and_shrink;
 mod offline;
 mod refusals;
-mod answers;
+mod output;

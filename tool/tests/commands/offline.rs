@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::tool::{address, at, json, json_lines, run, standing};
+use crate::support::{address, at, json, json_lines, run, standing};
 use lovebird_tests::harness::{Cluster, until};
 
 /// The `--data` arguments for these nodes.

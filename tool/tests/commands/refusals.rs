@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::tool::{address, at, command, files, json, json_lines, newcomer, run, standing, start};
+use crate::support::{address, at, command, files, json, json_lines, newcomer, run, standing, start};
 use lovebird_tests::harness::{ports, until};
 
 #[test]

@@ -7,7 +7,7 @@ use lovebird_core::ports::transport::{
 };
 use lovebird_core::service::Model;
 
-use super::answers::{CLUSTER_NAME, status};
+use super::script_replies::{CLUSTER_NAME, status};
 use super::{Behavior, Fixture, node, route, soon, vote, vote_request, votes};
 use crate::limits::{MESSAGE_BYTES_MAX, TEXT_BYTES_MAX};
 

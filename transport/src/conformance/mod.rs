@@ -7,7 +7,7 @@
 mod calls;
 mod failures;
 mod script;
-mod answers;
+mod script_replies;
 mod streams;
 mod queries;
 mod subscriptions;

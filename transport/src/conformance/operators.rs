@@ -10,7 +10,7 @@ use lovebird_core::ports::transport::{
     MembershipVersion, Replies, Standing, TransportError,
 };
 
-use super::answers::{EXPORTED_BYTES, NOT_LEADER, changing, exported, pattern};
+use super::script_replies::{EXPORTED_BYTES, NOT_LEADER, changing, exported, pattern};
 use super::streams::{end, next};
 use super::{Behavior, Event, Fixture, Script, node, soon, votes};
 

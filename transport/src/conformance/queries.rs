@@ -5,7 +5,7 @@ use futures_util::stream::{self, StreamExt};
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{Freshness, QueryOpen, QueryPart, QueryRequest, TransportError};
 
-use super::answers::queried;
+use super::script_replies::queried;
 use super::streams::{end, next};
 use super::{Behavior, Event, Fixture, Script, node, soon, votes};
 use crate::limits::MESSAGE_BYTES_MAX;

@@ -16,7 +16,9 @@ use lovebird_core::ports::transport::{
 };
 use tokio::sync::mpsc;
 
-use super::answers::{CLUSTER_NAME, NOT_LEADER, changing, exported, followed, outcome, queried, status};
+use super::script_replies::{
+    CLUSTER_NAME, NOT_LEADER, changing, exported, followed, outcome, queried, status,
+};
 use super::{soon, text};
 
 /// Behavior of a [`Script`].

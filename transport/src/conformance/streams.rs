@@ -11,7 +11,7 @@ use lovebird_core::ports::transport::{
 };
 use tokio::sync::mpsc;
 
-use super::answers::pattern;
+use super::script_replies::pattern;
 use super::{Behavior, Event, Fixture, append, node, route, soon, vote, votes};
 use crate::limits::MESSAGE_BYTES_MAX;
 

@@ -8,7 +8,7 @@ use lovebird_core::ports::transport::{
     Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
 };
 
-use super::answers::followed;
+use super::script_replies::followed;
 use super::streams::{end, next};
 use super::{Behavior, Event, Fixture, Script, node, soon, votes};
 use crate::limits::MESSAGE_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! A connection that this node can close at any time: when the server shuts down, or when the [registry](super::registry) closes
+//! A connection that this node can close at any time: when the server shuts down, or when the [registry](super::connection_limit) closes
 //! it.
 //!
 //! tonic serves each connection in its own task, which ends only when all streams of the connection have ended. An open append
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tonic::transport::server::Connected;
 
-use super::registry::{Caller, Place};
+use super::connection_limit::{Caller, Place};
 
 /// Resolves when all connections must close. To close them, the server drops the matching `oneshot` sender.
 pub(super) type Cut = Shared<Map<oneshot::Receiver<()>, fn(Result<(), oneshot::error::RecvError>)>>;

@@ -7,7 +7,7 @@ use futures_util::stream::{BoxStream, StreamExt};
 use lovebird_core::ports::transport::{Endpoint, Replies, TransportResult};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::registry::Call;
+use super::connection_limit::Call;
 use super::status::{from_request_status, to_status};
 use crate::proto::clients_server::Clients;
 use crate::proto::operators_server::Operators;

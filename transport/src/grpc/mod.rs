@@ -1,11 +1,11 @@
 //! gRPC over HTTP/2, for production. Each peer has one connection.
 
-mod arriving;
+mod counted_body;
 mod client;
 mod connection;
 mod handler;
-mod ports;
-mod registry;
+mod router;
+mod connection_limit;
 mod server;
 mod status;
 #[cfg(test)]

@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use tonic::transport::Server;
 
 use super::connection::{Connection, Cut};
-use super::ports::Router;
-use super::registry::Registry;
+use super::connection_limit::Registry;
+use super::router::Router;
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RESETS_MAX, SHUTDOWN_GRACE,
     STREAM_WINDOW_BYTES, STREAMS_MAX,

@@ -13,8 +13,8 @@
 //! network, the server would notice only later that the caller has given up.
 
 mod conditions;
-mod kinds;
-mod line;
+mod message_kinds;
+mod channel;
 mod tasks;
 mod proxy;
 #[cfg(test)]

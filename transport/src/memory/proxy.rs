@@ -18,11 +18,11 @@ use lovebird_core::ports::transport::{
 use prost::Message;
 use tokio::sync::oneshot;
 
-use super::kinds::{
+use super::channel::{broken, error_for_caller, gone, line};
+use super::message_kinds::{
     APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, SNAPSHOT,
     STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
-use super::line::{broken, error_for_caller, gone, line};
 use super::tasks::{CallTask, RequestSender, spawn_on};
 use super::{Fate, Found, Link, MemoryNetwork};
 use crate::limits::check_size;

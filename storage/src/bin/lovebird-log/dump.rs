@@ -10,12 +10,12 @@ use lovebird_storage::log::inspect::{Change, EntryView, OperationView, RecordVie
 use serde_json::{Value, json};
 
 use crate::args::{Content, Dump, Format, Payload};
-use crate::cuts::{Cuts, Fate};
 use crate::outcome::{Failure, Outcome};
 use crate::output::{Output, complain};
-use crate::place::Place;
+use crate::render;
+use crate::target::Place;
 use crate::time;
-use crate::value;
+use crate::truncations::{Cuts, Fate};
 
 const HEADING: &str = "group log-index term entry time session sequence bytes payload";
 
@@ -151,7 +151,7 @@ impl Printer<'_> {
         }
         let (record, payload) = (&view.record, shown(self.payload, &view.record.payload));
         let text = || {
-            let index = value::or_dash(view.log_index);
+            let index = render::or_dash(view.log_index);
             let (term, number, time) = (header.term, header.raft_index, time::shown(header.time));
             let (Number { session, sequence, .. }, bytes) = (record.number, record.payload.len());
             let payload = payload.as_deref().map_or(String::new(), |payload| format!(" {payload}"));
@@ -214,7 +214,7 @@ fn shown(payload: Payload, bytes: &[u8]) -> Option<String> {
 
 fn entry_text(header: &Header, fate: Fate) -> String {
     let Header { term, raft_index: number, record_count, first_index, body_bytes, .. } = *header;
-    let mut text = format!("{term}:{number} {}", value::kind(header.kind));
+    let mut text = format!("{term}:{number} {}", render::kind(header.kind));
     if record_count > 0 {
         text += &format!(" of {record_count} {}", if record_count == 1 { "record" } else { "records" });
         text += &match first_index {
@@ -231,7 +231,7 @@ fn entry_text(header: &Header, fate: Fate) -> String {
 
 fn entry_fields(header: &Header, fate: Fate) -> Value {
     json!({
-        "entry_kind": value::kind(header.kind),
+        "entry_kind": render::kind(header.kind),
         "term": header.term,
         "entry_number": header.raft_index,
         "time_ns": header.time,
@@ -244,7 +244,7 @@ fn entry_fields(header: &Header, fate: Fate) -> Value {
 
 /// Describes an operation that is not an append. Returns the kind of the operation, a description as text, and the fields for JSON.
 fn describe(change: &Change) -> (&'static str, String, Value) {
-    let id = |id: &Option<EntryId>| id.map(value::entry);
+    let id = |id: &Option<EntryId>| id.map(render::entry);
     match change {
         Change::Append(entries) => ("append", format!("of {} entries", entries.len()), json!({})),
         Change::TruncateAfter(last) => {
@@ -252,10 +252,10 @@ fn describe(change: &Change) -> (&'static str, String, Value) {
             ("truncate", text, json!({ "last": id(last) }))
         }
         Change::PurgeUpTo { last, last_index } => {
-            let text = format!("up to entry {last}, log index {}", value::or_dash(*last_index));
-            ("purge", text, json!({ "last": value::entry(*last), "last_log_index": last_index }))
+            let text = format!("up to entry {last}, log index {}", render::or_dash(*last_index));
+            ("purge", text, json!({ "last": render::entry(*last), "last_log_index": last_index }))
         }
-        Change::Vote(vote) => ("vote", value::vote_text(*vote), json!({ "vote": value::vote(*vote) })),
+        Change::Vote(vote) => ("vote", render::vote_text(*vote), json!({ "vote": render::vote(*vote) })),
         Change::Committed(committed) => {
             let text = committed.map_or("nothing".to_owned(), |id| format!("entry {id}"));
             ("committed", text, json!({ "committed": id(committed) }))
@@ -263,18 +263,18 @@ fn describe(change: &Change) -> (&'static str, String, Value) {
         Change::Checkpoint { purged, last, last_index, vote, committed } => {
             let text = format!(
                 "purged up to {}, last entry {}, log index {}, committed {}, vote {}",
-                value::or_dash(*purged),
-                value::or_dash(*last),
-                value::or_dash(*last_index),
-                value::or_dash(*committed),
-                value::or_dash(vote.map(value::vote_text)),
+                render::or_dash(*purged),
+                render::or_dash(*last),
+                render::or_dash(*last_index),
+                render::or_dash(*committed),
+                render::or_dash(vote.map(render::vote_text)),
             );
             let fields = json!({
                 "purged": id(purged),
                 "last": id(last),
                 "last_log_index": last_index,
                 "committed": id(committed),
-                "vote": vote.map(value::vote),
+                "vote": vote.map(render::vote),
             });
             ("checkpoint", text, fields)
         }

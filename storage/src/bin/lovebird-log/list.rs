@@ -14,8 +14,8 @@ use crate::args::Format;
 use crate::dump::judge;
 use crate::outcome::{Failure, Outcome};
 use crate::output::{Output, complain};
-use crate::place::Place;
-use crate::value;
+use crate::render;
+use crate::target::Place;
 
 pub(crate) fn run(
     disk: &dyn Disk,
@@ -136,7 +136,7 @@ impl Line {
             bytes: segment.bytes,
             bytes_used: segment.bytes_used,
             frames: segment.frames.len(),
-            seal: value::seal(segment.seal),
+            seal: render::seal(segment.seal),
             torn_bytes: segment.torn_bytes,
             problems: segment.problems.iter().map(ToString::to_string).collect(),
             groups,
@@ -159,14 +159,14 @@ fn extend(range: &mut Option<RangeInclusive<u64>>, first: u64, last: u64) {
 
 fn text(place: &Place, log: &Listed, snapshots: &[SnapshotView], out: &mut Output) -> Result<(), Failure> {
     if let Some(Ok(identity)) = place.node.as_ref().map(|node| &node.identity) {
-        out.line(value::identity_text(identity))?;
+        out.line(render::identity_text(identity))?;
     }
     let mut rows = Vec::new();
     for line in &log.segments {
         let mut held = Vec::new();
         for (group, span) in &line.groups {
-            let entries = value::or_dash(span.entries.as_ref().map(value::range));
-            let indexes = value::or_dash(span.indexes.as_ref().map(value::range));
+            let entries = render::or_dash(span.entries.as_ref().map(render::range));
+            let indexes = render::or_dash(span.indexes.as_ref().map(render::range));
             held.push(format!("group {group}: entries {entries}, log indexes {indexes}"));
         }
         let numbers = [line.number, line.bytes, line.bytes_used, line.frames as u64];
@@ -194,15 +194,15 @@ fn snapshot_row((view, order): (&SnapshotView, Option<usize>)) -> Vec<String> {
     };
     let order = match order {
         Some(1) => "newest".to_owned(),
-        order => value::or_dash(order),
+        order => render::or_dash(order),
     };
     vec![
         view.group.to_string(),
-        value::or_dash(meta.map(|meta| meta.numbering.last_index)),
-        value::or_dash(meta.map(|meta| meta.last_entry())),
+        render::or_dash(meta.map(|meta| meta.numbering.last_index)),
+        render::or_dash(meta.map(|meta| meta.last_entry())),
         view.bytes.to_string(),
         order,
-        value::snapshot_state(&view.state).to_owned(),
+        render::snapshot_state(&view.state).to_owned(),
         view.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
     ]
 }
@@ -212,14 +212,14 @@ fn json(place: &Place, log: &Listed, snapshots: &[SnapshotView]) -> Value {
     let views = snapshots.iter().zip(orders(snapshots));
     json!({
         "directory": place.dir.display().to_string(),
-        "identity": place.node.as_ref().map(|node| value::identity(&node.identity)),
+        "identity": place.node.as_ref().map(|node| render::identity(&node.identity)),
         "log": {
             "directory": place.log.display().to_string(),
             "segments": segments,
             "spares": log.spares,
             "foreign": log.foreign,
         },
-        "snapshots": views.map(|(view, order)| value::snapshot(view, order)).collect::<Vec<_>>(),
+        "snapshots": views.map(|(view, order)| render::snapshot(view, order)).collect::<Vec<_>>(),
     })
 }
 

@@ -14,16 +14,16 @@
 
 // Input.
 mod args;
-mod place;
+mod target;
 
 // Commands.
 mod list;
 mod dump;
-mod cuts;
+mod truncations;
 mod verify;
 
 // Output.
-mod value;
+mod render;
 mod time;
 mod output;
 mod outcome;
@@ -36,7 +36,7 @@ use lovebird_storage::ReadOnlyDisk;
 use args::{Args, Command};
 use outcome::{Failure, Outcome};
 use output::{Output, complain};
-use place::Place;
+use target::Place;
 
 fn main() -> ExitCode {
     let args = match Args::try_parse() {

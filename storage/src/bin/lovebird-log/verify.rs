@@ -10,8 +10,8 @@ use crate::args::Format;
 use crate::list::{orders, snapshots};
 use crate::outcome::{Failure, Outcome};
 use crate::output::Output;
-use crate::place::Place;
-use crate::value;
+use crate::render;
+use crate::target::Place;
 
 pub(crate) fn run(
     disk: &dyn Disk,
@@ -113,7 +113,7 @@ impl Found<'_> {
 
     fn text(&self, advice: &str, out: &mut Output) -> Result<(), Failure> {
         if let Some(Ok(identity)) = self.place.node.as_ref().map(|node| &node.identity) {
-            out.line(value::identity_text(identity))?;
+            out.line(render::identity_text(identity))?;
         }
         let log = self.place.log.display();
         match &self.log {
@@ -125,14 +125,14 @@ impl Found<'_> {
                     sums(&report.segments)
                 ))?;
                 for group in &report.groups {
-                    out.line(value::group_text(group))?;
+                    out.line(render::group_text(group))?;
                 }
             }
         }
         for view in &self.snapshots {
             let state = match &view.state {
                 State::Finished { meta, .. } => format!("good, log index {}", meta.numbering.last_index),
-                other => value::snapshot_state(other).to_owned(),
+                other => render::snapshot_state(other).to_owned(),
             };
             out.line(format_args!("snapshot {}: {state}, {} bytes", view.path.display(), view.bytes))?;
         }
@@ -152,9 +152,9 @@ impl Found<'_> {
             "directory": self.place.dir.display().to_string(),
             "verdict": outcome.name(),
             "advice": advice,
-            "identity": self.place.node.as_ref().map(|node| value::identity(&node.identity)),
+            "identity": self.place.node.as_ref().map(|node| render::identity(&node.identity)),
             "log": log,
-            "snapshots": views.map(|(view, order)| value::snapshot(view, order)).collect::<Vec<_>>(),
+            "snapshots": views.map(|(view, order)| render::snapshot(view, order)).collect::<Vec<_>>(),
         })
     }
 }
@@ -173,14 +173,14 @@ fn log(place: &Place, report: &Report, outcome: Outcome) -> Value {
             "bytes_used": segment.bytes_used,
             "frames": segment.frames,
             "operations": segment.operations,
-            "end": value::seal(segment.seal),
+            "end": render::seal(segment.seal),
         })
     });
     let mut value = json!({
         "directory": place.log.display().to_string(),
         "verdict": outcome.name(),
         "segments": segments.collect::<Vec<_>>(),
-        "groups": report.groups.iter().map(value::group).collect::<Vec<_>>(),
+        "groups": report.groups.iter().map(render::group).collect::<Vec<_>>(),
     });
     match &report.verdict {
         Verdict::Good => {}

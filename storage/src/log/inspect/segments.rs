@@ -6,16 +6,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::frames::FrameView;
 use super::report::Seal;
-use super::stream::FrameView;
 use crate::disk::Disk;
+use crate::disk::stable_read::steady;
 use crate::log::error::OpenError;
-use crate::log::footer::{self, Ending};
-use crate::log::recovery::{self, Expected, Scan, Tail};
-use crate::log::replay;
-use crate::log::segment::{self, Content, Segment, SegmentHeader};
-use crate::log::spare;
-use crate::steady::steady;
+use crate::log::format::footer::{self, Ending};
+use crate::log::format::segment::{self, Content, Segment, SegmentHeader};
+use crate::log::recovery::replay;
+use crate::log::recovery::scan::{self, Expected, Scan, Tail};
+use crate::log::write::spare;
 
 /// The segments of a log, oldest first. A node may write to the log during the iteration. At the start, the iterator makes a list of the
 /// segments. If a node has removed a segment of this list in the meantime, the iterator skips this segment. If a node has removed even the
@@ -143,7 +143,7 @@ impl<'a> Segments<'a> {
         let SegmentHeader { log, stream, sequence, .. } = *header;
         let look = || {
             let Content { bytes, error } = segment::content(segment)?;
-            let scan = recovery::scan(&bytes, Expected { log, stream, sequence, end });
+            let scan = scan::scan(&bytes, Expected { log, stream, sequence, end });
             replay::check_read(error, &scan)?;
             let refused = replay::refusal(&segment.path, &scan);
             Ok((scan, refused))

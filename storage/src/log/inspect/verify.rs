@@ -8,19 +8,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lovebird_core::format::identity::GroupId;
 
-use super::held::{Held, Memberships};
+use super::group::{Held, Memberships};
 use super::report::{Report, Seal, SegmentReport, Verdict};
 use crate::disk::Disk;
+use crate::disk::stable_read::steady;
 use crate::log::Check;
 use crate::log::error::OpenError;
-use crate::log::footer::{self, Footer};
+use crate::log::format::footer::{self, Footer};
+use crate::log::format::operation::{Checkpoint, Operation};
+use crate::log::format::segment::{Segment, SegmentHeader};
 use crate::log::group::Group;
-use crate::log::open;
-use crate::log::operation::{Checkpoint, Operation};
-use crate::log::recovery::{Scan, Tail};
-use crate::log::replay::{self, Replay};
-use crate::log::segment::{Segment, SegmentHeader};
-use crate::steady::steady;
+use crate::log::recovery::open;
+use crate::log::recovery::replay::{self, Replay};
+use crate::log::recovery::scan::{Scan, Tail};
 
 /// Reads the whole log in `dir` and reports its condition and content. A node may write to the log at the same time.
 ///

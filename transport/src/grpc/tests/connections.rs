@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use lovebird_core::ports::runtime::Instant;
 use tokio::io::AsyncReadExt;
 
-use super::super::registry::Registry;
+use super::super::connection_limit::Registry;
 use super::*;
 use crate::limits::FIRST_CALL_TIMEOUT;
 

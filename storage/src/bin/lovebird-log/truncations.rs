@@ -1,0 +1,82 @@
+//! Finds the entries that a later truncation in the stream has removed.
+
+use std::collections::BTreeMap;
+
+use lovebird_core::format::identity::GroupId;
+use lovebird_storage::Disk;
+use lovebird_storage::log::inspect::{Change, Segments};
+
+use crate::outcome::Failure;
+use crate::target::Place;
+
+/// Position in the stream: the number of the segment, and the offset in its file.
+pub(crate) type Position = (u64, u64);
+
+/// Says whether a later truncation has removed an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// No truncation removed the entry. The entry is still in the log, or it was purged.
+    Kept,
+    /// A truncation removed the entry.
+    CutOff,
+}
+
+/// All truncations of a log.
+#[derive(Debug, Default)]
+pub(crate) struct Cuts {
+    groups: BTreeMap<GroupId, Group>,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    purged: Option<u64>,
+    /// One pair for each truncation. The first value is the position of the truncation. The second value is the lowest raft index that this
+    /// truncation or any later truncation has removed.
+    cuts: Vec<(Position, u64)>,
+}
+
+impl Cuts {
+    /// Reads the whole log.
+    pub(crate) fn find(disk: &dyn Disk, place: &Place) -> Result<Cuts, Failure> {
+        let mut cuts = Cuts::default();
+        for segment in Segments::list(disk, &place.log)? {
+            let segment = segment?;
+            let operations = segment.frames.iter().flat_map(|frame| frame.operations()).flatten();
+            for operation in operations {
+                cuts.note(operation.group, (segment.number, operation.offset), &operation.change);
+            }
+        }
+        for group in cuts.groups.values_mut() {
+            let mut lowest = u64::MAX;
+            for (_, from) in group.cuts.iter_mut().rev() {
+                lowest = lowest.min(*from);
+                *from = lowest;
+            }
+        }
+        Ok(cuts)
+    }
+
+    fn note(&mut self, group: GroupId, at: Position, change: &Change) {
+        let group = self.groups.entry(group).or_default();
+        match change {
+            Change::PurgeUpTo { last, .. } => group.purged = Some(last.raft_index),
+            Change::Checkpoint { purged, .. } => group.purged = purged.map(|purged| purged.raft_index),
+            Change::TruncateAfter(last) => {
+                // If `last` is `None`, the truncation removes all entries that were not purged.
+                let kept = last.map(|last| last.raft_index).or(group.purged);
+                group.cuts.push((at, kept.map_or(0, |kept| kept + 1)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Says whether a later truncation has removed the entry `number`. `at` is the position of the entry in the stream.
+    pub(crate) fn fate(&self, group: GroupId, at: Position, number: u64) -> Fate {
+        let Some(Group { cuts, .. }) = self.groups.get(&group) else { return Fate::Kept };
+        let later = cuts.partition_point(|(cut, _)| *cut < at);
+        match cuts.get(later) {
+            Some((_, from)) if *from <= number => Fate::CutOff,
+            _ => Fate::Kept,
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! The identity file of a data directory. The file says which cluster and which node the directory belongs to. The file is text:
+//!
+//! ```text
+//! lovebird data directory
+//! format 1
+//! cluster 6d1a4e1c5b3f0a77
+//! name arithmetic
+//! members 1 2 3
+//! node 1
+//! incarnation 9f86d081884c7d65
+//! starts 4
+//! checksum 5a1b0c2d
+//! ```
+//!
+//! | line | content | |
+//! |---|---|---|
+//! | `format` | 1, or 2 if `unfinished` follows | |
+//! | `unfinished` | an unfinished task: `rescue` and the new id of the cluster, or `import` | only in format 2 |
+//! | `cluster` | the cluster's id | hexadecimal |
+//! | `name` | the cluster's name | |
+//! | `members` | the initial members | |
+//! | `node` | the node | |
+//! | `incarnation` | the incarnation of the directory | hexadecimal |
+//! | `model` | `primary-backup` | this line exists only in the primary-backup model |
+//! | `starts` | number of times that a node has started from the directory; a rescue replaces this number by a random one | |
+//! | `checksum` | CRC-32C of all lines before it | hexadecimal |
+//!
+//! At first, a cluster's id is computed from its name and its initial members. If a cluster was rescued or was created from a snapshot, it
+//! has a random id. So a reader cannot check the id against the other lines, and accepts every id.
+//!
+//! The file has format 2 during a rescue, and during an import from a snapshot ([`crate::rescue`]). After the rescue or the import, the
+//! file gets format 1 again. As long as the file has format 2, the directory is incomplete, and no node starts from it. Older builds do not
+//! start from it either, because they do not know format 2.
+//!
+//! To change the file, a node writes a new file `identity.new`, syncs it and renames it. So the file `identity` is always complete.
+
+use std::io;
+use std::path::Path;
+
+use lovebird_core::error::StartError;
+use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
+use lovebird_core::service::Model;
+
+use super::text_file;
+use crate::disk::Disk;
+
+/// Name of the file.
+pub(crate) const IDENTITY: &str = "identity";
+/// Temporary name while the file is written.
+pub(crate) const IDENTITY_NEW: &str = "identity.new";
+
+const TITLE: &str = "lovebird data directory";
+/// Format of a finished directory.
+const FORMAT: u32 = 1;
+/// Format of a directory with an unfinished task.
+const FORMAT_UNFINISHED: u32 = 2;
+
+/// Error text for an unreadable identity file. In the error message, this text follows the directory's name.
+const DAMAGED: &str = "has a damaged identity file: replace this member";
+
+/// A task that was started for the directory and is not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unfinished {
+    /// A rescue, which gives the cluster this new id and makes the node its only member.
+    Rescue(ClusterId),
+    /// An import from a snapshot.
+    Import,
+}
+
+/// Content of an identity file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Stated {
+    pub(crate) identity: Identity,
+    pub(crate) unfinished: Option<Unfinished>,
+}
+
+impl Stated {
+    /// Returns the identity. Fails if a task is unfinished, because a node can start only from a finished directory.
+    pub(crate) fn finished(self, path: &Path) -> Result<Identity, StartError> {
+        let reason = match self.unfinished {
+            None => return Ok(self.identity),
+            Some(Unfinished::Rescue(_)) => "has an unfinished rescue: run the rescue again",
+            Some(Unfinished::Import) => {
+                "has an unfinished import of a snapshot: run the import again, or delete the directory"
+            }
+        };
+        Err(foreign(path, reason))
+    }
+}
+
+pub(crate) fn foreign(path: &Path, reason: impl Into<String>) -> StartError {
+    StartError::Foreign { directory: path.display().to_string(), reason: reason.into() }
+}
+
+/// Replaces the identity of the directory at `path`. The change is atomic, and it is durable when this function returns.
+pub(crate) fn write(disk: &dyn Disk, path: &Path, stated: &Stated) -> io::Result<()> {
+    text_file::replace(disk, path, IDENTITY, &encode(stated))
+}
+
+/// Reads the identity of the directory at `path`.
+pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Stated, StartError> {
+    let text = text_file::read(disk, &path.join(IDENTITY)).map_err(StartError::Storage)?;
+    decode(&text).map_err(|reason| {
+        lovebird_core::sometimes!("a damaged identity is refused");
+        foreign(path, reason)
+    })
+}
+
+fn encode(stated: &Stated) -> String {
+    let Stated { identity, unfinished } = stated;
+    let (format, unfinished) = match unfinished {
+        None => (FORMAT, String::new()),
+        Some(Unfinished::Rescue(cluster)) => (FORMAT_UNFINISHED, format!("unfinished rescue {cluster}\n")),
+        Some(Unfinished::Import) => (FORMAT_UNFINISHED, "unfinished import\n".to_owned()),
+    };
+    let members: Vec<String> = identity.initial_members.iter().map(NodeId::to_string).collect();
+    let model = match identity.model {
+        // Old builds had only the state machine model, so their files have no `model` line. For this model, new files have no `model` line
+        // either.
+        Model::StateMachine => String::new(),
+        Model::PrimaryBackup => format!("model {}\n", identity.model),
+    };
+    text_file::seal(format!(
+        "{TITLE}\nformat {format}\n{unfinished}cluster {}\nname {}\nmembers {}\nnode {}\nincarnation {:016x}\n{model}starts {}\n",
+        identity.cluster,
+        identity.cluster_name,
+        members.join(" "),
+        identity.id.node,
+        identity.id.incarnation,
+        identity.starts
+    ))
+}
+
+/// Decodes an identity. In the error message, the returned text follows the directory's name.
+fn decode(text: &str) -> Result<Stated, String> {
+    let lines = &mut text.lines().peekable();
+    if lines.next() != Some(TITLE) {
+        return Err(
+            "has an identity file that does not belong to a node: choose another directory".to_owned()
+        );
+    }
+    let format: u32 = field(lines, "format")?.parse().map_err(|_| DAMAGED)?;
+    let unfinished = match format {
+        FORMAT => None,
+        FORMAT_UNFINISHED => Some(field(lines, "unfinished")?),
+        _ => {
+            return Err(format!(
+                "has format {format}; this build knows {FORMAT} and {FORMAT_UNFINISHED}: upgrade this node"
+            ));
+        }
+    };
+    let cluster = cluster_of(field(lines, "cluster")?).ok_or(DAMAGED)?;
+    let cluster_name = field(lines, "name")?.to_owned();
+    let initial_members: Result<_, _> = field(lines, "members")?.split(' ').map(str::parse).collect();
+    let node = field(lines, "node")?.parse().map_err(|_| DAMAGED)?;
+    let incarnation = u64::from_str_radix(field(lines, "incarnation")?, 16).map_err(|_| DAMAGED)?;
+    let model = lines.next_if(|line| line.starts_with("model ")).map(|line| &line["model ".len()..]);
+    let starts = field(lines, "starts")?.parse().map_err(|_| DAMAGED)?;
+    field(lines, "checksum")?;
+    text_file::unseal(text).ok_or(DAMAGED)?;
+    let identity = Identity {
+        cluster,
+        cluster_name,
+        initial_members: initial_members.map_err(|_| DAMAGED)?,
+        id: RaftId::new(node, incarnation),
+        // Check the model only after the checksum. Otherwise a damaged line could look like a line of a later version.
+        model: model.map_or(Ok(Model::StateMachine), model_of)?,
+        starts,
+    };
+    Ok(Stated { identity, unfinished: unfinished.map(unfinished_of).transpose()? })
+}
+
+/// Returns the value in the next line. The line must begin with `name`.
+fn field<'a>(lines: &mut impl Iterator<Item = &'a str>, name: &str) -> Result<&'a str, String> {
+    let line = lines.next();
+    line.and_then(|line| line.strip_prefix(name)?.strip_prefix(' ')).ok_or_else(|| DAMAGED.to_owned())
+}
+
+/// Returns the model with this name.
+fn model_of(name: &str) -> Result<Model, String> {
+    let mut known = [Model::StateMachine, Model::PrimaryBackup].into_iter();
+    known.find(|model| model.to_string() == name).ok_or_else(|| {
+        format!("holds the log of a service in the {name} model, which this build does not know: upgrade this node")
+    })
+}
+
+fn cluster_of(text: &str) -> Option<ClusterId> {
+    u64::from_str_radix(text, 16).ok().map(ClusterId)
+}
+
+/// Decodes the value of the `unfinished` line.
+fn unfinished_of(text: &str) -> Result<Unfinished, String> {
+    let rescue = |text: &str| cluster_of(text.strip_prefix("rescue ")?).map(Unfinished::Rescue);
+    match text {
+        "import" => Ok(Unfinished::Import),
+        text => rescue(text).ok_or_else(|| {
+            format!("has an unfinished task that this build does not know, {text:?}: upgrade this node")
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn stated(model: Model) -> Stated {
+        let identity = Identity {
+            cluster: ClusterId(1),
+            cluster_name: "doves".to_owned(),
+            initial_members: BTreeSet::from([1, 2]),
+            id: RaftId::new(1, 9),
+            model,
+            starts: 1,
+        };
+        Stated { identity, unfinished: None }
+    }
+
+    #[test]
+    fn a_damaged_identity_is_refused() {
+        let plain = stated(Model::StateMachine);
+        for stated in [
+            plain.clone(),
+            stated(Model::PrimaryBackup),
+            Stated { unfinished: Some(Unfinished::Rescue(ClusterId(7))), ..plain.clone() },
+            Stated { unfinished: Some(Unfinished::Import), ..plain },
+        ] {
+            let text = encode(&stated);
+            assert_eq!(decode(&text).unwrap(), stated);
+            for at in 0..text.len() - 1 {
+                let mut bytes = text.clone().into_bytes();
+                bytes[at] ^= 1;
+                let damaged = String::from_utf8_lossy(&bytes).into_owned();
+                assert!(decode(&damaged).is_err(), "a flip of byte {at} goes unnoticed:\n{damaged}");
+            }
+        }
+    }
+
+    /// Creates an identity file of the primary-backup model, replaces `from` by `to` in it, and corrects the checksum.
+    fn altered(from: &str, to: &str) -> String {
+        let text = encode(&stated(Model::PrimaryBackup)).replace(from, to);
+        let covered = &text[..text.rfind("checksum").unwrap()];
+        format!("{covered}checksum {:08x}\n", crc32c::crc32c(covered.as_bytes()))
+    }
+
+    #[test]
+    fn the_line_of_the_model_is_there_in_the_primary_backup_model_alone() {
+        let text = encode(&stated(Model::StateMachine));
+        assert_eq!(
+            altered("model primary-backup\n", ""),
+            text,
+            "a directory of the state machine model has changed"
+        );
+        let line = "incarnation 0000000000000009\nmodel primary-backup\nstarts 1\n";
+        assert!(encode(&stated(Model::PrimaryBackup)).contains(line));
+    }
+
+    #[test]
+    fn a_model_that_is_not_known_is_told_from_damage() {
+        let later = altered("primary-backup", "chain");
+        assert!(
+            decode(&later)
+                .unwrap_err()
+                .contains("in the chain model, which this build does not know: upgrade")
+        );
+        let flipped = later.replace("chain", "chair");
+        assert!(decode(&flipped).unwrap_err().contains("damaged"), "what does not verify says nothing");
+        for (from, to) in [
+            ("model primary-backup", "model"),
+            ("model primary-backup\n", "model primary-backup\nmodel primary-backup\n"),
+            (
+                "incarnation 0000000000000009\nmodel primary-backup",
+                "model primary-backup\nincarnation 0000000000000009",
+            ),
+        ] {
+            assert!(decode(&altered(from, to)).unwrap_err().contains("damaged"), "{to}");
+        }
+    }
+
+    #[test]
+    fn formats_stay_as_they_are() {
+        let plain = stated(Model::StateMachine);
+        let rescue = Stated { unfinished: Some(Unfinished::Rescue(ClusterId(7))), ..plain.clone() };
+        let import = Stated { unfinished: Some(Unfinished::Import), ..stated(Model::PrimaryBackup) };
+        for (stated, fixture) in [
+            (&rescue, include_str!("../../tests/fixtures/unfinished/rescue")),
+            (&import, include_str!("../../tests/fixtures/unfinished/import")),
+        ] {
+            assert_eq!(encode(stated), fixture);
+            assert_eq!(decode(fixture).unwrap(), *stated);
+        }
+        assert!(encode(&plain).starts_with("lovebird data directory\nformat 1\ncluster "));
+    }
+
+    #[test]
+    fn what_is_unfinished_and_not_known_is_told_from_damage() {
+        let text = encode(&Stated { unfinished: Some(Unfinished::Import), ..stated(Model::StateMachine) });
+        let with = |line: &str| {
+            let text = text.replace("unfinished import\n", line);
+            let covered = &text[..text.rfind("checksum").unwrap()];
+            decode(&format!("{covered}checksum {:08x}\n", crc32c::crc32c(covered.as_bytes()))).unwrap_err()
+        };
+        assert!(with("unfinished move 7\n").contains("\"move 7\": upgrade this node"));
+        assert!(with("unfinished rescue x\n").contains("upgrade this node"));
+        assert!(with("").contains("damaged"));
+        assert!(with("unfinished import\nunfinished import\n").contains("damaged"));
+    }
+}

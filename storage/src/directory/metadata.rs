@@ -1,0 +1,215 @@
+//! The metadata file of a data directory. It contains the facts that a node stores outside its log
+//! ([`lovebird_core::ports::metadata_store`]). The file is text:
+//!
+//! ```text
+//! lovebird metadata
+//! format 1
+//! run 3 9f86d081884c7d65
+//! run 4 5b3f0a776d1a4e1c
+//! peer 1 00c7d659f86d0818 7 6d1a4e1c5b3f0a77
+//! checksum 5a1b0c2d
+//! ```
+//!
+//! | line | content |
+//! |---|---|
+//! | `run` | number and token of a run (one start of a node from this directory); the oldest run comes first |
+//! | `old-copy` | this directory is an older copy, so no node starts from it |
+//! | `claim` | the claim that this node has accepted from the founder of the cluster: number of the claim, and incarnation of the founder |
+//! | `cluster-key` | the key of the cluster that this node was told to join |
+//! | `peer` | the last run that this node has seen of another member: the member's id and incarnation, and the run's number and token |
+//! | `checksum` | CRC-32C of all lines before it |
+//!
+//! Incarnations, tokens and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it. So this build
+//! refuses the file.
+//!
+//! Old builds do not know this file. They ignore it and start from the directory as usual.
+
+use std::fmt::Write;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use lovebird_core::format::identity::RaftId;
+use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Run};
+
+use super::text_file;
+use crate::disk::Disk;
+
+/// Name of the file.
+pub(crate) const METADATA: &str = "metadata";
+/// Temporary name while the file is written.
+pub(crate) const METADATA_NEW: &str = "metadata.new";
+
+const TITLE: &str = "lovebird metadata";
+const FORMAT: &str = "format 1";
+
+/// The metadata file of one data directory.
+pub struct MetadataFile {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
+
+impl MetadataFile {
+    /// Returns a handle for the metadata file in `dir`. The directory must exist. The first save creates the file.
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        MetadataFile { disk, dir: dir.into() }
+    }
+}
+
+impl MetadataStore for MetadataFile {
+    fn load(&self) -> io::Result<Metadata> {
+        let path = self.dir.join(METADATA);
+        if !self.disk.exists(&path)? {
+            return Ok(Metadata::default());
+        }
+        decode(&text_file::read(&*self.disk, &path)?).map_err(|reason| {
+            lovebird_core::sometimes!("damaged metadata are refused");
+            io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
+        })
+    }
+
+    fn save(&self, metadata: &Metadata) -> io::Result<()> {
+        text_file::replace(&*self.disk, &self.dir, METADATA, &encode(metadata))
+    }
+}
+
+fn encode(metadata: &Metadata) -> String {
+    let Metadata { runs, is_old_copy, peers, cluster_key, claim } = metadata;
+    let mut text = format!("{TITLE}\n{FORMAT}\n");
+    let mut line = |line: std::fmt::Arguments<'_>| {
+        writeln!(text, "{line}").expect("a string takes whatever is written to it");
+    };
+    for Run { number, token } in runs {
+        line(format_args!("run {number} {token:016x}"));
+    }
+    if *is_old_copy {
+        line(format_args!("old-copy"));
+    }
+    if let Some(Claim { number, incarnation }) = claim {
+        line(format_args!("claim {number} {incarnation:016x}"));
+    }
+    if *cluster_key != 0 {
+        line(format_args!("cluster-key {cluster_key:016x}"));
+    }
+    for (RaftId { node, incarnation }, Run { number, token }) in peers {
+        line(format_args!("peer {node} {incarnation:016x} {number} {token:016x}"));
+    }
+    text_file::seal(text)
+}
+
+/// Decodes metadata. The returned error text does not name the file. The caller puts the file's name before this text.
+fn decode(sealed: &str) -> Result<Metadata, String> {
+    let damaged = || "is damaged: replace this member".to_owned();
+    let text = text_file::unseal(sealed).ok_or_else(damaged)?;
+    let mut lines = text.lines();
+    if lines.next() != Some(TITLE) {
+        return Err(damaged());
+    }
+    let format = lines.next();
+    if format != Some(FORMAT) {
+        return Err(format!(
+            "has {:?}, but this build knows only {FORMAT:?}: upgrade this node",
+            format.unwrap_or("")
+        ));
+    }
+    let mut metadata = Metadata::default();
+    for line in lines {
+        read_line(line, &mut metadata).ok_or_else(|| {
+            format!("has the line {line:?}, which this build does not know: upgrade this node")
+        })?;
+    }
+    Ok(metadata)
+}
+
+fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
+    let words: Vec<&str> = line.split(' ').collect();
+    match words[..] {
+        ["run", number, token] => metadata.runs.push(run(number, token)?),
+        ["old-copy"] => metadata.is_old_copy = true,
+        ["cluster-key", key] => metadata.cluster_key = hexadecimal(key)?,
+        ["claim", number, incarnation] => {
+            metadata.claim = Some(Claim { number: decimal(number)?, incarnation: hexadecimal(incarnation)? });
+        }
+        ["peer", node, incarnation, number, token] => {
+            metadata
+                .peers
+                .insert(RaftId::new(decimal(node)?, hexadecimal(incarnation)?), run(number, token)?);
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
+fn run(number: &str, token: &str) -> Option<Run> {
+    Some(Run { number: decimal(number)?, token: hexadecimal(token)? })
+}
+
+fn decimal(text: &str) -> Option<u64> {
+    u64::from_str(text).ok()
+}
+
+fn hexadecimal(text: &str) -> Option<u64> {
+    u64::from_str_radix(text, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::disk::{Fault, MemoryDisk};
+
+    fn metadata() -> Metadata {
+        Metadata {
+            runs: vec![Run { number: 3, token: 0xfeed }, Run { number: 4, token: 5 }],
+            is_old_copy: true,
+            peers: BTreeMap::from([
+                (RaftId::new(1, 7), Run { number: 1, token: u64::MAX }),
+                (RaftId::new(9, u64::MAX), Run { number: 256, token: 0 }),
+            ]),
+            cluster_key: 0xcafe,
+            claim: Some(Claim { number: 2, incarnation: 0xfeed }),
+        }
+    }
+
+    #[test]
+    fn format_stays_as_it_is() {
+        let fixture = include_str!("../../tests/fixtures/metadata/v1");
+        assert_eq!(encode(&metadata()), fixture);
+        assert_eq!(decode(fixture).unwrap(), metadata());
+        assert_eq!(decode(&encode(&Metadata::default())).unwrap(), Metadata::default());
+    }
+
+    #[test]
+    fn damage_is_noticed_and_told_from_a_later_version() {
+        let text = encode(&metadata());
+        for at in 0..text.len() - 1 {
+            let mut bytes = text.clone().into_bytes();
+            bytes[at] ^= 1;
+            let error = decode(&String::from_utf8_lossy(&bytes)).unwrap_err();
+            assert!(error.contains("is damaged"), "after a flip of byte {at}: {error}");
+        }
+        for later in [format!("{TITLE}\nformat 2\n"), format!("{TITLE}\n{FORMAT}\nmood 3\n")] {
+            let error = decode(&text_file::seal(later)).unwrap_err();
+            assert!(error.contains("upgrade this node"), "{error}");
+        }
+    }
+
+    #[test]
+    fn metadata_are_saved_as_a_whole_or_not_at_all() {
+        let (disk, dir) = (MemoryDisk::new(), Path::new("data"));
+        disk.create_dir(dir).unwrap();
+        let open = || MetadataFile::new(Arc::new(disk.clone()), dir);
+        assert_eq!(open().load().unwrap(), Metadata::default());
+        open().save(&metadata()).unwrap();
+        disk.crash();
+        assert_eq!(open().load().unwrap(), metadata());
+        disk.fail(Fault::Rename, 1, io::ErrorKind::Other);
+        open().save(&Metadata::default()).unwrap_err();
+        disk.crash();
+        assert_eq!(open().load().unwrap(), metadata());
+        open().save(&Metadata::default()).unwrap();
+        assert_eq!(open().load().unwrap(), Metadata::default());
+    }
+}

@@ -1,0 +1,454 @@
+//! One group: its state in memory and its disk state. A method call changes the state in memory immediately. The writer updates the disk
+//! state later, when it has written the operation.
+//!
+//! All decisions about changes use only [`GroupState`] in memory, and never read from disk. A caller takes the state's lock, changes the
+//! state and queues the operation for the disk. So the changes have the same order in memory and on disk. The last entries of the log stay
+//! in memory. These entries are called the tail. The tail contains all entries that are not written yet. The tail also contains some
+//! entries that were written recently, up to a size limit. The disk state has the positions of all earlier entries. A reader that needs no
+//! entry of the tail does not take the state's lock. So such a reader does not delay appends.
+//!
+//! # Invariants
+//!
+//! 1. The group has all entries from `first` to `last`, without gaps. The entries from `tail_first` on are in the tail.
+//! 2. The disk state has the position of every entry of the group that is not in the tail.
+//! 3. To calculate the numbering after an entry, begin with the numbering at the purge point. Then apply every entry after the purge point,
+//!    up to and including this entry.
+//! 4. A thread takes its locks in this order: state, disk state, queue. The writer never holds two of these locks at the same time.
+
+pub(super) mod disk_state;
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use lovebird_core::format::entry::{Entry, EntryId};
+use lovebird_core::format::fence::FenceState;
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::planted::{self, Bug};
+use lovebird_core::ports::log_store::{LogState, Vote};
+
+use self::disk_state::DiskState;
+use crate::log::format::operation::{Operation, Point, number};
+use crate::sync::{lock, read};
+
+/// A group, with its state in memory and its disk state.
+pub(crate) struct Group {
+    pub(crate) id: GroupId,
+    pub(crate) state: Mutex<GroupState>,
+    pub(crate) trail: Arc<RwLock<DiskState>>,
+    pub(crate) bounds: Arc<Bounds>,
+}
+
+/// Copies of some values in [`GroupState`]. With these copies, a reader can read entries from disk without the state's lock. The values
+/// change only under the state's lock. To look up entries, a reader must first lock the disk state and then call [`Bounds::in_trail`]. This
+/// call returns a range of raft indexes. The disk state has the positions of all entries in this range, because an entry leaves the tail
+/// only after the disk state has its position.
+#[derive(Default)]
+pub(crate) struct Bounds {
+    first: AtomicU64,
+    tail_first: AtomicU64,
+    /// Number of truncations so far.
+    cuts: AtomicU64,
+}
+
+impl Bounds {
+    /// Raft indexes of the entries that a reader finds through the disk state.
+    pub(crate) fn in_trail(&self) -> Range<u64> {
+        self.first.load(Ordering::Acquire)..self.tail_first.load(Ordering::Acquire)
+    }
+
+    /// Number of truncations so far. If this number is the same before and after a read, there was no truncation during the read.
+    pub(crate) fn cuts(&self) -> u64 {
+        self.cuts.load(Ordering::Acquire)
+    }
+}
+
+/// An entry in memory, and the numbering after it.
+struct CachedEntry {
+    /// The operation that appended the entry, and the entry's position in this operation. The queue shares this operation, so the entries
+    /// are not copied.
+    operation: Arc<Operation>,
+    at: usize,
+    numbering: Option<FenceState>,
+    /// Number of the append that added this entry. A truncation may remove the entry before this append is written. A second append may
+    /// then add the same entry again. The two appends have different numbers, so the group knows which of them was written.
+    append: u64,
+}
+
+impl CachedEntry {
+    fn entry(&self) -> &Entry {
+        match &*self.operation {
+            Operation::Append(entries) => &entries[self.at],
+            other => unreachable!("entries are held of appends alone, not of {other:?}"),
+        }
+    }
+}
+
+/// The state of a group in memory.
+pub(crate) struct GroupState {
+    trail: Arc<RwLock<DiskState>>,
+    bounds: Arc<Bounds>,
+    purged: Option<Point>,
+    /// The last entry. If the log has no entries, `last` is the purge point.
+    last: Option<Point>,
+    /// Raft index of the first entry. If a purge has removed all entries, `first` is the raft index of the next entry.
+    first: u64,
+    tail: VecDeque<CachedEntry>,
+    tail_bytes: usize,
+    tail_bytes_max: usize,
+    /// The disk state has all entries before this raft index.
+    placed: u64,
+    /// Number of the next append.
+    append: u64,
+    installed: Option<(EntryId, FenceState)>,
+    vote: Option<Vote>,
+    committed: Option<EntryId>,
+}
+
+impl Group {
+    /// Creates a group from its state on disk.
+    pub(crate) fn new(id: GroupId, trail: DiskState, tail_bytes_max: usize) -> Group {
+        let checkpoint = trail.checkpoint();
+        let end = checkpoint.last.map_or(0, |last| last.id.raft_index + 1);
+        let first = match checkpoint.purged {
+            Some(purged) => purged.id.raft_index + 1,
+            None => trail.index().first().unwrap_or(end),
+        };
+        let (purged, last) = (checkpoint.purged, checkpoint.last);
+        let (vote, committed) = (checkpoint.vote, checkpoint.committed);
+        let (trail, bounds) = (Arc::new(RwLock::new(trail)), Arc::<Bounds>::default());
+        let state = GroupState {
+            trail: trail.clone(),
+            bounds: bounds.clone(),
+            purged,
+            last,
+            first,
+            tail: VecDeque::new(),
+            tail_bytes: 0,
+            tail_bytes_max,
+            placed: end,
+            append: 0,
+            installed: None,
+            vote,
+            committed,
+        };
+        state.publish();
+        Group { id, state: Mutex::new(state), trail, bounds }
+    }
+
+    /// The writer calls this method after it has added the entries of an append to the disk state. After this call, these entries may leave
+    /// the tail.
+    pub(crate) fn placed(&self, append: u64, operation: &Operation) {
+        if let Operation::Append(entries) = operation {
+            lock(&self.state).place(append, entries.len());
+        }
+    }
+
+    /// Drops the cached entries and closes the segment files. After that, no entry can be read. The other parts of the state do not change.
+    pub(crate) fn release(&self) {
+        // After a panic, the state may be inconsistent. This is harmless, because no code reads the state after this call.
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        (state.tail, state.tail_bytes) = (VecDeque::new(), 0);
+        *self.trail.write().unwrap_or_else(PoisonError::into_inner) = DiskState::default();
+        state.publish();
+    }
+}
+
+impl GroupState {
+    pub(crate) fn state(&self) -> LogState {
+        LogState {
+            purged: self.purged.map(|point| point.id),
+            last: self.last.map(|point| point.id),
+            vote: self.vote,
+            committed: self.committed,
+            first_index: self.floor().map_or(0, |numbering| numbering.last_index + 1),
+            last_index: self.end_numbering().map_or(0, |numbering| numbering.last_index),
+        }
+    }
+
+    /// The numbering before the first entry. If the log was never purged, all values of this numbering are zero.
+    fn floor(&self) -> Option<FenceState> {
+        self.purged.map_or(Some(FenceState::default()), |point| point.numbering)
+    }
+
+    fn end_numbering(&self) -> Option<FenceState> {
+        self.last.map_or(Some(FenceState::default()), |point| point.numbering)
+    }
+
+    /// The raft index after the last entry. If the log never had an entry, the value has no meaning.
+    fn end(&self) -> u64 {
+        self.last.map_or(self.first, |last| last.id.raft_index + 1)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.first == self.end()
+    }
+
+    fn tail_first(&self) -> u64 {
+        self.end() - self.tail.len() as u64
+    }
+
+    fn publish(&self) {
+        self.bounds.first.store(self.first, Ordering::Release);
+        self.bounds.tail_first.store(self.tail_first(), Ordering::Release);
+    }
+
+    /// Returns the id of entry `number` and the numbering after it. The entry must be in the log or be the purge point. Otherwise returns
+    /// `None`.
+    pub(crate) fn point(&self, number: u64) -> Option<Point> {
+        if let Some(purged) = self.purged.filter(|purged| purged.id.raft_index == number) {
+            return Some(purged);
+        }
+        if number < self.first || number >= self.end() {
+            return None;
+        }
+        match number.checked_sub(self.tail_first()) {
+            Some(at) => {
+                let held = &self.tail[at as usize];
+                Some(Point { id: held.entry().id(), numbering: held.numbering })
+            }
+            None => read(&self.trail).index().point(number),
+        }
+    }
+
+    /// Checks new entries and writes their log indexes into their headers.
+    pub(crate) fn stamp(&self, entries: &mut [Entry]) -> io::Result<()> {
+        let mut next = self.last.map(|last| last.id.raft_index + 1);
+        let mut numbering = self.end_numbering();
+        for entry in entries {
+            if next.is_some_and(|next| next != entry.header.raft_index) {
+                return Err(invalid(format!(
+                    "entry {} leaves a gap: number {} was expected",
+                    entry.id(),
+                    next.unwrap_or_default()
+                )));
+            }
+            next = Some(entry.header.raft_index + 1);
+            let (after, first) = number(numbering, &entry.header).map_err(invalid)?;
+            numbering = after;
+            entry.header.first_index = first.unwrap_or(0);
+        }
+        Ok(())
+    }
+
+    /// Appends entries that [`GroupState::stamp`] has checked.
+    fn append(&mut self, operation: &Arc<Operation>, entries: &[Entry]) {
+        self.tail.reserve(entries.len());
+        for (at, entry) in entries.iter().enumerate() {
+            if self.last.is_none() {
+                (self.first, self.placed) = (entry.header.raft_index, entry.header.raft_index);
+            }
+            let (first, end) = (self.first, self.end());
+            assert_eq!(entry.header.raft_index, end, "entries {first}..{end} are held: {entry} leaves a gap");
+            let (numbering, _) = number(self.end_numbering(), &entry.header)
+                .expect("entries are stamped before they are appended");
+            self.last = Some(Point { id: entry.id(), numbering });
+            self.tail_bytes += entry.encoded_bytes();
+            let (operation, append) = (operation.clone(), self.append);
+            self.tail.push_back(CachedEntry { operation, at, numbering, append });
+        }
+        self.append += 1;
+        self.shrink_tail();
+    }
+
+    /// Number of the next append.
+    pub(crate) fn next_append(&self) -> u64 {
+        self.append
+    }
+
+    /// Notes that the disk state now has the entries of this append. A truncation may have removed some of these entries from the log in
+    /// the meantime.
+    fn place(&mut self, append: u64, entries: usize) {
+        let from = self.placed.saturating_sub(self.tail_first()) as usize;
+        let held = self.tail.range(from.min(self.tail.len())..).take(entries);
+        self.placed += held.take_while(|held| held.append == append).count() as u64;
+        self.shrink_tail();
+        self.publish();
+    }
+
+    /// Drops the oldest entries of the tail until the tail is within its size limit. Never drops an entry that is not written yet.
+    fn shrink_tail(&mut self) {
+        while self.tail_bytes > self.tail_bytes_max && self.tail_first() < self.placed {
+            self.drop_first_of_tail();
+        }
+    }
+
+    fn drop_first_of_tail(&mut self) {
+        if let Some(held) = self.tail.pop_front() {
+            self.tail_bytes -= held.entry().encoded_bytes();
+        }
+    }
+
+    /// Returns the operation for a truncation, or `None` if there are no entries to remove.
+    pub(crate) fn truncation(&self, last: Option<EntryId>) -> io::Result<Option<Operation>> {
+        let Some(last) = last else {
+            return Ok((!self.is_empty()).then_some(Operation::TruncateAfter(None)));
+        };
+        if self.is_empty() || last.raft_index >= self.end() {
+            return Ok(None);
+        }
+        if self.purged.is_some_and(|purged| last.raft_index <= purged.id.raft_index)
+            || last.raft_index < self.first
+        {
+            return Ok(Some(Operation::TruncateAfter(None)));
+        }
+        match self.point(last.raft_index) {
+            Some(point) if point.id == last => {
+                let behind = last.raft_index + 1 < self.end();
+                lovebird_core::sometimes!(behind, "a follower truncates what contradicts its leader");
+                Ok(behind.then_some(Operation::TruncateAfter(Some(point))))
+            }
+            held => Err(invalid(format!(
+                "cannot cut the log after entry {last}: the log holds {} there",
+                held.map_or("nothing".to_owned(), |point| point.id.to_string())
+            ))),
+        }
+    }
+
+    fn truncate_after(&mut self, last: Option<Point>) {
+        let end = last.map_or(self.first, |point| point.id.raft_index + 1);
+        let dropped = end + u64::from(planted::is(Bug::KeepCutEntry));
+        while self.tail.back().is_some_and(|held| held.entry().header.raft_index >= dropped) {
+            if let Some(held) = self.tail.pop_back() {
+                self.tail_bytes -= held.entry().encoded_bytes();
+            }
+        }
+        self.last = last.or(self.purged);
+        self.placed = self.placed.min(end);
+        self.bounds.cuts.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Returns the operation for a purge, or `None` if there is nothing to purge.
+    pub(crate) fn purging(&self, upto: EntryId) -> io::Result<Option<Operation>> {
+        if self.purged.is_some_and(|purged| upto.raft_index <= purged.id.raft_index) {
+            return Ok(None);
+        }
+        let installed = self.installed.filter(|(id, _)| *id == upto).map(|(_, numbering)| numbering);
+        let numbering = match self.point(upto.raft_index) {
+            Some(held) if held.id.term != upto.term => {
+                return Err(invalid(format!(
+                    "cannot purge the log up to entry {upto}: the log holds {} there",
+                    held.id
+                )));
+            }
+            Some(held) => held.numbering.or(installed),
+            None if self.is_empty() || upto.raft_index >= self.end() => {
+                lovebird_core::sometimes!("the log is purged beyond its end, to go on from a snapshot");
+                installed
+            }
+            None if upto.raft_index + 1 == self.first => self.floor(),
+            None => {
+                return Err(invalid(format!(
+                    "cannot purge the log up to entry {upto}: the log begins at raft index {}, which leaves a gap",
+                    self.first
+                )));
+            }
+        };
+        Ok(Some(Operation::PurgeUpTo(Point { id: upto, numbering })))
+    }
+
+    fn purge(&mut self, upto: Point) {
+        let first = upto.id.raft_index + 1;
+        while self.tail.front().is_some_and(|held| held.entry().header.raft_index < first) {
+            self.drop_first_of_tail();
+        }
+        self.purged = Some(upto);
+        self.first = first;
+        self.placed = self.placed.max(first);
+        if self.last.is_none_or(|last| last.id.raft_index <= upto.id.raft_index) {
+            self.last = Some(upto);
+        }
+    }
+
+    /// Accepts a numbering from a snapshot. `last` is the last entry in the snapshot, and `numbering` is the numbering after this entry. If
+    /// the log is already purged up to `last`, the log may not know this numbering yet. In this case, returns an operation that stores the
+    /// numbering on disk.
+    pub(crate) fn install(&mut self, last: EntryId, numbering: FenceState) -> io::Result<Option<Operation>> {
+        let known = self.point(last.raft_index).filter(|point| point.id == last);
+        match known {
+            Some(Point { numbering: Some(counted), .. }) if counted != numbering => Err(invalid(format!(
+                "the snapshot has the numbering {numbering:?} at entry {last}, but the log has {counted:?}"
+            ))),
+            Some(Point { numbering: None, .. }) if self.purged.is_some_and(|purged| purged.id == last) => {
+                if !self.is_empty() {
+                    return Err(invalid(format!(
+                        "install the numbering at entry {last} before you append entries after it"
+                    )));
+                }
+                Ok(Some(Operation::PurgeUpTo(Point { id: last, numbering: Some(numbering) })))
+            }
+            _ => {
+                self.installed = Some((last, numbering));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Applies an operation to the state in memory. Before an append, call [`GroupState::stamp`] for the new entries.
+    pub(crate) fn apply(&mut self, operation: &Arc<Operation>) {
+        match &**operation {
+            Operation::Append(entries) => self.append(operation, entries),
+            Operation::TruncateAfter(last) => self.truncate_after(*last),
+            Operation::PurgeUpTo(point) => self.purge(*point),
+            Operation::Vote(vote) => self.vote = Some(*vote),
+            Operation::Committed(committed) => self.committed = *committed,
+            Operation::Checkpoint(_) => {
+                unreachable!("a checkpoint is made by the writer, of what the stream has")
+            }
+        }
+        self.publish();
+    }
+
+    /// Reads entries from the tail, beginning with `numbers.start`. Does not copy their content. Stops when the total size of the entries
+    /// reaches `bytes_max`. Returns `None` if the first entry is not in the tail.
+    pub(crate) fn read_tail(
+        &self,
+        numbers: Range<u64>,
+        bytes_max: usize,
+        out: &mut Vec<Entry>,
+    ) -> Option<()> {
+        let from = numbers.start.checked_sub(self.tail_first())? as usize;
+        let to = numbers.end.min(self.end()).saturating_sub(self.tail_first()) as usize;
+        let mut bytes = 0;
+        for held in self.tail.range(from.min(to)..to) {
+            out.push(held.entry().clone());
+            bytes += held.entry().encoded_bytes();
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Some(())
+    }
+
+    /// Raft index of the first entry.
+    pub(crate) fn first(&self) -> u64 {
+        self.first
+    }
+
+    pub(crate) fn numbering_at(&self, number: u64) -> Option<FenceState> {
+        self.point(number)?.numbering
+    }
+
+    /// Raft index of the entry that contains the record `log_index`.
+    pub(crate) fn find(&self, log_index: u64) -> Option<u64> {
+        if log_index <= self.floor()?.last_index || log_index > self.end_numbering()?.last_index {
+            return None;
+        }
+        let last_index = |held: &CachedEntry| held.numbering.map_or(0, |numbering| numbering.last_index);
+        let before_tail = match self.tail_first().checked_sub(1) {
+            Some(number) => self.numbering_at(number).map_or(0, |numbering| numbering.last_index),
+            None => 0,
+        };
+        if log_index <= before_tail {
+            return read(&self.trail).index().find(log_index);
+        }
+        let at = self.tail.partition_point(|held| last_index(held) < log_index);
+        (at < self.tail.len()).then(|| self.tail_first() + at as u64)
+    }
+}
+
+fn invalid(text: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, text)
+}

@@ -1,0 +1,149 @@
+//! Opens a log. This module finds the segments and replays them ([`super::replay`]). It removes an unfinished write from the end of the
+//! log, and then syncs the log. The result contains a writer that appends to the end of the log. No file is changed before all checks have
+//! passed. If a check fails, the module only syncs the newest segment.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::runtime;
+
+use super::replay::replay;
+use super::scan::{Scan, Tail};
+use crate::disk::{Disk, read_exact_at};
+use crate::log::error::{OpenError, foreign};
+use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment};
+use crate::log::group::Group;
+use crate::log::write::spare;
+use crate::log::write::writer::{End, Writer};
+use crate::log::{IfMissing, Options};
+
+/// Maximum number of bytes in one write when the end of the log is repaired.
+const MEND_BYTES: usize = 1 << 20;
+
+/// An open log: its groups, and a writer at the end of the stream.
+pub(crate) struct Opened {
+    pub(crate) groups: BTreeMap<GroupId, Arc<Group>>,
+    pub(crate) writer: Writer,
+}
+
+/// The files in a log's directory.
+pub(crate) struct Found {
+    /// All segments, oldest first, each with the result of checking its header.
+    pub(crate) segments: VecDeque<(Arc<Segment>, HeaderVerdict)>,
+    /// Names of files that were prepared as future segments.
+    pub(crate) spares: Vec<String>,
+}
+
+/// Opens the log in `dir`.
+pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Result<Opened> {
+    disk.create_dir(dir)?;
+    let Found { segments, spares } = find(&*disk, dir)?;
+    let newest = segments.back().map(|(segment, _)| segment.clone());
+    let replayed = match newest {
+        None if options.missing == IfMissing::Refuse => {
+            return Err(OpenError::NoLog { dir: dir.into() }.into());
+        }
+        None => None,
+        Some(newest) => Some(
+            replay(dir, segments, options.check, &mut |_, _, _| Ok(()))
+                .inspect_err(|_| keep_evidence(&newest))?,
+        ),
+    };
+    for name in spares {
+        lovebird_core::sometimes!("a segment that was only being made ready is removed at open");
+        disk.remove(&dir.join(name))?;
+    }
+    let Some((replay, last)) = replayed else {
+        let writer = Writer::create(disk, dir, options, runtime::random_u64())?;
+        return Ok(Opened { groups: BTreeMap::new(), writer });
+    };
+    let segment = replay.segments.back().expect("a log that was replayed has a segment");
+    mend(segment, &last, replay.stream)?;
+    disk.sync_dir(dir)?;
+    let end = End {
+        log: replay.log,
+        room: segment.file.len()?,
+        segments: replay.segments,
+        end: last.end,
+        stream: replay.stream,
+        sequence: replay.sequence,
+        marked: last.marked,
+    };
+    let group = |(id, trail)| (id, Arc::new(Group::new(id, trail, options.cache_bytes)));
+    let groups = replay.trails.into_iter().map(group).collect();
+    Ok(Opened { groups, writer: Writer::new(disk, dir, options, end) })
+}
+
+/// Syncs the newest segment of a refused log, so that a node also refuses the log after a power loss. Suppose that the last frame is
+/// damaged. The mark after this frame may be the only proof that the frame was acknowledged, and the mark may not be synced yet. If a power
+/// loss destroyed the mark, the node would treat the damaged frame as an unfinished write and remove this frame.
+fn keep_evidence(newest: &Segment) {
+    if let Err(error) = newest.file.sync_data() {
+        tracing::error!(
+            segment = %newest.path.display(),
+            %error,
+            "the log is damaged, and the proof of that could not be synced: avoid a power loss on this machine"
+        );
+    }
+}
+
+/// Lists the files in the directory and reads the headers.
+pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> io::Result<Found> {
+    let mut found = Found { segments: VecDeque::new(), spares: Vec::new() };
+    for name in disk.list(dir)? {
+        if spare::is_spare(&name) {
+            found.spares.push(name);
+            continue;
+        }
+        let path = dir.join(&name);
+        let number = segment::number_of(&name)
+            .ok_or_else(|| foreign(&path, "is not a log segment, but is in the log's directory"))?;
+        let segment = Segment { number, file: disk.open(&path)?, path };
+        let verdict = segment::verdict(&segment)?;
+        found.segments.push_back((Arc::new(segment), verdict));
+    }
+    Ok(found)
+}
+
+/// If an unfinished write follows the last frame, overwrites this write with zeros. So the log does not find this write again the next time
+/// it opens. Makes all frames durable.
+///
+/// Some frames may exist only in the cache of the operating system. If an earlier sync has failed, the system may have marked these frames
+/// as clean. A new sync would then not write them to disk. So this function first rewrites all frames that may not be durable. Then it
+/// syncs the file.
+fn mend(segment: &Segment, scan: &Scan, stream: u64) -> io::Result<()> {
+    if let Tail::Torn { until } = scan.tail {
+        lovebird_core::sometimes!("a torn tail is cut at open");
+        tracing::warn!(
+            segment = %segment.path.display(),
+            offset = scan.end,
+            bytes = until - scan.end,
+            "removed an unfinished write from the end of the log; it was never acknowledged"
+        );
+        let zeros = vec![0; MEND_BYTES.min((until - scan.end) as usize)];
+        let mut at = scan.end;
+        while at < until {
+            let part = zeros.len().min((until - at) as usize);
+            segment.file.write_at(at, &zeros[..part])?;
+            at += part as u64;
+        }
+    }
+    if segment.file.len()? < scan.end {
+        // The file ends too early, within the padding of its last frame. The missing padding is all zeros, so extend the file.
+        segment.file.set_len(scan.end)?;
+    }
+    let unproven = stream.saturating_sub(scan.durable);
+    let mut at = scan.end.saturating_sub(unproven).max(SEGMENT_HEADER_BYTES as u64);
+    lovebird_core::sometimes!(at < scan.end, "what is not known to be durable is written again at open");
+    let mut bytes = vec![0; MEND_BYTES];
+    while at < scan.end {
+        let part = bytes.len().min((scan.end - at) as usize);
+        read_exact_at(&*segment.file, at, &mut bytes[..part])?;
+        segment.file.write_at(at, &bytes[..part])?;
+        at += part as u64;
+    }
+    segment.file.sync_data()
+}

@@ -1,0 +1,8 @@
+//! Writes queued operations to disk. Also prepares new segments and removes old ones.
+
+pub(super) mod queue;
+pub(super) mod driver;
+pub(super) mod manual_writer;
+pub(super) mod writer;
+pub(super) mod spare;
+mod removal;

@@ -1,0 +1,211 @@
+//! The queue between the groups and the writer. The queue also stores whether the log has failed or is closed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::log_store::Completion;
+
+use crate::log::format::operation::Operation;
+use crate::log::group::Group;
+use crate::log::group::disk_state::DiskState;
+use crate::sync::lock;
+
+/// When a frame reaches this size in bytes, further operations go into the next frame. This limits the duration of one sync.
+const FRAME_BYTES_TARGET: usize = 8 << 20;
+
+/// Maximum size of a single operation in bytes.
+const OPERATION_BYTES_MAX: usize = 1 << 30;
+
+/// An operation that is not written yet.
+pub(crate) struct Pending {
+    pub(crate) group: Arc<Group>,
+    pub(crate) operation: Arc<Operation>,
+    /// Number of the append, if the operation is an append. Each group counts its own appends.
+    pub(crate) append: u64,
+    pub(crate) done: Option<Completion>,
+}
+
+/// State that the groups and the writer share.
+pub(crate) struct Shared {
+    queue: Mutex<Queue>,
+    /// Wakes the writer when there is an urgent operation or when the log closes.
+    wake: Condvar,
+    groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
+    /// Whether the groups have closed their files or are closing them now. If this is `true` after a read, the result of the read is
+    /// invalid.
+    unreadable: AtomicBool,
+}
+
+#[derive(Default)]
+struct Queue {
+    pending: VecDeque<Pending>,
+    /// Number of urgent operations in `pending`. The writer must write urgent operations as soon as possible. All operations are urgent
+    /// except a new commit index, which can wait for the next frame.
+    urgent: usize,
+    failure: Option<String>,
+    /// Whether the log is closed or closing. Such a log accepts no more operations.
+    closing: bool,
+}
+
+impl Queue {
+    /// Fails if the log accepts no more operations.
+    fn check(&self) -> io::Result<()> {
+        match &self.failure {
+            _ if self.closing => Err(closed()),
+            Some(cause) => Err(poisoned(cause)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The next job of the writer's thread.
+#[cfg(not(madsim))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Demand {
+    Work,
+    Close,
+}
+
+impl Pending {
+    fn is_urgent(&self) -> bool {
+        !matches!(*self.operation, Operation::Committed(_))
+    }
+}
+
+impl Shared {
+    pub(crate) fn new(groups: BTreeMap<GroupId, Arc<Group>>) -> Self {
+        let (queue, unreadable) = Default::default();
+        Shared { queue, wake: Condvar::new(), groups: Mutex::new(groups), unreadable }
+    }
+
+    /// Returns a group. If the group does not exist yet, creates an empty one.
+    pub(crate) fn group(&self, id: GroupId, tail_bytes_max: usize) -> Arc<Group> {
+        let mut groups = lock(&self.groups);
+        let group = groups.entry(id);
+        group.or_insert_with(|| Arc::new(Group::new(id, DiskState::default(), tail_bytes_max))).clone()
+    }
+
+    /// All groups, ordered by id.
+    pub(crate) fn groups(&self) -> Vec<Arc<Group>> {
+        lock(&self.groups).values().cloned().collect()
+    }
+
+    /// Queues an operation. The caller must hold the lock of the operation's group. So the operations in the queue have the same order as
+    /// the changes in memory.
+    pub(crate) fn enqueue(&self, pending: Pending) -> Result<(), (Option<Completion>, io::Error)> {
+        let mut queue = lock(&self.queue);
+        if let Err(error) = queue.check() {
+            return Err((pending.done, error));
+        }
+        let bytes = pending.operation.bytes();
+        if bytes > OPERATION_BYTES_MAX {
+            let text = format!("the append has {bytes} bytes; at most {OPERATION_BYTES_MAX} are allowed");
+            return Err((pending.done, io::Error::new(io::ErrorKind::InvalidInput, text)));
+        }
+        if pending.is_urgent() {
+            queue.urgent += 1;
+            self.wake.notify_one();
+        }
+        queue.pending.push_back(pending);
+        Ok(())
+    }
+
+    /// Takes the operations for the next frame.
+    pub(crate) fn take(&self) -> Vec<Pending> {
+        let mut queue = lock(&self.queue);
+        let mut batch = Vec::new();
+        if queue.urgent == 0 && !queue.closing {
+            return batch;
+        }
+        let mut bytes = 0;
+        while bytes < FRAME_BYTES_TARGET
+            && let Some(pending) = queue.pending.pop_front()
+        {
+            queue.urgent -= usize::from(pending.is_urgent());
+            bytes += pending.operation.bytes();
+            batch.push(pending);
+        }
+        batch
+    }
+
+    /// Whether there is an urgent operation.
+    pub(crate) fn has_work(&self) -> bool {
+        lock(&self.queue).urgent > 0
+    }
+
+    /// Waits for an urgent operation or for the log to close.
+    #[cfg(not(madsim))]
+    pub(crate) fn wait(&self) -> Demand {
+        let mut queue = lock(&self.queue);
+        loop {
+            if queue.urgent > 0 {
+                return Demand::Work;
+            }
+            if queue.closing {
+                return Demand::Close;
+            }
+            queue = self.wake.wait(queue).expect("a thread panicked while it held the log's queue");
+        }
+    }
+
+    /// Stops accepting operations. The writer first writes the operations that are already queued, and then ends.
+    pub(crate) fn close(&self) {
+        lock(&self.queue).closing = true;
+        self.wake.notify_one();
+    }
+
+    /// Whether the log is closed or closing.
+    pub(crate) fn is_closing(&self) -> bool {
+        lock(&self.queue).closing
+    }
+
+    /// Fails if the log accepts no more writes.
+    pub(crate) fn check_writable(&self) -> io::Result<()> {
+        lock(&self.queue).check()
+    }
+
+    /// Fails if the groups have closed their files. Call this method after each read. If this method fails, the result of the read is
+    /// invalid.
+    pub(crate) fn check_readable(&self) -> io::Result<()> {
+        if self.unreadable.load(Ordering::Acquire) { Err(closed()) } else { Ok(()) }
+    }
+
+    /// Drops all cached entries and closes all files. Call this only after the writer has ended.
+    pub(crate) fn release(&self) {
+        self.unreadable.store(true, Ordering::Release);
+        self.groups().iter().for_each(|group| group.release());
+    }
+
+    /// The reason why the log has failed. `None` if the log has not failed.
+    pub(crate) fn failure(&self) -> Option<String> {
+        lock(&self.queue).failure.clone()
+    }
+
+    /// Marks the log as failed, which is permanent. Then calls the completions of all waiting operations with an error: first the
+    /// completions of `batch`, then the completions of the queue.
+    pub(crate) fn poison(&self, cause: &str, batch: Vec<Pending>) {
+        let rest = {
+            let mut queue = lock(&self.queue);
+            if queue.failure.is_none() {
+                queue.failure = Some(cause.to_owned());
+            }
+            queue.urgent = 0;
+            std::mem::take(&mut queue.pending)
+        };
+        tracing::error!(cause, "the log failed and takes no more writes");
+        for done in batch.into_iter().chain(rest).filter_map(|pending| pending.done) {
+            done(Err(poisoned(cause)));
+        }
+    }
+}
+
+fn poisoned(cause: &str) -> io::Error {
+    io::Error::other(format!("the log has failed and takes no more writes: {cause}"))
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the log is closed")
+}

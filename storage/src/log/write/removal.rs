@@ -1,0 +1,106 @@
+//! Removes unneeded segments in the background. A file system may need a long time to free the space of a large file. Appends must not wait
+//! during this time.
+//!
+//! The oldest segment is removed first. Each removal is durable before the next one begins, so there is no gap in the log after a crash. If
+//! a segment cannot be removed, this segment stays first in the queue. The next removal begins with this segment. When the log closes, the
+//! remaining segments stay on disk. The log removes them the next time it opens.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::driver::Background;
+use crate::disk::Disk;
+use crate::log::Drive;
+use crate::log::format::segment::Segment;
+use crate::sync::lock;
+
+/// Removes segments in the background. Dropping this value waits until the current segment is removed.
+pub(crate) struct Removal {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    drive: Drive,
+    queue: Arc<Queue>,
+    /// Whether new segments were queued after the last removal began.
+    is_due: bool,
+    removing: Option<Background<Removed>>,
+}
+
+/// Result of a removal. An error means that the directory could not be synced.
+type Removed = io::Result<()>;
+
+/// Segments to be removed, the oldest first.
+#[derive(Default)]
+struct Queue {
+    segments: Mutex<VecDeque<Arc<Segment>>>,
+    cancelled: AtomicBool,
+}
+
+impl Removal {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, drive: Drive) -> Removal {
+        Removal { disk, dir, drive, queue: Arc::default(), is_due: false, removing: None }
+    }
+
+    /// Queues a segment for removal.
+    pub(crate) fn add(&mut self, segment: Arc<Segment>) {
+        lock(&self.queue.segments).push_back(segment);
+        self.is_due = true;
+    }
+
+    /// Begins to remove the queued segments, unless a removal is already running. The writer calls this after each step.
+    ///
+    /// # Errors
+    /// Fails if the directory could not be synced after a removal. The removed files may then exist again after a crash.
+    pub(crate) fn go_on(&mut self) -> io::Result<()> {
+        self.collect()?;
+        if self.is_due && self.removing.is_none() {
+            self.is_due = false;
+            let (disk, dir, queue) = (self.disk.clone(), self.dir.clone(), self.queue.clone());
+            let remove = move || Ok(queue.remove(&*disk, &dir));
+            self.removing = Some(Background::begin("log-removal", self.drive, remove));
+        }
+        self.collect()
+    }
+
+    fn collect(&mut self) -> io::Result<()> {
+        let Some(removing) = self.removing.take_if(|removing| removing.is_done()) else { return Ok(()) };
+        removing.wait().unwrap_or_else(|error| {
+            // The segments are still in the queue, so the next removal tries again to remove them.
+            tracing::warn!(%error, "could not remove unneeded segments; trying again later");
+            Ok(())
+        })
+    }
+}
+
+impl Drop for Removal {
+    fn drop(&mut self) {
+        self.queue.cancelled.store(true, Ordering::Relaxed);
+        if let Some(Err(error) | Ok(Err(error))) = self.removing.take().map(Background::wait) {
+            tracing::warn!(%error, "could not finish removing unneeded segments while closing the log");
+        }
+    }
+}
+
+impl Queue {
+    fn remove(&self, disk: &dyn Disk, dir: &Path) -> Removed {
+        while !self.cancelled.load(Ordering::Relaxed) {
+            // Keep this handle of the file until the end of the iteration. When the last handle is closed, the system frees the space of
+            // the file, which can take long. This must not happen while the lock is held.
+            let Some(segment) = lock(&self.segments).front().cloned() else { break };
+            if let Err(error) = disk.remove(&segment.path) {
+                lovebird_core::sometimes!("a segment that is no longer needed cannot be removed");
+                tracing::warn!(
+                    segment = %segment.path.display(),
+                    %error,
+                    "could not remove an unneeded segment, which still takes space; trying again later"
+                );
+                break;
+            }
+            disk.sync_dir(dir)?;
+            lock(&self.segments).pop_front();
+        }
+        Ok(())
+    }
+}

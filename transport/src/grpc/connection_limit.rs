@@ -1,0 +1,165 @@
+//! Limits the connections of a server.
+//!
+//! Connections from other nodes do not count towards the limit. If the limit is reached, the server still accepts a new connection, but
+//! closes the connection that has been idle longest. If no connection is idle, the server still accepts up to [`NODE_PLACES`] new
+//! connections, because the callers may be other nodes. If such a caller is not a node, the server closes its connection after
+//! [`FIRST_CALL_TIMEOUT`].
+//!
+//! Every new connection must make a call within [`FIRST_CALL_TIMEOUT`].
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use lovebird_core::ports::budget::{Account, Budget, Held};
+use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::Endpoint;
+use tokio::sync::Notify;
+
+use super::router::Ports;
+use crate::limits::{CALL_BYTES, FIRST_CALL_TIMEOUT, NODE_PLACES};
+
+/// The open connections of a server.
+pub(super) struct Registry {
+    connections_max: usize,
+    open: Mutex<Open>,
+}
+
+#[derive(Default)]
+struct Open {
+    connections: BTreeMap<u64, Arc<Caller>>,
+    next: u64,
+    /// True if the server has reached its limit before. The server logs a warning only when it reaches the limit for the first time.
+    was_full: bool,
+}
+
+/// The remote side of a connection.
+pub(super) struct Caller {
+    pub(super) ports: Ports,
+    /// Memory that the node holds for this connection.
+    pub(super) account: Account,
+    calls: Mutex<Calls>,
+    /// True if the server was full when it accepted the connection. Such a connection may stay only if the caller is another node.
+    is_beyond: bool,
+    is_closing: AtomicBool,
+    close: Notify,
+}
+
+struct Calls {
+    open: usize,
+    /// True if the caller has made a call.
+    any: bool,
+    /// Time when the last call ended, or when the connection was opened.
+    ended: Instant,
+}
+
+/// Entry of a connection in the registry. Dropping this value removes the entry.
+pub(super) struct Place {
+    registry: Arc<Registry>,
+    number: u64,
+    pub(super) caller: Arc<Caller>,
+}
+
+/// Handle for an open call. The call ends when the handle is dropped.
+pub(super) struct Call {
+    caller: Arc<Caller>,
+    _held: Held,
+}
+
+/// Locks a mutex that cannot be poisoned.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no code panics while it holds this lock")
+}
+
+impl Registry {
+    pub(super) fn new(connections_max: usize) -> Arc<Self> {
+        Arc::new(Registry { connections_max, open: Mutex::default() })
+    }
+
+    /// Registers a new connection, whose calls go to `endpoint`. Returns `None` if there are too many connections.
+    pub(super) fn enter(self: &Arc<Self>, endpoint: &Arc<dyn Endpoint>) -> Option<Place> {
+        let mut open = lock(&self.open);
+        let others = || open.connections.values().filter(|caller| caller.counts());
+        let count = others().count();
+        let mut is_beyond = false;
+        if count >= self.connections_max {
+            let idle = others().filter_map(|caller| Some((caller.idle_since()?, caller)));
+            match idle.min_by_key(|(since, _)| *since) {
+                Some((_, caller)) => caller.close(),
+                None if count >= self.connections_max + NODE_PLACES => return None,
+                None => is_beyond = true,
+            }
+            if !std::mem::replace(&mut open.was_full, true) {
+                tracing::warn!(
+                    connections = self.connections_max,
+                    "the connection limit is reached: closing idle connections to accept new ones"
+                );
+            }
+        }
+        let (endpoint, account) =
+            endpoint.connected().unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
+        let caller = Arc::new(Caller {
+            ports: Ports::new(endpoint),
+            account,
+            calls: Mutex::new(Calls { open: 0, any: false, ended: Instant::now() }),
+            is_beyond,
+            is_closing: AtomicBool::new(false),
+            close: Notify::new(),
+        });
+        let number = open.next;
+        open.next += 1;
+        open.connections.insert(number, caller.clone());
+        Some(Place { registry: self.clone(), number, caller })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        lock(&self.registry.open).connections.remove(&self.number);
+    }
+}
+
+impl Caller {
+    /// True if this connection counts towards the limit.
+    fn counts(&self) -> bool {
+        !self.account.is_trusted() && !self.is_closing.load(Ordering::Relaxed)
+    }
+
+    /// Time when the connection became idle, or `None` if a call is open.
+    fn idle_since(&self) -> Option<Instant> {
+        let calls = lock(&self.calls);
+        (calls.open == 0).then_some(calls.ended)
+    }
+
+    fn close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        self.close.notify_one();
+    }
+
+    /// Registers a new call. Returns `None` if the node already holds too much memory for this connection.
+    pub(super) fn call(self: &Arc<Self>) -> Option<Arc<Call>> {
+        let held = self.account.hold(CALL_BYTES)?;
+        let mut calls = lock(&self.calls);
+        calls.open += 1;
+        calls.any = true;
+        Some(Arc::new(Call { caller: self.clone(), _held: held }))
+    }
+
+    /// Resolves when the connection must close.
+    pub(super) async fn closed(self: Arc<Self>) {
+        if runtime::timeout(FIRST_CALL_TIMEOUT, self.close.notified()).await.is_err() {
+            let may_stay = lock(&self.calls).any && (!self.is_beyond || self.account.is_trusted());
+            if may_stay {
+                self.close.notified().await;
+            }
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let mut calls = lock(&self.caller.calls);
+        calls.open -= 1;
+        calls.ended = Instant::now();
+    }
+}
