@@ -28,8 +28,8 @@ fn a_log_continues_if_the_process_may_open_no_more_files() {
     }
     assert!(connections.len() > 100);
     // Write enough entries to fill three segments.
-    for number in 1..=9 {
-        group.append(vec![commands(1, number, number, 1, 20 << 10)], ignore()).unwrap();
+    for raft_index in 1..=9 {
+        group.append(vec![commands(1, raft_index, raft_index, 1, 20 << 10)], ignore()).unwrap();
     }
     RealDisk.create(&dir.path().join("snapshot")).unwrap();
 }

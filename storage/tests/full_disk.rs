@@ -137,14 +137,14 @@ fn location() -> Location {
 fn fill(log: &dyn LogStore) -> u64 {
     let (ended, ends) = mpsc::channel();
     log.append(vec![barrier(1, 0)], ignore()).unwrap();
-    for number in 1..100_000 {
+    for raft_index in 1..100_000 {
         let ended = ended.clone();
         let done = Box::new(move |end: io::Result<()>| ended.send(end).unwrap());
-        if log.append(vec![commands(1, number, number, 1, 3000)], done).is_err() {
-            return number - 1;
+        if log.append(vec![commands(1, raft_index, raft_index, 1, 3000)], done).is_err() {
+            return raft_index - 1;
         }
         if ends.recv().unwrap().is_err() {
-            return number - 1;
+            return raft_index - 1;
         }
     }
     panic!("the disk did not fill up");
@@ -170,8 +170,8 @@ fn full_disk(prepare: Prepare) {
     free();
     let log = Log::open(disk.clone(), &dir, &options).unwrap();
     let last = check(&*log.group(0), acknowledged);
-    for number in last + 1..last + 50 {
-        log.group(0).append(vec![commands(1, number, number, 1, 3000)], ignore()).unwrap();
+    for raft_index in last + 1..last + 50 {
+        log.group(0).append(vec![commands(1, raft_index, raft_index, 1, 3000)], ignore()).unwrap();
     }
     drop(log);
     check(&*Log::open(disk.clone(), &dir, &options).unwrap().group(0), last + 49);
@@ -181,9 +181,9 @@ fn full_disk(prepare: Prepare) {
 /// Checks all entries up to the last acknowledged one. The log may have further entries. Returns the last entry of the log.
 fn check(log: &dyn LogStore, acknowledged: u64) -> u64 {
     let entries = log.read(0..u64::MAX, usize::MAX).unwrap();
-    for (number, entry) in entries.iter().enumerate().skip(1) {
-        let mut written = commands(1, number as u64, number as u64, 1, 3000);
-        written.header.first_index = number as u64;
+    for (raft_index, entry) in entries.iter().enumerate().skip(1) {
+        let mut written = commands(1, raft_index as u64, raft_index as u64, 1, 3000);
+        written.header.first_index = raft_index as u64;
         assert_eq!(*entry, written);
     }
     let last = entries.last().unwrap().header.raft_index;

@@ -20,14 +20,14 @@ const EXIT_CODES: &str =
 #[command(name = "lovebird", version, after_help = EXIT_CODES)]
 pub(crate) struct Args {
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) options: GlobalOptions,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 /// Options for reaching the cluster.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Reach {
+pub(crate) struct GlobalOptions {
     /// Address of a node, HOST:PORT. Repeat the option to name several nodes. If one node does not answer, the tool asks the next one.
     #[arg(long = "node", value_name = "ADDRESS", global = true, value_parser = address)]
     pub(crate) nodes: Vec<String>,
@@ -35,17 +35,17 @@ pub(crate) struct Reach {
     #[arg(long, global = true)]
     json: bool,
     /// Retry for this many seconds, if a retry may help.
-    #[arg(long, value_name = "SECONDS", global = true, default_value_t = 30)]
-    patience: u32,
+    #[arg(long = "patience", value_name = "SECONDS", global = true, default_value_t = 30)]
+    timeout_seconds: u32,
 }
 
-impl Reach {
+impl GlobalOptions {
     pub(crate) fn format(&self) -> Format {
         if self.json { Format::Json } else { Format::Text }
     }
 
-    pub(crate) fn patience(&self) -> Duration {
-        Duration::from_secs(self.patience.into())
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_seconds.into())
     }
 }
 
@@ -69,8 +69,8 @@ pub(crate) enum Offline {
         #[arg(long, value_name = "DIR", required = true)]
         data: Vec<PathBuf>,
         /// Only show the state of the disks.
-        #[arg(long, conflicts_with = "confirm")]
-        look: bool,
+        #[arg(long = "look", conflicts_with = "confirm")]
+        dry_run: bool,
         /// Name of the cluster, to confirm without a prompt.
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
@@ -118,12 +118,12 @@ pub(crate) enum Online {
     Add {
         /// Node id, and the address at which the other nodes reach it.
         #[arg(value_name = "ID=ADDRESS")]
-        place: Place,
+        member: NodeAddress,
         /// Keep the node a learner: it receives the log and answers reads, but has no vote.
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
-        expect: Expect,
+        expect: ExpectedVersion,
     },
     /// Makes a learner a voter, once it holds the log.
     Promote {
@@ -131,7 +131,7 @@ pub(crate) enum Online {
         #[arg(value_name = "ID")]
         node: NodeId,
         #[command(flatten)]
-        expect: Expect,
+        expect: ExpectedVersion,
     },
     /// Removes a node, whether it runs or not. If the node is the leader, it first hands leadership over.
     Remove {
@@ -139,7 +139,7 @@ pub(crate) enum Online {
         #[arg(value_name = "ID")]
         node: NodeId,
         #[command(flatten)]
-        expect: Expect,
+        expect: ExpectedVersion,
     },
     /// Replaces one node by another in one step. To replace only the disk of a node, give the same node id twice.
     Replace {
@@ -148,17 +148,17 @@ pub(crate) enum Online {
         old: NodeId,
         /// Id of the new node, and the address at which the other nodes reach it.
         #[arg(value_name = "ID=ADDRESS")]
-        place: Place,
+        member: NodeAddress,
         #[command(flatten)]
-        expect: Expect,
+        expect: ExpectedVersion,
     },
     /// Changes the address at which the other nodes reach a member.
     Move {
         /// Node id of the member, and its new address.
         #[arg(value_name = "ID=ADDRESS")]
-        place: Place,
+        member: NodeAddress,
         #[command(flatten)]
-        expect: Expect,
+        expect: ExpectedVersion,
     },
     /// Makes exactly these members the voters, in one step. All other voters are removed from the cluster.
     Voters {
@@ -166,7 +166,7 @@ pub(crate) enum Online {
         #[arg(value_name = "ID,ID,…", value_delimiter = ',', required = true)]
         voters: Vec<NodeId>,
         #[command(flatten)]
-        expect: Expect,
+        expect: ExpectedVersion,
     },
     /// Hands leadership over to another node. Clients see no errors.
     Transfer {
@@ -189,7 +189,7 @@ pub(crate) enum Online {
 
 /// Option for changes of the members.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Expect {
+pub(crate) struct ExpectedVersion {
     /// Make the change only if the membership still has this version. `lovebird members` shows the current version.
     #[arg(long = "expect", value_name = "VERSION")]
     pub(crate) version: Option<MembershipVersion>,
@@ -197,18 +197,18 @@ pub(crate) struct Expect {
 
 /// A node id with an address, such as `4=127.0.0.1:7004`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct NodeAddress {
     pub(crate) node: NodeId,
     pub(crate) address: String,
 }
 
-impl FromStr for Place {
+impl FromStr for NodeAddress {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Place, String> {
+    fn from_str(text: &str) -> Result<NodeAddress, String> {
         let (id, at) = text.split_once('=').ok_or("expected ID=HOST:PORT, such as 4=127.0.0.1:7004")?;
         let node = id.parse().map_err(|_| format!("invalid node id {id:?}: expected a number"))?;
-        Ok(Place { node, address: address(at)? })
+        Ok(NodeAddress { node, address: address(at)? })
     }
 }
 
@@ -231,28 +231,31 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_a_node_and_an_address() {
-        let place = |node, address: &str| Ok(Place { node, address: address.to_owned() });
-        assert_eq!("4=127.0.0.1:7004".parse(), place(4, "127.0.0.1:7004"));
-        assert_eq!("5=node-5.example:7001".parse(), place(5, "node-5.example:7001"));
-        assert_eq!("6=[::1]:7001".parse(), place(6, "[::1]:7001"));
+    fn node_address_is_parsed() {
+        let member = |node, address: &str| Ok(NodeAddress { node, address: address.to_owned() });
+        assert_eq!("4=127.0.0.1:7004".parse(), member(4, "127.0.0.1:7004"));
+        assert_eq!("5=node-5.example:7001".parse(), member(5, "node-5.example:7001"));
+        assert_eq!("6=[::1]:7001".parse(), member(6, "[::1]:7001"));
         for text in ["", "4", "127.0.0.1:7004", "x=127.0.0.1:7004", "4=", "4=host", "4=:7001", "4=host:70000"]
         {
-            assert!(text.parse::<Place>().is_err(), "{text:?} was read as a node and its address");
+            assert!(text.parse::<NodeAddress>().is_err(), "{text:?} was read as a node and its address");
         }
     }
 
     #[test]
-    fn options_may_stand_before_and_behind_the_command() {
+    fn options_work_before_and_after_the_command() {
         for line in ["lovebird --node a:1 --json members", "lovebird members --json --node a:1"] {
             let args = Args::try_parse_from(line.split(' ')).unwrap();
-            assert_eq!((args.reach.nodes.as_slice(), args.reach.json), (["a:1".to_owned()].as_slice(), true));
+            assert_eq!(
+                (args.options.nodes.as_slice(), args.options.json),
+                (["a:1".to_owned()].as_slice(), true)
+            );
         }
     }
 
     /// If a command has a field with the same name as a global option, clap ignores the global option.
     #[test]
-    fn every_command_takes_the_options_of_all() {
+    fn every_command_accepts_the_global_options() {
         let commands = [
             "status",
             "members",
@@ -271,8 +274,8 @@ mod tests {
             let line = format!("lovebird {command} --node a:1 --node b:1 --json --patience 5");
             let args =
                 Args::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
-            assert_eq!(args.reach.nodes, ["a:1", "b:1"], "{line}");
-            assert_eq!(args.reach.patience(), Duration::from_secs(5), "{line}");
+            assert_eq!(args.options.nodes, ["a:1", "b:1"], "{line}");
+            assert_eq!(args.options.timeout(), Duration::from_secs(5), "{line}");
         }
     }
 }

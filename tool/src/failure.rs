@@ -16,7 +16,7 @@ pub(crate) enum Failure {
         /// The reason.
         error: OperatorError,
         /// A command that shows the user more details.
-        look: String,
+        hint: String,
     },
     /// A command on a data directory failed. Holds the message.
     Offline(String),
@@ -29,13 +29,13 @@ pub(crate) enum Failure {
 impl Failure {
     /// JSON form for programs. The field `kind` tells a program whether a retry may help.
     pub(crate) fn json(&self) -> Value {
-        let error = self.sentence();
+        let error = self.message();
         match self {
-            Failure::Cluster { error: OperatorError::Refused(_), look, .. } => {
-                json!({ "error": error, "kind": "refused", "look": look })
+            Failure::Cluster { error: OperatorError::Refused(_), hint, .. } => {
+                json!({ "error": error, "kind": "refused", "look": hint })
             }
-            Failure::Cluster { error: OperatorError::Unavailable(_), look, .. } => {
-                json!({ "error": error, "kind": "unavailable", "look": look })
+            Failure::Cluster { error: OperatorError::Unavailable(_), hint, .. } => {
+                json!({ "error": error, "kind": "unavailable", "look": hint })
             }
             Failure::Offline(_) => json!({ "error": error, "kind": "offline" }),
             Failure::File(_) => json!({ "error": error, "kind": "file" }),
@@ -43,10 +43,10 @@ impl Failure {
         }
     }
 
-    fn sentence(&self) -> String {
+    fn message(&self) -> String {
         match self {
             Failure::Cluster { task, error, .. } => format!("cannot {task}: {error}"),
-            Failure::Offline(sentence) | Failure::File(sentence) => sentence.clone(),
+            Failure::Offline(message) | Failure::File(message) => message.clone(),
             Failure::Output(error) => format!("cannot print the answer: {error}"),
         }
     }
@@ -54,9 +54,9 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error: {}", self.sentence())?;
+        write!(f, "error: {}", self.message())?;
         match self {
-            Failure::Cluster { look, .. } => write!(f, "\nLook: {look}"),
+            Failure::Cluster { hint, .. } => write!(f, "\nLook: {hint}"),
             Failure::Offline(_) | Failure::File(_) | Failure::Output(_) => Ok(()),
         }
     }
@@ -67,11 +67,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_says_what_was_asked_why_not_and_where_to_look() {
+    fn failure_names_the_task_the_reason_and_a_hint() {
         let failure = |error: OperatorError| Failure::Cluster {
             task: "promote node 9".to_owned(),
             error,
-            look: "lovebird members --node a:1".to_owned(),
+            hint: "lovebird members --node a:1".to_owned(),
         };
         let refused = failure(OperatorError::Refused("node 9 is no member: add it first".to_owned()));
         assert_eq!(

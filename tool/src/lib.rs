@@ -44,14 +44,14 @@ use clap::Parser;
 
 use args::{Args, Command};
 use failure::Failure;
-use output::{Output, complain};
+use output::{Output, print_failure};
 
 /// Runs the command and returns the exit code.
 pub fn main() -> ExitCode {
     let args = Args::parse();
-    let format = args.reach.format();
+    let format = args.options.format();
     let done = match args.command {
-        Command::Online(command) => online::run(&args.reach, command, Output::new(format)),
+        Command::Online(command) => online::run(&args.options, command, Output::new(format)),
         Command::Offline(command) => offline::run(command, Output::new(format)),
     };
     match done {
@@ -59,7 +59,7 @@ pub fn main() -> ExitCode {
         // Another program may read the output through a pipe, and close the pipe early. This is not a failure.
         Err(Failure::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(failure) => {
-            complain(&failure, format);
+            print_failure(&failure, format);
             ExitCode::FAILURE
         }
     }

@@ -29,7 +29,7 @@ pub(crate) struct Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProgressStyle {
     /// Each progress line overwrites the previous one.
-    Rewritten,
+    InPlace,
     /// Prints a progress line every few seconds, for output that is kept in a file.
     Lines,
     /// Each progress line is a JSON object.
@@ -40,7 +40,7 @@ impl ProgressStyle {
     /// True if it is time to print progress again. `since` is the time since the last progress line, or `None` before the first one.
     fn is_due(self, since: Option<Duration>) -> bool {
         let least = match self {
-            ProgressStyle::Rewritten => Duration::from_millis(100),
+            ProgressStyle::InPlace => Duration::from_millis(100),
             ProgressStyle::Json => Duration::from_millis(400),
             ProgressStyle::Lines => Duration::from_secs(5),
         };
@@ -63,7 +63,7 @@ impl Output {
     pub(crate) fn new(format: Format) -> Output {
         let style = match format {
             Format::Json => ProgressStyle::Json,
-            Format::Text if io::stderr().is_terminal() => ProgressStyle::Rewritten,
+            Format::Text if io::stderr().is_terminal() => ProgressStyle::InPlace,
             Format::Text => ProgressStyle::Lines,
         };
         Output { format, style, last_progress: None, line_is_open: false }
@@ -96,7 +96,7 @@ impl Output {
         let _ = match self.style {
             ProgressStyle::Json => print(&json!({ "progress": progress.json }).to_string()).is_ok(),
             ProgressStyle::Lines => writeln!(io::stderr(), "{}", progress.text).is_ok(),
-            ProgressStyle::Rewritten => {
+            ProgressStyle::InPlace => {
                 self.line_is_open = true;
                 write!(io::stderr(), "\r{}\x1b[K", progress.text).is_ok()
             }
@@ -123,7 +123,7 @@ fn print(text: &str) -> Result<(), Failure> {
 }
 
 /// Prints a failure. Errors are ignored, because there is no other place to report them.
-pub(crate) fn complain(failure: &Failure, format: Format) {
+pub(crate) fn print_failure(failure: &Failure, format: Format) {
     let _ = match format {
         Format::Text => writeln!(io::stderr(), "{failure}"),
         Format::Json => writeln!(io::stderr(), "{}", failure.json()),
@@ -135,9 +135,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_kept_comes_less_often_than_one_that_is_rewritten() {
+    fn progress_interval_depends_on_the_style() {
         let due = |since| {
-            [ProgressStyle::Rewritten, ProgressStyle::Json, ProgressStyle::Lines]
+            [ProgressStyle::InPlace, ProgressStyle::Json, ProgressStyle::Lines]
                 .map(|style| style.is_due(since))
         };
         assert_eq!(due(None), [true, true, true]);

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_sizes_have_the_unit_that_matters() {
+    fn times_and_sizes_use_the_best_unit() {
         let shown =
             [0, 999, 1000, 119_999, 120_000, 7_199_999, 7_200_000].map(Duration::from_millis).map(duration);
         assert_eq!(shown, ["0 ms", "999 ms", "1 s", "119 s", "2 min", "119 min", "2 h"]);

@@ -29,7 +29,7 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 pub const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 5 });
 
 /// Number of extra connections that a full server accepts, so that other nodes can still connect.
-pub const NODE_PLACES: usize = 64;
+pub const RESERVED_PEER_CONNECTIONS: usize = 64;
 
 /// Memory that the server counts for each open call, in addition to the messages of the call.
 pub const CALL_BYTES: usize = 8 << 10;
@@ -61,7 +61,7 @@ pub(crate) fn check_size(message: &impl Message) -> TransportResult<()> {
 }
 
 /// Cuts an error text that is too long to send.
-pub(crate) fn clip(mut text: String) -> String {
+pub(crate) fn truncate_text(mut text: String) -> String {
     if text.len() > TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX - '…'.len_utf8()));
         text.push('…');
@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn a_long_text_is_cut_between_characters() {
-        assert_eq!(clip("short".to_owned()), "short");
-        let long = clip("ä".repeat(TEXT_BYTES_MAX));
+        assert_eq!(truncate_text("short".to_owned()), "short");
+        let long = truncate_text("ä".repeat(TEXT_BYTES_MAX));
         assert!(
             long.len() <= TEXT_BYTES_MAX && long.len() > TEXT_BYTES_MAX - 8,
             "{} bytes are left",

@@ -1,7 +1,7 @@
 //! Sends and receives streams of requests. All transports use this code.
 //!
 //! The core's request streams carry no errors: if a stream breaks, the handler sees only that the stream has ended. The cause is kept in a
-//! [`Fault`], and becomes the last item of the replies.
+//! [`ErrorSlot`], and becomes the last item of the replies.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -17,9 +17,9 @@ use crate::wire::{Frame, Wire};
 
 /// Error that ended a stream of requests, if there was one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fault(Arc<OnceLock<TransportError>>);
+pub(crate) struct ErrorSlot(Arc<OnceLock<TransportError>>);
 
-impl Fault {
+impl ErrorSlot {
     fn set(&self, error: TransportError) {
         tracing::debug!(%error, "a stream of requests failed");
         // A stream ends at its first fault, so there is never a second fault to record.
@@ -29,9 +29,9 @@ impl Fault {
 
 /// Ends a stream of requests when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Cancel(AbortHandle);
+pub(crate) struct CancelGuard(AbortHandle);
 
-impl Drop for Cancel {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -39,11 +39,11 @@ impl Drop for Cancel {
 
 /// The sender's handles for a stream of requests.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct SenderHandles {
     /// Error that ended the stream.
-    pub(crate) fault: Fault,
+    pub(crate) error_slot: ErrorSlot,
     /// Ends the stream when dropped.
-    pub(crate) cancel: Cancel,
+    pub(crate) cancel: CancelGuard,
 }
 
 /// Requests as protobuf messages. Without this type around the boxed stream, the compiler cannot prove in generic futures that the stream
@@ -59,15 +59,15 @@ impl<P> Stream for Frames<P> {
 }
 
 /// Converts the opening and the requests to protobuf messages. If a request is too large to send, the stream ends before this request.
-pub(crate) fn outgoing<O, M, P>(open: O, messages: BoxStream<'static, M>) -> (Frames<P>, Outgoing)
+pub(crate) fn outgoing<O, M, P>(open: O, messages: BoxStream<'static, M>) -> (Frames<P>, SenderHandles)
 where
     O: Send + 'static,
     M: Send + 'static,
     P: Message + 'static,
     Frame<O, M>: Wire<Proto = P>,
 {
-    let fault = Fault::default();
-    let recorded = fault.clone();
+    let error_slot = ErrorSlot::default();
+    let recorded = error_slot.clone();
     let frames = stream::once(ready(Frame::Open(open)))
         .chain(messages.map(Frame::Message))
         .map(Wire::into_proto)
@@ -76,7 +76,10 @@ where
             ready(fits)
         });
     let (handle, registration) = AbortHandle::new_pair();
-    (Frames(Abortable::new(frames, registration).boxed()), Outgoing { fault, cancel: Cancel(handle) })
+    (
+        Frames(Abortable::new(frames, registration).boxed()),
+        SenderHandles { error_slot, cancel: CancelGuard(handle) },
+    )
 }
 
 /// Reads the opening of a stream, and returns it with the requests that follow. The returned stream ends before the first request that
@@ -86,7 +89,7 @@ where
 /// Fails if the stream does not begin with an opening.
 pub(crate) async fn incoming<O, M, P>(
     frames: impl Stream<Item = TransportResult<P>> + Send + 'static,
-) -> TransportResult<(O, BoxStream<'static, M>, Fault)>
+) -> TransportResult<(O, BoxStream<'static, M>, ErrorSlot)>
 where
     O: Send + 'static,
     M: Send + 'static,
@@ -101,8 +104,8 @@ where
         Some(Err(error)) => return Err(error),
         None => return Err(malformed("the stream ended before its opening")),
     };
-    let fault = Fault::default();
-    let recorded = fault.clone();
+    let error_slot = ErrorSlot::default();
+    let recorded = error_slot.clone();
     let messages = frames.scan((), move |(), frame| {
         ready(match frame {
             Ok(Frame::Message(message)) => Some(message),
@@ -116,27 +119,27 @@ where
             }
         })
     });
-    Ok((open, messages.boxed(), fault))
+    Ok((open, messages.boxed(), error_slot))
 }
 
 /// Passes the replies on, and ends after the first reply that is an error. If there is no such reply, but the requests ended with an error,
-/// this error becomes the last reply. Keeps the value `held` until the replies end or are dropped.
-pub(crate) fn ending_with<T, H>(
-    fault: Fault,
-    held: H,
+/// this error becomes the last reply. Keeps the value `guard` until the replies end or are dropped.
+pub(crate) fn end_with_error<T, H>(
+    error_slot: ErrorSlot,
+    guard: H,
     replies: impl Stream<Item = TransportResult<T>> + Send + 'static,
 ) -> Replies<T>
 where
     T: Send + 'static,
     H: Send + 'static,
 {
-    let state = Some((Box::pin(replies), fault, held));
+    let state = Some((Box::pin(replies), error_slot, guard));
     stream::unfold(state, |state| async move {
-        let (mut replies, fault, held) = state?;
+        let (mut replies, error_slot, guard) = state?;
         match replies.next().await {
-            Some(Ok(reply)) => Some((Ok(reply), Some((replies, fault, held)))),
+            Some(Ok(reply)) => Some((Ok(reply), Some((replies, error_slot, guard)))),
             Some(Err(error)) => Some((Err(error), None)),
-            None => fault.0.get().cloned().map(|error| (Err(error), None)),
+            None => error_slot.0.get().cloned().map(|error| (Err(error), None)),
         }
     })
     .boxed()
@@ -184,11 +187,13 @@ mod tests {
     /// Reads all frames. Returns the ids of the requests, and the error that ended the requests, if there was one.
     fn read(frames: Vec<proto::ProposeMessage>) -> TransportResult<(Vec<u64>, Option<TransportError>)> {
         let frames = stream::iter(frames.into_iter().map(Ok));
-        let (_, requests, fault): (ProposeOpen, Requests, Fault) =
+        let (_, requests, error_slot): (ProposeOpen, Requests, ErrorSlot) =
             incoming(frames).now_or_never().unwrap()?;
         let ids = requests.map(|request| request.id).collect().now_or_never().unwrap();
-        let last =
-            ending_with(fault, (), stream::empty::<TransportResult<()>>()).next().now_or_never().unwrap();
+        let last = end_with_error(error_slot, (), stream::empty::<TransportResult<()>>())
+            .next()
+            .now_or_never()
+            .unwrap();
         Ok((ids, last.map(|last| last.unwrap_err())))
     }
 
@@ -202,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_ends_where_it_makes_no_sense_and_says_so_behind_its_replies() {
+    fn a_malformed_request_ends_the_stream_with_an_error() {
         assert_eq!(read(vec![open(1), message(1), message(2)]), Ok((vec![1, 2], None)));
 
         let (ids, error) = read(vec![open(1), message(1), open(1), message(2)]).unwrap();
@@ -220,7 +225,7 @@ mod tests {
         let (frames, out) = outgoing(ProposeOpen::default(), requests);
         let frames: Vec<proto::ProposeMessage> = frames.collect().now_or_never().unwrap();
         assert_eq!(frames, [open(0), message(1)]);
-        let mut replies = ending_with(out.fault, out.cancel, stream::iter([Ok(1)]));
+        let mut replies = end_with_error(out.error_slot, out.cancel, stream::iter([Ok(1)]));
         assert_eq!(replies.next().now_or_never().unwrap(), Some(Ok(1)));
         let error = replies.next().now_or_never().unwrap().unwrap().unwrap_err();
         assert!(matches!(&error, TransportError::Refused(text) if text.contains("at most")), "{error}");
@@ -228,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_hold_ends_the_requests() {
+    fn dropping_the_handles_ends_the_requests() {
         let (mut frames, out) = outgoing(ProposeOpen::default(), stream::pending::<ProposeRequest>().boxed());
         assert_eq!(frames.next().now_or_never().unwrap(), Some(open(0)));
         assert_eq!(frames.next().now_or_never(), None, "there is nothing to send yet");

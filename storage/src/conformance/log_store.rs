@@ -19,66 +19,70 @@ pub(super) const TESTS: &[Test] = &[
     entries_are_readable_at_once_and_durable_when_completed,
     log_begins_anywhere_and_has_no_gaps,
     completions_come_in_order_and_once,
-    leader_stamps_and_follower_checks,
+    leader_assigns_log_indexes_and_follower_checks_them,
     truncation_drops_the_end_and_rolls_back,
     purge_drops_the_beginning_and_keeps_counting,
-    purge_beyond_the_end_goes_on_behind_it,
+    log_continues_after_a_purge_beyond_its_end,
     votes_and_commit_points_are_kept,
     reads_stop_at_their_bound,
-    openings_of_sessions_count_and_take_no_log_index,
-    numbering_is_what_counting_gives_wherever_one_looks,
-    closed_log_takes_nothing_and_does_no_harm_to_the_next,
+    session_entries_advance_the_fence_but_get_no_log_index,
+    numbering_is_correct_at_every_entry,
+    closed_log_refuses_calls_and_can_be_reopened,
 ];
 
 const TOKEN: Token = Token { node: 1, incarnation: 2, counter: 3 };
 
-fn entry(kind: EntryKind, term: u64, number: u64) -> Entry {
+fn entry(kind: EntryKind, term: u64, raft_index: u64) -> Entry {
     let mut entry = Entry::new(kind, Bytes::new());
     entry.header.term = term;
-    entry.header.raft_index = number;
+    entry.header.raft_index = raft_index;
     if kind == EntryKind::Barrier {
         entry.header.fence.token = TOKEN;
     }
     entry
 }
 
-fn commands(term: u64, number: u64, position: u64, records: u32) -> Entry {
-    let mut run = BytesMut::new();
+fn commands(term: u64, raft_index: u64, position: u64, records: u32) -> Entry {
+    let mut body = BytesMut::new();
     for _ in 0..records {
-        push_record(&mut run, Number::NONE, &number.to_le_bytes());
+        push_record(&mut body, Number::NONE, &raft_index.to_le_bytes());
     }
-    batch(EntryKind::Commands, run, (term, number, position), records)
+    batch(EntryKind::Commands, body, (term, raft_index, position), records)
 }
 
 /// An entry of the primary-backup model. Each of its commands belongs to a different session.
-fn outcomes(term: u64, number: u64, position: u64, records: u32) -> Entry {
-    let mut run = BytesMut::new();
+fn outcomes(term: u64, raft_index: u64, position: u64, records: u32) -> Entry {
+    let mut body = BytesMut::new();
     for record in 0..records {
-        let sequence = number * 10 + u64::from(record) + 1;
-        push_record(&mut run, Number { session: 3, sequence, window: record as u16 }, &number.to_le_bytes());
+        let sequence = raft_index * 10 + u64::from(record) + 1;
+        push_record(
+            &mut body,
+            Number { session: 3, sequence, window: record as u16 },
+            &raft_index.to_le_bytes(),
+        );
     }
-    batch(EntryKind::Outcomes, run, (term, number, position), records)
+    batch(EntryKind::Outcomes, body, (term, raft_index, position), records)
 }
 
 /// An entry that opens sessions. Such an entry has no records, so it gets no log index.
-fn sessions(term: u64, number: u64, position: u64) -> Entry {
-    let mut run = BytesMut::new();
-    push_record(&mut run, Number::NONE, b"two openings, whatever");
-    push_record(&mut run, Number::NONE, b"they look like");
-    batch(EntryKind::Sessions, run, (term, number, position), 0)
+fn sessions(term: u64, raft_index: u64, position: u64) -> Entry {
+    let mut body = BytesMut::new();
+    push_record(&mut body, Number::NONE, b"two openings, whatever");
+    push_record(&mut body, Number::NONE, b"they look like");
+    batch(EntryKind::Sessions, body, (term, raft_index, position), 0)
 }
 
-fn batch(kind: EntryKind, run: BytesMut, place: (u64, u64, u64), records: u32) -> Entry {
-    let mut entry = Entry::new(kind, run.freeze());
-    let (term, number, position) = place;
-    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (term, number, records);
+fn batch(kind: EntryKind, body: BytesMut, location: (u64, u64, u64), records: u32) -> Entry {
+    let mut entry = Entry::new(kind, body.freeze());
+    let (term, raft_index, position) = location;
+    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (term, raft_index, records);
     entry.header.fence = Fence { token: TOKEN, position };
-    entry.header.time = number * 10;
+    entry.header.time = raft_index * 10;
     entry
 }
 
-fn blanks(term: u64, numbers: std::ops::Range<u64>) -> Vec<Entry> {
-    numbers.map(|number| entry(EntryKind::Blank, term, number)).collect()
+fn blanks(term: u64, raft_indexes: std::ops::Range<u64>) -> Vec<Entry> {
+    raft_indexes.map(|raft_index| entry(EntryKind::Blank, term, raft_index)).collect()
 }
 
 /// Returns a completion and a receiver for its result.
@@ -108,7 +112,7 @@ fn read(log: &dyn LogStore) -> Vec<Entry> {
     log.read(0..u64::MAX, usize::MAX).expect("read")
 }
 
-fn numbers(log: &dyn LogStore) -> Vec<u64> {
+fn raft_indexes(log: &dyn LogStore) -> Vec<u64> {
     read(log).iter().map(|entry| entry.header.raft_index).collect()
 }
 
@@ -136,7 +140,7 @@ fn entries_are_readable_at_once_and_durable_when_completed(mut open: Open<dyn Lo
     let log = open();
     let (done, end) = completion();
     log.append(blanks(1, 0..3), done).expect("append");
-    assert_eq!(numbers(&*log), [0, 1, 2]);
+    assert_eq!(raft_indexes(&*log), [0, 1, 2]);
     assert_eq!(log.state().last, Some(EntryId::new(1, 2)));
     end.recv().expect("the completion was dropped").expect("append");
     let log = reopen(&mut open, log);
@@ -150,26 +154,26 @@ fn log_begins_anywhere_and_has_no_gaps(mut open: Open<dyn LogStore>) {
     refused(&*log, blanks(1, 10..11), "an entry behind a gap");
     refused(&*log, blanks(1, 8..9), "an entry that is already there");
     append(&*log, blanks(1, 9..10));
-    assert_eq!(numbers(&*log), [7, 8, 9]);
+    assert_eq!(raft_indexes(&*log), [7, 8, 9]);
     reopen(&mut open, log);
 }
 
 fn completions_come_in_order_and_once(mut open: Open<dyn LogStore>) {
     let log = open();
     let (ended, ends) = mpsc::channel();
-    for number in 0..100 {
+    for raft_index in 0..100 {
         let ended = ended.clone();
         let done = Box::new(move |result: io::Result<()>| {
-            let _ = ended.send((number, result.is_ok()));
+            let _ = ended.send((raft_index, result.is_ok()));
         });
-        log.append(blanks(1, number..number + 1), done).expect("append");
+        log.append(blanks(1, raft_index..raft_index + 1), done).expect("append");
     }
     drop(ended);
     let ends: Vec<(u64, bool)> = ends.iter().collect();
-    assert_eq!(ends, (0..100).map(|number| (number, true)).collect::<Vec<_>>());
+    assert_eq!(ends, (0..100).map(|raft_index| (raft_index, true)).collect::<Vec<_>>());
 }
 
-fn leader_stamps_and_follower_checks(mut open: Open<dyn LogStore>) {
+fn leader_assigns_log_indexes_and_follower_checks_them(mut open: Open<dyn LogStore>) {
     let log = open();
     append(&*log, vec![entry(EntryKind::Barrier, 1, 0), commands(1, 1, 1, 3), commands(1, 2, 3, 5)]);
     let mut stamped = commands(1, 3, 2, 2);
@@ -194,7 +198,7 @@ fn truncation_drops_the_end_and_rolls_back(mut open: Open<dyn LogStore>) {
     let log = open();
     append(&*log, vec![entry(EntryKind::Barrier, 1, 0), commands(1, 1, 1, 1), commands(1, 2, 2, 1)]);
     log.truncate_after(Some(EntryId::new(1, 2))).expect("truncate nothing");
-    assert_eq!(numbers(&*log), [0, 1, 2]);
+    assert_eq!(raft_indexes(&*log), [0, 1, 2]);
     log.truncate_after(Some(EntryId::new(1, 1))).expect("truncate");
     assert_eq!((log.state().last, log.state().last_index), (Some(EntryId::new(1, 1)), 1));
     append(&*log, vec![commands(1, 2, 2, 4)]);
@@ -225,7 +229,7 @@ fn purge_drops_the_beginning_and_keeps_counting(mut open: Open<dyn LogStore>) {
     reopen(&mut open, log);
 }
 
-fn purge_beyond_the_end_goes_on_behind_it(mut open: Open<dyn LogStore>) {
+fn log_continues_after_a_purge_beyond_its_end(mut open: Open<dyn LogStore>) {
     let log = open();
     append(&*log, blanks(1, 0..3));
     log.purge(EntryId::new(2, 10)).expect("purge");
@@ -271,7 +275,7 @@ fn reads_stop_at_their_bound(mut open: Open<dyn LogStore>) {
     }
 }
 
-fn openings_of_sessions_count_and_take_no_log_index(mut open: Open<dyn LogStore>) {
+fn session_entries_advance_the_fence_but_get_no_log_index(mut open: Open<dyn LogStore>) {
     let log = open();
     append(&*log, vec![entry(EntryKind::Barrier, 1, 0), commands(1, 1, 1, 3), sessions(1, 2, 2)]);
     append(&*log, vec![sessions(1, 3, 3), outcomes(1, 4, 4, 2), sessions(1, 5, 7), commands(1, 6, 5, 1)]);
@@ -284,16 +288,16 @@ fn openings_of_sessions_count_and_take_no_log_index(mut open: Open<dyn LogStore>
     assert_eq!(first, [0, 1, 0, 0, 4, 0, 6, 0]);
     let found = |log: &dyn LogStore| -> Vec<_> { (0..8).map(|index| log.find(index)).collect() };
     assert_eq!(found(&*log), [None, Some(1), Some(1), Some(1), Some(4), Some(4), Some(6), None]);
-    let behind =
+    let numbering =
         |position, last_index, time| Some(FenceState { token: TOKEN, term: 1, position, last_index, time });
-    assert_eq!(log.numbering_at(3), behind(3, 3, 30), "openings move position and log time, and no more");
-    assert_eq!(log.numbering_at(5), behind(4, 5, 40), "openings out of their leader's order do nothing");
-    assert_eq!(log.numbering_at(7), behind(6, 6, 70));
+    assert_eq!(log.numbering_at(3), numbering(3, 3, 30), "openings move position and log time, and no more");
+    assert_eq!(log.numbering_at(5), numbering(4, 5, 40), "openings out of their leader's order do nothing");
+    assert_eq!(log.numbering_at(7), numbering(6, 6, 70));
 
     log.truncate_after(Some(EntryId::new(1, 3))).expect("truncate behind openings");
     assert_eq!((log.state().last_index, log.find(4), log.numbering_at(4)), (3, None, None));
     let log = reopen(&mut open, log);
-    assert_eq!(log.numbering_at(3), behind(3, 3, 30));
+    assert_eq!(log.numbering_at(3), numbering(3, 3, 30));
     append(&*log, vec![outcomes(1, 4, 4, 1), sessions(1, 5, 5)]);
     log.truncate_after(Some(EntryId::new(1, 4))).expect("truncate openings");
     append(&*log, vec![commands(1, 5, 5, 2)]);
@@ -302,52 +306,52 @@ fn openings_of_sessions_count_and_take_no_log_index(mut open: Open<dyn LogStore>
     log.purge(EntryId::new(1, 3)).expect("purge up to openings");
     let log = reopen(&mut open, log);
     assert_eq!((log.state().first_index, log.state().last_index), (4, 6));
-    assert_eq!(log.numbering_at(3), behind(3, 3, 30), "the purge point");
+    assert_eq!(log.numbering_at(3), numbering(3, 3, 30), "the purge point");
     assert_eq!(found(&*log), [None, None, None, None, Some(4), Some(5), Some(5), None]);
     log.purge(EntryId::new(1, 5)).expect("purge all");
     append(&*log, vec![sessions(1, 6, 6), outcomes(1, 7, 7, 1)]);
-    assert_eq!((log.numbering_at(6), log.find(7)), (behind(6, 6, 60), Some(7)));
+    assert_eq!((log.numbering_at(6), log.find(7)), (numbering(6, 6, 60), Some(7)));
     reopen(&mut open, log);
 }
 
 /// Tests that a store returns the right log indexes for entries of every kind. A store may encode these log indexes compactly. The log has
 /// hundreds of entries, so that the test reaches every part of such an encoding.
-fn numbering_is_what_counting_gives_wherever_one_looks(mut open: Open<dyn LogStore>) {
+fn numbering_is_correct_at_every_entry(mut open: Open<dyn LogStore>) {
     let log = open();
     let mut entries = vec![entry(EntryKind::Barrier, 1, 0)];
     let mut position = 0;
-    for number in 1..400 {
+    for raft_index in 1..400 {
         let next = position + 1;
-        let one = match number % 9 {
-            0 | 5 => commands(1, number, next, (number % 3) as u32 + 1),
-            1 | 2 | 7 => sessions(1, number, next),
-            3 | 6 => outcomes(1, number, next, (number % 4) as u32 + 1),
-            4 => sessions(1, number, next + 1),
-            _ => entry(EntryKind::Blank, 1, number),
+        let one = match raft_index % 9 {
+            0 | 5 => commands(1, raft_index, next, (raft_index % 3) as u32 + 1),
+            1 | 2 | 7 => sessions(1, raft_index, next),
+            3 | 6 => outcomes(1, raft_index, next, (raft_index % 4) as u32 + 1),
+            4 => sessions(1, raft_index, next + 1),
+            _ => entry(EntryKind::Blank, 1, raft_index),
         };
         // An entry is valid only if its position directly follows the position of the last valid entry.
         position = position.max(if one.header.fence.position == next { next } else { 0 });
         entries.push(one);
     }
     entries.chunks(7).for_each(|part| append(&*log, part.to_vec()));
-    counts(&*log, 399);
+    check_numbering(&*log, 399);
     let log = reopen(&mut open, log);
-    counts(&*log, 399);
+    check_numbering(&*log, 399);
     // Entries 200, 370 and 371 open sessions. The first truncation keeps entry 371 as the last entry. The second truncation also removes
     // entries 370 and 371. At the end, the log is purged up to entry 200.
     log.truncate_after(Some(EntryId::new(1, 371))).expect("truncate");
-    counts(&*log, 371);
+    check_numbering(&*log, 371);
     log.truncate_after(Some(EntryId::new(1, 369))).expect("truncate");
     let log = reopen(&mut open, log);
-    counts(&*log, 369);
+    check_numbering(&*log, 369);
     let numbering = log.numbering_at(200);
     log.purge(EntryId::new(1, 200)).expect("purge");
     let log = reopen(&mut open, log);
     assert_eq!(log.numbering_at(200), numbering);
-    counts(&*log, 369);
+    check_numbering(&*log, 369);
 }
 
-fn closed_log_takes_nothing_and_does_no_harm_to_the_next(mut open: Open<dyn LogStore>) {
+fn closed_log_refuses_calls_and_can_be_reopened(mut open: Open<dyn LogStore>) {
     let closed = open();
     let (done, end) = completion();
     closed.append(vec![entry(EntryKind::Barrier, 1, 0), commands(1, 1, 1, 3)], done).expect("append");
@@ -377,22 +381,22 @@ fn closed_log_takes_nothing_and_does_no_harm_to_the_next(mut open: Open<dyn LogS
     assert_eq!(closed.read_cached(0..9, usize::MAX), None);
     drop(closed);
     let next = reopen(&mut open, next);
-    assert_eq!((next.state().vote, numbers(&*next)), (Some(vote), vec![0, 1, 2]));
+    assert_eq!((next.state().vote, raft_indexes(&*next)), (Some(vote), vec![0, 1, 2]));
 }
 
 /// Reads all entries up to `last`. Checks that the log returns the right numbering after each entry. Also checks that the log finds the
 /// right entry for each log index.
-fn counts(log: &dyn LogStore, last: u64) {
+fn check_numbering(log: &dyn LogStore, last: u64) {
     let purged = log.state().purged.map(|id| log.numbering_at(id.raft_index).expect("the purge point"));
     let mut numbering = purged.unwrap_or_default();
     let entries = read(log);
     assert_eq!(entries.last().map(|entry| entry.header.raft_index), Some(last));
     for entry in entries {
-        let (number, before) = (entry.header.raft_index, numbering.last_index);
+        let (raft_index, before) = (entry.header.raft_index, numbering.last_index);
         numbering = count(numbering, &entry.header).0;
-        assert_eq!(log.numbering_at(number), Some(numbering), "behind {entry}");
+        assert_eq!(log.numbering_at(raft_index), Some(numbering), "behind {entry}");
         for log_index in before + 1..=numbering.last_index {
-            assert_eq!(log.find(log_index), Some(number), "log index {log_index}");
+            assert_eq!(log.find(log_index), Some(raft_index), "log index {log_index}");
         }
     }
     assert_eq!((log.state().last_index, log.find(numbering.last_index + 1)), (numbering.last_index, None));

@@ -42,5 +42,5 @@ pub fn snapshot_store(fresh: &mut dyn FnMut() -> Open<dyn SnapshotStore>) {
     for test in snapshot_store::TESTS {
         test(fresh());
     }
-    snapshot_store::travels_from_store_to_store(fresh(), fresh());
+    snapshot_store::snapshot_is_transferred_between_stores(fresh(), fresh());
 }

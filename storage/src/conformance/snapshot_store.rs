@@ -16,26 +16,26 @@ type Test = fn(Open<dyn SnapshotStore>);
 pub(super) const TESTS: &[Test] = &[
     nothing_is_visible_before_finish,
     content_of_any_length_comes_back,
-    newest_is_the_latest_also_after_opening_again,
+    latest_snapshot_survives_reopening,
     file_stays_readable_when_newer_ones_have_replaced_it,
-    closed_store_takes_nothing_and_does_no_harm_to_the_next,
+    closed_store_refuses_calls_and_can_be_reopened,
 ];
 
-/// Creates metadata. If `number` is odd, the metadata says that the first byte of the content is session data.
-fn meta(number: u64) -> SnapshotMeta {
+/// Creates metadata. If `raft_index` is odd, the metadata says that the first byte of the content is session data.
+fn meta(raft_index: u64) -> SnapshotMeta {
     let member = RaftId::new(4, 77);
     SnapshotMeta {
         cluster: ClusterId(5),
         group: 0,
-        last: (2, number),
-        numbering: FenceState { last_index: number * 10, ..FenceState::default() },
+        last: (2, raft_index),
+        numbering: FenceState { last_index: raft_index * 10, ..FenceState::default() },
         membership_at: Some((1, 0)),
         membership: Membership {
             voters: vec![BTreeSet::from([member])],
             members: BTreeMap::from([(member, "127.0.0.1:1".to_owned())]),
             ..Membership::default()
         },
-        sessions_bytes: number % 2,
+        sessions_bytes: raft_index % 2,
         version_entry: VersionEntry::default(),
     }
 }
@@ -44,8 +44,8 @@ fn content(bytes: usize) -> Vec<u8> {
     (0..bytes).map(|at| (at * 31 / 7) as u8).collect()
 }
 
-fn take(store: &dyn SnapshotStore, number: u64, bytes: usize) -> Arc<dyn SnapshotFile> {
-    let mut writer = store.create(&meta(number)).expect("create");
+fn take(store: &dyn SnapshotStore, raft_index: u64, bytes: usize) -> Arc<dyn SnapshotFile> {
+    let mut writer = store.create(&meta(raft_index)).expect("create");
     writer.write_all(&content(bytes)).expect("write");
     writer.finish().expect("finish")
 }
@@ -81,18 +81,20 @@ fn nothing_is_visible_before_finish(mut open: Open<dyn SnapshotStore>) {
 
 fn content_of_any_length_comes_back(mut open: Open<dyn SnapshotStore>) {
     let store = open();
-    for (number, bytes) in [0, 1, (1 << 20) - 1, 1 << 20, (1 << 20) + 1, 5_000_000].into_iter().enumerate() {
-        let file = take(&*store, number as u64, bytes);
+    for (raft_index, bytes) in
+        [0, 1, (1 << 20) - 1, 1 << 20, (1 << 20) + 1, 5_000_000].into_iter().enumerate()
+    {
+        let file = take(&*store, raft_index as u64, bytes);
         assert!(read(&*file) == content(bytes), "{bytes} bytes did not come back");
-        assert_eq!(file.meta(), &meta(number as u64));
+        assert_eq!(file.meta(), &meta(raft_index as u64));
         assert_eq!(file.id().last, file.meta().last_entry());
     }
 }
 
-fn newest_is_the_latest_also_after_opening_again(mut open: Open<dyn SnapshotStore>) {
+fn latest_snapshot_survives_reopening(mut open: Open<dyn SnapshotStore>) {
     let store = open();
-    for number in [3, 4, 9, 11] {
-        take(&*store, number, 100 + number as usize);
+    for raft_index in [3, 4, 9, 11] {
+        take(&*store, raft_index, 100 + raft_index as usize);
     }
     take(&*store, 10, 5);
     let id = store.latest().expect("latest").expect("there are some").id();
@@ -109,8 +111,8 @@ fn file_stays_readable_when_newer_ones_have_replaced_it(mut open: Open<dyn Snaps
     let mut reading = old.open().expect("open");
     let mut first = [0; 1000];
     reading.read_exact(&mut first).expect("read");
-    for number in 2..6 {
-        take(&*store, number, 10);
+    for raft_index in 2..6 {
+        take(&*store, raft_index, 10);
     }
     let mut rest = Vec::new();
     reading.read_to_end(&mut rest).expect("read");
@@ -118,7 +120,7 @@ fn file_stays_readable_when_newer_ones_have_replaced_it(mut open: Open<dyn Snaps
     raw(&*old);
 }
 
-fn closed_store_takes_nothing_and_does_no_harm_to_the_next(mut open: Open<dyn SnapshotStore>) {
+fn closed_store_refuses_calls_and_can_be_reopened(mut open: Open<dyn SnapshotStore>) {
     let closed = open();
     let old = take(&*closed, 1, 3_000_000);
     let begin = || {
@@ -152,7 +154,7 @@ fn closed_store_takes_nothing_and_does_no_harm_to_the_next(mut open: Open<dyn Sn
     assert!(latest.meta() == &meta(2) && read(&*latest) == content(2_500_000));
 }
 
-pub(super) fn travels_from_store_to_store(
+pub(super) fn snapshot_is_transferred_between_stores(
     mut from: Open<dyn SnapshotStore>,
     mut to: Open<dyn SnapshotStore>,
 ) {

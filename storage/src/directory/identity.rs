@@ -60,7 +60,7 @@ const DAMAGED: &str = "has a damaged identity file: replace this member";
 
 /// A task that was started for the directory and is not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unfinished {
+pub(crate) enum UnfinishedTask {
     /// A rescue, which gives the cluster this new id and makes the node its only member.
     Rescue(ClusterId),
     /// An import from a snapshot.
@@ -69,18 +69,18 @@ pub(crate) enum Unfinished {
 
 /// Content of an identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stated {
+pub(crate) struct IdentityFile {
     pub(crate) identity: Identity,
-    pub(crate) unfinished: Option<Unfinished>,
+    pub(crate) unfinished: Option<UnfinishedTask>,
 }
 
-impl Stated {
+impl IdentityFile {
     /// Returns the identity. Fails if a task is unfinished, because a node can start only from a finished directory.
     pub(crate) fn finished(self, path: &Path) -> Result<Identity, StartError> {
         let reason = match self.unfinished {
             None => return Ok(self.identity),
-            Some(Unfinished::Rescue(_)) => "has an unfinished rescue: run the rescue again",
-            Some(Unfinished::Import) => {
+            Some(UnfinishedTask::Rescue(_)) => "has an unfinished rescue: run the rescue again",
+            Some(UnfinishedTask::Import) => {
                 "has an unfinished import of a snapshot: run the import again, or delete the directory"
             }
         };
@@ -93,12 +93,12 @@ pub(crate) fn foreign(path: &Path, reason: impl Into<String>) -> StartError {
 }
 
 /// Replaces the identity of the directory at `path`. The change is atomic, and it is durable when this function returns.
-pub(crate) fn write(disk: &dyn Disk, path: &Path, stated: &Stated) -> io::Result<()> {
-    text_file::replace(disk, path, IDENTITY, &encode(stated))
+pub(crate) fn write(disk: &dyn Disk, path: &Path, identity_file: &IdentityFile) -> io::Result<()> {
+    text_file::replace(disk, path, IDENTITY, &encode(identity_file))
 }
 
 /// Reads the identity of the directory at `path`.
-pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Stated, StartError> {
+pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<IdentityFile, StartError> {
     let text = text_file::read(disk, &path.join(IDENTITY)).map_err(StartError::Storage)?;
     decode(&text).map_err(|reason| {
         lovebird_core::sometimes!("a damaged identity is refused");
@@ -106,12 +106,14 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Stated, StartError> {
     })
 }
 
-fn encode(stated: &Stated) -> String {
-    let Stated { identity, unfinished } = stated;
+fn encode(identity_file: &IdentityFile) -> String {
+    let IdentityFile { identity, unfinished } = identity_file;
     let (format, unfinished) = match unfinished {
         None => (FORMAT, String::new()),
-        Some(Unfinished::Rescue(cluster)) => (FORMAT_UNFINISHED, format!("unfinished rescue {cluster}\n")),
-        Some(Unfinished::Import) => (FORMAT_UNFINISHED, "unfinished import\n".to_owned()),
+        Some(UnfinishedTask::Rescue(cluster)) => {
+            (FORMAT_UNFINISHED, format!("unfinished rescue {cluster}\n"))
+        }
+        Some(UnfinishedTask::Import) => (FORMAT_UNFINISHED, "unfinished import\n".to_owned()),
     };
     let members: Vec<String> = identity.initial_members.iter().map(NodeId::to_string).collect();
     let model = match identity.model {
@@ -132,7 +134,7 @@ fn encode(stated: &Stated) -> String {
 }
 
 /// Decodes an identity. In the error message, the returned text follows the directory's name.
-fn decode(text: &str) -> Result<Stated, String> {
+fn decode(text: &str) -> Result<IdentityFile, String> {
     let lines = &mut text.lines().peekable();
     if lines.next() != Some(TITLE) {
         return Err(
@@ -167,7 +169,7 @@ fn decode(text: &str) -> Result<Stated, String> {
         model: model.map_or(Ok(Model::StateMachine), model_of)?,
         starts,
     };
-    Ok(Stated { identity, unfinished: unfinished.map(unfinished_of).transpose()? })
+    Ok(IdentityFile { identity, unfinished: unfinished.map(unfinished_of).transpose()? })
 }
 
 /// Returns the value in the next line. The line must begin with `name`.
@@ -189,10 +191,10 @@ fn cluster_of(text: &str) -> Option<ClusterId> {
 }
 
 /// Decodes the value of the `unfinished` line.
-fn unfinished_of(text: &str) -> Result<Unfinished, String> {
-    let rescue = |text: &str| cluster_of(text.strip_prefix("rescue ")?).map(Unfinished::Rescue);
+fn unfinished_of(text: &str) -> Result<UnfinishedTask, String> {
+    let rescue = |text: &str| cluster_of(text.strip_prefix("rescue ")?).map(UnfinishedTask::Rescue);
     match text {
-        "import" => Ok(Unfinished::Import),
+        "import" => Ok(UnfinishedTask::Import),
         text => rescue(text).ok_or_else(|| {
             format!("has an unfinished task that this build does not know, {text:?}: upgrade this node")
         }),
@@ -205,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    fn stated(model: Model) -> Stated {
+    fn identity_file(model: Model) -> IdentityFile {
         let identity = Identity {
             cluster: ClusterId(1),
             cluster_name: "doves".to_owned(),
@@ -214,20 +216,20 @@ mod tests {
             model,
             starts: 1,
         };
-        Stated { identity, unfinished: None }
+        IdentityFile { identity, unfinished: None }
     }
 
     #[test]
     fn a_damaged_identity_is_refused() {
-        let plain = stated(Model::StateMachine);
-        for stated in [
+        let plain = identity_file(Model::StateMachine);
+        for identity_file in [
             plain.clone(),
-            stated(Model::PrimaryBackup),
-            Stated { unfinished: Some(Unfinished::Rescue(ClusterId(7))), ..plain.clone() },
-            Stated { unfinished: Some(Unfinished::Import), ..plain },
+            identity_file(Model::PrimaryBackup),
+            IdentityFile { unfinished: Some(UnfinishedTask::Rescue(ClusterId(7))), ..plain.clone() },
+            IdentityFile { unfinished: Some(UnfinishedTask::Import), ..plain },
         ] {
-            let text = encode(&stated);
-            assert_eq!(decode(&text).unwrap(), stated);
+            let text = encode(&identity_file);
+            assert_eq!(decode(&text).unwrap(), identity_file);
             for at in 0..text.len() - 1 {
                 let mut bytes = text.clone().into_bytes();
                 bytes[at] ^= 1;
@@ -239,25 +241,25 @@ mod tests {
 
     /// Creates an identity file of the primary-backup model, replaces `from` by `to` in it, and corrects the checksum.
     fn altered(from: &str, to: &str) -> String {
-        let text = encode(&stated(Model::PrimaryBackup)).replace(from, to);
+        let text = encode(&identity_file(Model::PrimaryBackup)).replace(from, to);
         let covered = &text[..text.rfind("checksum").unwrap()];
         format!("{covered}checksum {:08x}\n", crc32c::crc32c(covered.as_bytes()))
     }
 
     #[test]
-    fn the_line_of_the_model_is_there_in_the_primary_backup_model_alone() {
-        let text = encode(&stated(Model::StateMachine));
+    fn only_primary_backup_has_a_model_line() {
+        let text = encode(&identity_file(Model::StateMachine));
         assert_eq!(
             altered("model primary-backup\n", ""),
             text,
             "a directory of the state machine model has changed"
         );
         let line = "incarnation 0000000000000009\nmodel primary-backup\nstarts 1\n";
-        assert!(encode(&stated(Model::PrimaryBackup)).contains(line));
+        assert!(encode(&identity_file(Model::PrimaryBackup)).contains(line));
     }
 
     #[test]
-    fn a_model_that_is_not_known_is_told_from_damage() {
+    fn unknown_model_is_not_reported_as_damage() {
         let later = altered("primary-backup", "chain");
         assert!(
             decode(&later)
@@ -280,22 +282,26 @@ mod tests {
 
     #[test]
     fn formats_stay_as_they_are() {
-        let plain = stated(Model::StateMachine);
-        let rescue = Stated { unfinished: Some(Unfinished::Rescue(ClusterId(7))), ..plain.clone() };
-        let import = Stated { unfinished: Some(Unfinished::Import), ..stated(Model::PrimaryBackup) };
-        for (stated, fixture) in [
+        let plain = identity_file(Model::StateMachine);
+        let rescue = IdentityFile { unfinished: Some(UnfinishedTask::Rescue(ClusterId(7))), ..plain.clone() };
+        let import =
+            IdentityFile { unfinished: Some(UnfinishedTask::Import), ..identity_file(Model::PrimaryBackup) };
+        for (identity_file, fixture) in [
             (&rescue, include_str!("../../tests/fixtures/unfinished/rescue")),
             (&import, include_str!("../../tests/fixtures/unfinished/import")),
         ] {
-            assert_eq!(encode(stated), fixture);
-            assert_eq!(decode(fixture).unwrap(), *stated);
+            assert_eq!(encode(identity_file), fixture);
+            assert_eq!(decode(fixture).unwrap(), *identity_file);
         }
         assert!(encode(&plain).starts_with("lovebird data directory\nformat 1\ncluster "));
     }
 
     #[test]
-    fn what_is_unfinished_and_not_known_is_told_from_damage() {
-        let text = encode(&Stated { unfinished: Some(Unfinished::Import), ..stated(Model::StateMachine) });
+    fn unknown_task_is_not_reported_as_damage() {
+        let text = encode(&IdentityFile {
+            unfinished: Some(UnfinishedTask::Import),
+            ..identity_file(Model::StateMachine)
+        });
         let with = |line: &str| {
             let text = text.replace("unfinished import\n", line);
             let covered = &text[..text.rfind("checksum").unwrap()];

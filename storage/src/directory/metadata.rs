@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_noticed_and_told_from_a_later_version() {
+    fn damage_is_distinguished_from_a_later_version() {
         let text = encode(&metadata());
         for at in 0..text.len() - 1 {
             let mut bytes = text.clone().into_bytes();

@@ -28,7 +28,7 @@ use lovebird_core::error::StartError;
 use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
 use lovebird_core::service::Model;
 
-use self::identity::{IDENTITY, IDENTITY_NEW, Stated, foreign};
+use self::identity::{IDENTITY, IDENTITY_NEW, IdentityFile, foreign};
 use self::metadata::{METADATA, METADATA_NEW, MetadataFile};
 use crate::disk::{Disk, DiskLock};
 use crate::log::IfMissing;
@@ -42,7 +42,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// Names of all files and directories that may be in a data directory.
-const OURS: [&str; 8] =
+const KNOWN_NAMES: [&str; 8] =
     [IDENTITY, IDENTITY_NEW, IDENTITY_REMOVED, LOCK, LOG, METADATA, METADATA_NEW, SNAPSHOTS];
 
 /// The node and the cluster to which a data directory must belong.
@@ -152,7 +152,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// Fails if the identity is missing or damaged, or if a rescue or an import is unfinished.
-    pub fn look(disk: &dyn Disk, path: &Path) -> Result<Identity, StartError> {
+    pub fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Identity, StartError> {
         identity::read(disk, path)?.finished(path)
     }
 
@@ -211,7 +211,7 @@ impl DataDirectory {
         if !disk.exists(&identity)? && !disk.exists(&removed)? {
             return invalid("is not a node's data directory");
         }
-        if let Some(name) = disk.list(path)?.iter().find(|name| !OURS.contains(&name.as_str())) {
+        if let Some(name) = disk.list(path)?.iter().find(|name| !KNOWN_NAMES.contains(&name.as_str())) {
             return invalid(&format!("also holds {name:?}, which is not a node's data"));
         }
         let lock = lock(disk, path).map_err(refused)?;
@@ -249,8 +249,8 @@ pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<DiskLock, StartError>
 }
 
 fn write(disk: &dyn Disk, path: &Path, identity: &Identity) -> Result<(), StartError> {
-    let stated = Stated { identity: identity.clone(), unfinished: None };
-    identity::write(disk, path, &stated).map_err(StartError::Storage)
+    let identity_file = IdentityFile { identity: identity.clone(), unfinished: None };
+    identity::write(disk, path, &identity_file).map_err(StartError::Storage)
 }
 
 /// Checks the cluster's name. The name must fit into one line of the identity file.
@@ -336,7 +336,7 @@ fn check_origin(path: &Path, found: &Identity, origin: &Origin) -> Result<(), St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directory::identity::Unfinished;
+    use crate::directory::identity::UnfinishedTask;
     use crate::disk::MemoryDisk;
 
     fn expected() -> Expected {
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_directory_is_the_same_life_at_every_start() {
+    fn incarnation_survives_restarts() {
         let disk = MemoryDisk::new();
         let mut directory = open(&disk, &expected(), 7).unwrap();
         assert_eq!(directory.missing_log(), IfMissing::Create);
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_crashed_before_it_was_counted_is_a_new_directory_still() {
+    fn directory_stays_new_until_a_start_is_counted() {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         disk.crash();
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_elses_directory_is_refused_and_stays_as_it_is() {
+    fn directory_of_another_node_is_refused_and_unchanged() {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         let before = identity::read(&disk, Path::new("data")).unwrap();
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_used_by_one_at_a_time() {
+    fn open_directory_is_locked() {
         let disk = MemoryDisk::new();
         let first = open(&disk, &expected(), 7).unwrap();
         assert!(matches!(open(&disk, &expected(), 8), Err(StartError::Locked { .. })));
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ours_is_neither_used_nor_deleted() {
+    fn foreign_directory_is_neither_used_nor_deleted() {
         let disk = MemoryDisk::new();
         disk.create_dir(Path::new("data")).unwrap();
         disk.create(Path::new("data/thesis.tex")).unwrap();
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_root_of_a_volume_is_as_good_as_empty() {
+    fn lost_and_found_is_ignored() {
         let disk = MemoryDisk::new();
         disk.create_dir(Path::new("data/lost+found")).unwrap();
         drop(open(&disk, &expected(), 7).unwrap());
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_is_deleted_with_all_that_is_in_it() {
+    fn remove_deletes_the_whole_directory() {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         DataDirectory::remove(&disk, Path::new("data")).unwrap();
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_beside_our_own_is_not_deleted_with_it() {
+    fn remove_refuses_a_directory_with_unknown_files() {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         disk.create(Path::new("data/thesis.tex")).unwrap();
@@ -475,15 +475,15 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_has_the_cluster_id_that_a_member_has_told() {
+    fn new_directory_adopts_the_cluster_id_of_a_member() {
         let disk = MemoryDisk::new();
-        let told = |cluster| {
+        let from_member = |cluster| {
             let initial_members = BTreeSet::from([7]);
             Expected { origin: Origin::Told { cluster, initial_members }, ..expected() }
         };
-        open(&disk, &told(ClusterId(5)), 7).unwrap().count_start().unwrap();
+        open(&disk, &from_member(ClusterId(5)), 7).unwrap().count_start().unwrap();
         for again in [
-            told(ClusterId(5)),
+            from_member(ClusterId(5)),
             Expected { origin: Origin::Found, ..expected() },
             Expected { origin: Origin::Initial(BTreeSet::from([7])), ..expected() },
         ] {
@@ -491,13 +491,13 @@ mod tests {
             let Identity { cluster, initial_members, starts, .. } = directory.identity();
             assert_eq!((*cluster, initial_members.clone(), *starts), (ClusterId(5), BTreeSet::from([7]), 1));
         }
-        let error = open(&disk, &told(ClusterId(6)), 8).unwrap_err().to_string();
+        let error = open(&disk, &from_member(ClusterId(6)), 8).unwrap_err().to_string();
         assert!(error.contains("id 0000000000000005, but a member says"), "{error}");
         assert!(error.contains("has the id 0000000000000006"), "{error}");
     }
 
     #[test]
-    fn a_directory_whose_initial_members_a_member_tells_otherwise_is_believed() {
+    fn stored_initial_members_override_those_from_a_member() {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         let cluster = ClusterId::of("doves", &BTreeSet::from([1, 2, 3]));
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_directory_must_be_found_none_is_made() {
+    fn directory_is_not_created_if_it_must_exist() {
         let disk = MemoryDisk::new();
         let found = Expected { origin: Origin::Found, ..expected() };
         let refused = || open(&disk, &found, 7).unwrap_err().to_string();
@@ -532,32 +532,33 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_id_that_does_not_follow_from_name_and_members_is_believed() {
+    fn any_stored_cluster_id_is_accepted() {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         let data = Path::new("data");
-        let mut stated = identity::read(&disk, data).unwrap();
-        stated.identity.cluster = ClusterId(0xfeed);
-        identity::write(&disk, data, &stated).unwrap();
+        let mut identity_file = identity::read(&disk, data).unwrap();
+        identity_file.identity.cluster = ClusterId(0xfeed);
+        identity::write(&disk, data, &identity_file).unwrap();
         assert_eq!(open(&disk, &expected(), 8).unwrap().identity().cluster, ClusterId(0xfeed));
     }
 
     #[test]
-    fn a_directory_with_which_something_is_unfinished_is_refused_but_can_be_deleted() {
+    fn unfinished_directory_is_refused_but_can_be_deleted() {
         for (unfinished, words) in [
-            (Unfinished::Rescue(ClusterId(5)), "has an unfinished rescue: run the rescue again"),
-            (Unfinished::Import, "run the import again, or delete the directory"),
+            (UnfinishedTask::Rescue(ClusterId(5)), "has an unfinished rescue: run the rescue again"),
+            (UnfinishedTask::Import, "run the import again, or delete the directory"),
         ] {
             let disk = MemoryDisk::new();
             drop(open(&disk, &expected(), 7).unwrap());
             let data = Path::new("data");
-            let stated = Stated { unfinished: Some(unfinished), ..identity::read(&disk, data).unwrap() };
-            identity::write(&disk, data, &stated).unwrap();
+            let identity_file =
+                IdentityFile { unfinished: Some(unfinished), ..identity::read(&disk, data).unwrap() };
+            identity::write(&disk, data, &identity_file).unwrap();
             let error = open(&disk, &expected(), 8).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
-            let error = DataDirectory::look(&disk, data).unwrap_err().to_string();
+            let error = DataDirectory::read_identity(&disk, data).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
-            assert_eq!(identity::read(&disk, data).unwrap(), stated);
+            assert_eq!(identity::read(&disk, data).unwrap(), identity_file);
             DataDirectory::remove(&disk, data).unwrap();
         }
     }

@@ -11,12 +11,12 @@ use std::sync::Mutex;
 use crate::sync::lock;
 
 /// Number of descriptors in the reserve. A log and its snapshots need two or three new descriptors at the same time.
-const RESERVE: usize = 8;
+const RESERVE_SIZE: usize = 8;
 
 /// Error code of the operating system if the process has no free file descriptor.
 const EMFILE: i32 = 24;
 
-static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Calls `open` to open a file. If the process has no free descriptor, releases one from the reserve and calls `open` again.
 pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
@@ -27,20 +27,20 @@ pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T>
             refill();
             return opened;
         }
-        let Some(held) = lock(&HELD).pop() else { return opened };
+        let Some(reserved) = lock(&RESERVE).pop() else { return opened };
         tracing::warn!(
             "this process has no file descriptors left: close some, or raise the limit (ulimit -n)"
         );
         // Another thread may take the released descriptor first. In that case, the loop releases another descriptor.
-        drop(held);
+        drop(reserved);
     }
 }
 
 fn refill() {
-    let mut held = lock(&HELD);
-    while held.len() < RESERVE
+    let mut reserved = lock(&RESERVE);
+    while reserved.len() < RESERVE_SIZE
         && let Ok(file) = File::open("/dev/null")
     {
-        held.push(file);
+        reserved.push(file);
     }
 }

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_changed_through_it() {
+    fn every_change_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (path, other) = (dir.path().join("file"), dir.path().join("other"));
         RealDisk.create(&path).unwrap().write_at(0, b"kept").unwrap();

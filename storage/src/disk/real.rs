@@ -16,11 +16,11 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        opened(path, OpenOptions::new().read(true).write(true).create_new(true))
+        open_with(path, OpenOptions::new().read(true).write(true).create_new(true))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        opened(path, OpenOptions::new().read(true).write(true))
+        open_with(path, OpenOptions::new().read(true).write(true))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -73,10 +73,10 @@ impl Disk for RealDisk {
 
 /// Opens a file only for reading. The process needs only read permission for the file.
 pub(super) fn open_for_reading(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-    opened(path, OpenOptions::new().read(true))
+    open_with(path, OpenOptions::new().read(true))
 }
 
-fn opened(path: &Path, options: &OpenOptions) -> io::Result<Arc<dyn DiskFile>> {
+fn open_with(path: &Path, options: &OpenOptions) -> io::Result<Arc<dyn DiskFile>> {
     let file = with_reserve(|| options.open(path)).map_err(|e| at(path, e))?;
     Ok(Arc::new(RealFile { file, path: path.into() }))
 }
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_is_there_may_be_new_all_the_same() {
+    fn parent_of_an_existing_directory_is_synced() {
         let root = tempfile::tempdir().unwrap();
         let (data, log) = (root.path().join("data"), root.path().join("data/log"));
         let synced = Mutex::new(Vec::new());
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_file_and_the_place() {
+    fn an_error_names_the_file_and_the_offset() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         drop(RealDisk.create(&path).unwrap());

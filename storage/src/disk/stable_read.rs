@@ -8,26 +8,26 @@ use std::io;
 use std::path::Path;
 
 /// Maximum number of reads. If the files change during every read, the function gives up after this number of reads.
-const LOOKS_MAX: usize = 100;
+const READS_MAX: usize = 100;
 
-/// Calls `look` to read the files, and `doubt` to find a problem in the result. If there is a problem, reads the files again. Stops when
+/// Calls `read` to read the files, and `problem` to find a problem in the result. If there is a problem, reads the files again. Stops when
 /// there is no problem, or when the same problem appears twice in a row.
 ///
 /// # Errors
-/// Returns the errors of `look`, with one exception. If a file disappeared or became shorter during the read, this function reads the files
+/// Returns the errors of `read`, with one exception. If a file disappeared or became shorter during the read, this function reads the files
 /// again.
-pub(crate) fn steady<L, D: PartialEq>(
+pub(crate) fn stable_read<L, D: PartialEq>(
     path: &Path,
-    mut look: impl FnMut() -> io::Result<L>,
-    doubt: impl Fn(&L) -> Option<D>,
+    mut read: impl FnMut() -> io::Result<L>,
+    problem: impl Fn(&L) -> Option<D>,
 ) -> io::Result<L> {
     let mut before = None;
-    for _ in 0..LOOKS_MAX {
-        match look() {
-            Ok(found) => match doubt(&found) {
+    for _ in 0..READS_MAX {
+        match read() {
+            Ok(found) => match problem(&found) {
                 None => return Ok(found),
-                Some(doubt) if before.as_ref() == Some(&doubt) => return Ok(found),
-                doubt => before = doubt,
+                Some(problem) if before.as_ref() == Some(&problem) => return Ok(found),
+                problem => before = problem,
             },
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
                 before = None;
@@ -36,20 +36,20 @@ pub(crate) fn steady<L, D: PartialEq>(
         }
     }
     let path = path.display();
-    Err(io::Error::other(format!("{path} has changed during each of {LOOKS_MAX} looks: try again later")))
+    Err(io::Error::other(format!("{path} has changed during each of {READS_MAX} looks: try again later")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn after(finds: &[io::Result<u8>]) -> io::Result<u8> {
-        let mut finds = finds.iter();
-        let look = || match finds.next().expect("no more looks than that") {
+    fn after(results: &[io::Result<u8>]) -> io::Result<u8> {
+        let mut results = results.iter();
+        let read = || match results.next().expect("no more looks than that") {
             Ok(found) => Ok(*found),
             Err(e) => Err(e.kind().into()),
         };
-        steady(Path::new("there"), look, |found| (*found > 0).then_some(*found))
+        stable_read(Path::new("there"), read, |found| (*found > 0).then_some(*found))
     }
 
     fn failing(kind: io::ErrorKind) -> io::Result<u8> {
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_last_is_not_believed() {
+    fn transient_problems_are_not_reported() {
         use io::ErrorKind::{NotFound, PermissionDenied, UnexpectedEof};
         assert_eq!(after(&[Ok(0)]).unwrap(), 0);
         assert_eq!(after(&[Ok(1), Ok(0)]).unwrap(), 0);
@@ -69,13 +69,13 @@ mod tests {
     }
 
     #[test]
-    fn what_never_rests_is_given_up() {
-        let mut looks = 0;
-        let look = || {
-            looks += 1;
-            Ok(looks)
+    fn gives_up_if_the_files_keep_changing() {
+        let mut reads = 0;
+        let read = || {
+            reads += 1;
+            Ok(reads)
         };
-        let error = steady(Path::new("there"), look, |found| Some(*found)).unwrap_err();
+        let error = stable_read(Path::new("there"), read, |found| Some(*found)).unwrap_err();
         assert!(error.to_string().contains("there has changed during each of 100 looks"), "{error}");
     }
 }

@@ -11,11 +11,11 @@ const ADVICE: &str = "Do not cut or delete the file, and do not restore a copy o
                       what it has acknowledged. Instead replace this replica: start it on an empty directory with --replace";
 
 /// An error text lists at most this number of groups.
-const NAMED_MAX: usize = 8;
+const LISTED_GROUPS_MAX: usize = 8;
 
 /// Describes which part of one group's log is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Affected {
+pub struct LostRange {
     /// The group.
     pub group: GroupId,
     /// The first lost log index. `None` if it is unknown.
@@ -24,7 +24,7 @@ pub struct Affected {
     pub last: Option<u64>,
 }
 
-impl fmt::Display for Affected {
+impl fmt::Display for LostRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "group {} ", self.group)?;
         match (self.first, self.last) {
@@ -37,14 +37,14 @@ impl fmt::Display for Affected {
 }
 
 /// Formats the list of affected groups for the end of a sentence.
-struct Lost<'a>(&'a [Affected]);
+struct LossList<'a>(&'a [LostRange]);
 
-impl fmt::Display for Lost<'_> {
+impl fmt::Display for LossList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, affected) in self.0.iter().take(NAMED_MAX).enumerate() {
+        for (at, affected) in self.0.iter().take(LISTED_GROUPS_MAX).enumerate() {
             write!(f, "{}{affected}", if at == 0 { ": " } else { ", " })?;
         }
-        match self.0.len().saturating_sub(NAMED_MAX) {
+        match self.0.len().saturating_sub(LISTED_GROUPS_MAX) {
             0 => Ok(()),
             more => write!(f, ", and {more} more groups"),
         }
@@ -58,7 +58,7 @@ pub enum OpenError {
     #[error(
         "{} is damaged at byte {offset}, and {proof}: acknowledged data is lost{}. {ADVICE}",
         path.display(),
-        Lost(affected)
+        LossList(affected)
     )]
     Damaged {
         /// Path of the segment.
@@ -68,15 +68,15 @@ pub enum OpenError {
         /// Says how the log knows that the damaged bytes had been synced. This text is a part of the error text.
         proof: String,
         /// The lost part of each group.
-        affected: Vec<Affected>,
+        affected: Vec<LostRange>,
     },
     /// A segment is missing.
-    #[error("{} is missing from the log{}. {ADVICE}", path.display(), Lost(affected))]
+    #[error("{} is missing from the log{}. {ADVICE}", path.display(), LossList(affected))]
     Missing {
         /// Path of the segment.
         path: PathBuf,
         /// The lost part of each group.
-        affected: Vec<Affected>,
+        affected: Vec<LostRange>,
     },
     /// The log needs some entries that no segment contains.
     #[error(

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use lovebird_core::format::identity::GroupId;
 
-use super::format::footer::{self, Ending};
+use super::format::footer::{self, FooterState};
 use super::format::frame::{self, FrameHeader};
 use super::format::index::Index;
 use super::format::operation::Operation;
 use super::format::segment::Segment;
 use super::group::disk_state::DiskState;
-use super::recovery::scan::{self, Expected, Tail};
+use super::recovery::scan::{self, SegmentBounds, Tail};
 use crate::disk::{Disk, MemoryDisk};
 
 /// The fields of a frame's header.
@@ -33,7 +33,7 @@ pub struct FrameFields {
 
 /// A frame that a scan accepted as valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct ValidFrame {
     /// Offset in the file.
     pub offset: u64,
     /// The fields of the frame's header.
@@ -61,7 +61,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scanned {
     /// The accepted frames, in order.
-    pub taken: Vec<Taken>,
+    pub taken: Vec<ValidFrame>,
     /// Offset in the file where the accepted frames end.
     pub end: u64,
     /// The highest `durable` offset in the headers of the accepted frames. If a mark follows these frames, this value includes the
@@ -75,10 +75,10 @@ pub struct Scanned {
 /// the next segment begins.
 pub fn scan(bytes: &Bytes, first: FrameFields, end: Option<u64>) -> Scanned {
     let FrameFields { log, sequence, stream, .. } = first;
-    let scan = scan::scan(bytes, Expected { log, stream, sequence, end });
+    let scan = scan::scan(bytes, SegmentBounds { log, stream, sequence, end });
     let taken = scan.frames.into_iter().map(|(offset, frame)| {
         let FrameHeader { log, sequence, stream, durable } = frame.header;
-        Taken { offset, fields: FrameFields { log, sequence, stream, durable }, payload: frame.payload }
+        ValidFrame { offset, fields: FrameFields { log, sequence, stream, durable }, payload: frame.payload }
     });
     let verdict = match scan.tail {
         Tail::Clean => Verdict::Clean,
@@ -114,28 +114,28 @@ pub fn operation(payload: &mut Bytes) -> Option<(GroupId, BytesMut)> {
 /// Panics if the index of a group in the footer is inconsistent.
 pub fn footer(file: &[u8], number: u64) -> Option<BytesMut> {
     let segment = segment(file, number);
-    let Ending::Footer(footer) = footer::read(&segment).expect("a disk in memory does not fail") else {
+    let FooterState::Valid(footer) = footer::read(&segment).expect("a disk in memory does not fail") else {
         return None;
     };
-    let mut trails = Vec::new();
-    for (group, checkpoint, run) in footer.groups {
-        let mut trail = DiskState::default();
-        let held = run.is_some();
-        trail.follow(checkpoint, run);
-        check(trail.index());
+    let mut disk_states = Vec::new();
+    for (group, checkpoint, segment_index) in footer.groups {
+        let mut disk_state = DiskState::default();
+        let has_entries = segment_index.is_some();
+        disk_state.apply_footer(checkpoint, segment_index);
+        check(disk_state.index());
         // If all entries of a group in this segment are purged, the disk state drops the index of these entries. Then the footer cannot be
         // encoded again.
-        if held && trail.index().first().is_none() {
+        if has_entries && disk_state.index().first().is_none() {
             return None;
         }
-        if held {
-            let last = trail.checkpoint().last.map(|last| last.id.raft_index + 1);
-            assert_eq!(trail.index().end(), last, "group {group} ends elsewhere than its entries do");
+        if has_entries {
+            let last = disk_state.checkpoint().last.map(|last| last.id.raft_index + 1);
+            assert_eq!(disk_state.index().end(), last, "group {group} ends elsewhere than its entries do");
         }
-        trails.push((group, trail));
+        disk_states.push((group, disk_state));
     }
-    let trails = trails.iter().map(|(group, trail)| (*group, trail));
-    Some(footer::encode(footer.sealed, footer.at, trails))
+    let disk_states = disk_states.iter().map(|(group, disk_state)| (*group, disk_state));
+    Some(footer::encode(footer.sealed, footer.at, disk_states))
 }
 
 fn segment(bytes: &[u8], number: u64) -> Arc<Segment> {
@@ -149,22 +149,22 @@ fn segment(bytes: &[u8], number: u64) -> Arc<Segment> {
 /// Checks that all lookups in a valid index work.
 fn check(index: &Index) {
     let (Some(first), Some(end)) = (index.first(), index.end()) else { return };
-    let mut pieces = Vec::new();
-    let (behind, _) = index.pieces(first..end, usize::MAX, &mut pieces);
-    assert_eq!(behind, end, "the pieces of entries {first}..{end} end early");
-    for pair in pieces.windows(2) {
+    let mut extents = Vec::new();
+    let (found_end, _) = index.extents(first..end, usize::MAX, &mut extents);
+    assert_eq!(found_end, end, "the extents of entries {first}..{end} end early");
+    for pair in extents.windows(2) {
         let end = pair[0].offset + pair[0].bytes as u64;
-        assert!(end <= pair[1].offset, "a piece at byte {} begins before byte {end}", pair[1].offset);
+        assert!(end <= pair[1].offset, "an extent at byte {} begins before byte {end}", pair[1].offset);
     }
-    let entries: usize = pieces.iter().map(|piece| piece.entries).sum();
+    let entries: usize = extents.iter().map(|extent| extent.entries).sum();
     assert_eq!(
         entries as u64,
         end - first,
-        "the pieces of entries {first}..{end} hold another number of them"
+        "the extents of entries {first}..{end} hold another number of them"
     );
-    for number in first..end {
-        let point = index.point(number).expect("an entry within the index");
-        assert_eq!(point.id.raft_index, number, "the index has another entry at number {number}");
+    for raft_index in first..end {
+        let point = index.point(raft_index).expect("an entry within the index");
+        assert_eq!(point.id.raft_index, raft_index, "the index has another entry at raft index {raft_index}");
         if let Some(found) = point.numbering.and_then(|numbering| index.find(numbering.last_index)) {
             assert!((first..end).contains(&found), "entry {found} is not among {first}..{end}");
         }

@@ -3,22 +3,24 @@
 //! # How a write passes through
 //!
 //! 1. A [`LogStore`] checks the entries and gives them their log indexes. The [`LogStore`] then changes the group's state in memory
-//!    (`group`) and queues an operation (`format::operation`, `write::queue`). All of this happens under the group's lock. Readers see the change
-//!    immediately, before it is on disk.
-//! 2. The writer (`write::writer`) puts all queued operations into one frame (`format::frame`) and appends this frame to the last segment (`format::segment`). The
-//!    writer syncs once, then calls the completions in order. Operations that arrive during the sync form the next batch. The writer never
-//!    waits for a timer.
+//!    (`group`) and queues an operation (`format::operation`, `write::queue`). All of this happens under the group's lock. Readers see the
+//!    change immediately, before it is on disk.
+//! 2. The writer (`write::writer`) puts all queued operations into one frame (`format::frame`) and appends this frame to the last segment
+//!    (`format::segment`). The writer syncs once, then calls the completions in order. Operations that arrive during the sync form the next
+//!    batch. The writer never waits for a timer.
 //! 3. A new commit index alone does not wake the writer. The commit index goes to disk with the next frame, or when the log is closed.
 //! 4. When the queue is empty, the writer adds a mark after the last frame. The mark says that everything before the mark is durable. The
 //!    next frame overwrites the mark.
 //!
-//! The log prepares new segments (`write::spare`) and removes old ones (`write::removal`) in the background. Appends do not wait for this work.
+//! The log prepares new segments (`write::spare`) and removes old ones (`write::removal`) in the background. Appends do not wait for this
+//! work.
 //!
 //! # How a log is opened
 //!
-//! Opening replays the stream (`recovery::open`, `recovery::replay`). A full segment ends with a footer, which summarizes all frames of this segment. So when
-//! the log opens, it must read only the last segment completely. A pure function (`recovery::scan`) checks the bytes of this segment. If
-//! acknowledged data is damaged, opening fails, and the error lists the log indexes that may be lost (`recovery::damage`, `error`).
+//! Opening replays the stream (`recovery::open`, `recovery::replay`). A full segment ends with a footer, which summarizes all frames of
+//! this segment. So when the log opens, it must read only the last segment completely. A pure function (`recovery::scan`) checks the bytes
+//! of this segment. If acknowledged data is damaged, opening fails, and the error lists the log indexes that may be lost
+//! (`recovery::damage`, `error`).
 //!
 //! Each segment begins with a checkpoint of every group. So the log can remove a segment when all entries in it are purged. When the log
 //! opens, it checks that each checkpoint matches the earlier segments.
@@ -79,9 +81,9 @@ use lovebird_core::ports::log_store::LogStore;
 use crate::disk::Disk;
 use store::GroupLog;
 use write::driver::Driver;
-use write::queue::Shared;
+use write::queue::SharedState;
 
-pub use error::{Affected, OpenError};
+pub use error::{LostRange, OpenError};
 pub use write::manual_writer::{ManualWriter, NextStep};
 
 /// Selects the thread that writes to disk. Simulators use [`Log::open_in_turns`] instead.
@@ -167,7 +169,7 @@ impl Default for Options {
 pub struct Log(Arc<Inner>);
 
 struct Inner {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     driver: Driver,
     cache_bytes: usize,
 }
@@ -186,7 +188,7 @@ impl Log {
     /// unchanged.
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Result<Log> {
         let opened = recovery::open::open(disk, dir, options)?;
-        let shared = Arc::new(Shared::new(opened.groups));
+        let shared = Arc::new(SharedState::new(opened.groups));
         let driver = Driver::start(&shared, opened.writer, options.drive)?;
         Ok(Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })))
     }
@@ -205,12 +207,12 @@ impl Log {
     /// # use lovebird_storage::{Log, LogOptions, MemoryDisk, log::NextStep};
     /// # fn main() -> std::io::Result<()> {
     /// let disk = Arc::new(MemoryDisk::new());
-    /// let (log, turns) = Log::open_in_turns(disk, Path::new("/log"), &LogOptions::default(), || ())?;
+    /// let (log, writer) = Log::open_in_turns(disk, Path::new("/log"), &LogOptions::default(), || ())?;
     /// # let vote = Vote { term: 1, node: RaftId::new(1, 1), committed: false };
     /// log.group(0).save_vote(vote, Box::new(|result| assert!(result.is_ok())))?;
-    /// while turns.write() == NextStep::Sync {
+    /// while writer.write() == NextStep::Sync {
     ///     // Time passes here. Operations that are queued now form the next frame.
-    ///     turns.sync();
+    ///     writer.sync();
     /// }
     /// # Ok(())
     /// # }
@@ -226,9 +228,9 @@ impl Log {
     ) -> io::Result<(Log, ManualWriter)> {
         let options = Options { drive: Drive::InPlace, ..options.clone() };
         let opened = recovery::open::open(disk, dir, &options)?;
-        let shared = Arc::new(Shared::new(opened.groups));
-        let (driver, turns) = Driver::in_turns(&shared, opened.writer, Box::new(wake));
-        Ok((Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })), turns))
+        let shared = Arc::new(SharedState::new(opened.groups));
+        let (driver, manual_writer) = Driver::manual(&shared, opened.writer, Box::new(wake));
+        Ok((Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })), manual_writer))
     }
 
     /// Returns the log of one group. You do not have to create the group first. The log of a new group is empty.
@@ -256,7 +258,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         if self.driver.is_own_completion() {
-            self.driver.leave(&self.shared);
+            self.driver.detach(&self.shared);
         } else {
             self.driver.close(&self.shared);
         }

@@ -11,8 +11,8 @@ use lovebird_core::ports::log_store::{Completion, LogState, LogStore, Vote};
 use super::Inner;
 use super::format::operation::Operation;
 use super::group::{Group, GroupState};
-use super::read::Failure;
-use super::write::queue::Pending;
+use super::read::ReadError;
+use super::write::queue::QueuedOperation;
 use crate::sync::{lock, read};
 
 /// The log of one group. All clones share the group's state.
@@ -37,7 +37,7 @@ impl GroupLog {
                 Ok(None) => Ok(()),
                 Ok(Some(operation)) => {
                     let operation = Arc::new(operation);
-                    let queued = shared.enqueue(Pending {
+                    let queued = shared.enqueue(QueuedOperation {
                         group: self.group.clone(),
                         operation: operation.clone(),
                         append: state.next_append(),
@@ -66,36 +66,41 @@ impl GroupLog {
 
     /// Reads entries from disk. The disk state has the positions of these entries, so this method does not need the lock of the state in
     /// memory. Returns the raft index after the last entry that was read, and the total size in bytes.
-    fn read_trail(
+    fn read_from_disk(
         &self,
-        numbers: Range<u64>,
+        raft_indexes: Range<u64>,
         bytes_max: usize,
         entries: &mut Vec<Entry>,
     ) -> io::Result<(u64, usize)> {
-        let mut pieces = Vec::new();
+        let mut extents = Vec::new();
         let read = {
-            let trail = read(&self.group.trail);
-            let held = self.group.bounds.in_trail();
-            if numbers.start < held.start {
-                return Ok((numbers.start, 0));
+            let disk_state = read(&self.group.disk_state);
+            let on_disk = self.group.bounds.on_disk();
+            if raft_indexes.start < on_disk.start {
+                return Ok((raft_indexes.start, 0));
             }
-            trail.index().pieces(numbers.start..numbers.end.min(held.end), bytes_max, &mut pieces)
+            disk_state.index().extents(
+                raft_indexes.start..raft_indexes.end.min(on_disk.end),
+                bytes_max,
+                &mut extents,
+            )
         };
-        super::read::pieces(&pieces, entries).map_err(|failure| self.explain(failure))?;
+        super::read::extents(&extents, entries).map_err(|failure| self.explain(failure))?;
         Ok(read)
     }
 
     /// Converts a read failure to an error that says which data is lost.
-    fn explain(&self, failure: Failure) -> io::Error {
+    fn explain(&self, failure: ReadError) -> io::Error {
         let (segment, offset, id, what) = match failure {
-            Failure::Disk(error) => return error,
-            Failure::Unknown(refusal) => return refusal.into(),
-            Failure::Damaged { segment, offset, id, what } => {
+            ReadError::Disk(error) => return error,
+            ReadError::Unknown(refusal) => return refusal.into(),
+            ReadError::Damaged { segment, offset, id, what } => {
                 lovebird_core::sometimes!("an entry that is read back is damaged");
                 (segment, offset, id, what)
             }
         };
-        let last_index = |number| Some(read(&self.group.trail).index().point(number)?.numbering?.last_index);
+        let last_index =
+            |raft_index| Some(read(&self.group.disk_state).index().point(raft_index)?.numbering?.last_index);
         let last = last_index(id.raft_index);
         let before = id.raft_index.checked_sub(1).map_or(Some(0), last_index);
         let indexes = match (before, last) {
@@ -114,40 +119,41 @@ impl GroupLog {
 
     /// Reads entries, first from disk and then from the tail. Returns `None` if the log was truncated during the read. In this case, the
     /// method may have read some entries before the truncation and others after it.
-    fn read_once(&self, numbers: Range<u64>, bytes_max: usize) -> io::Result<Option<Vec<Entry>>> {
+    fn read_once(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Option<Vec<Entry>>> {
         let bounds = &self.group.bounds;
-        let cuts = bounds.cuts();
-        let (mut entries, mut next, mut bytes) = (Vec::new(), numbers.start, 0);
+        let truncations = bounds.truncations();
+        let (mut entries, mut next, mut bytes) = (Vec::new(), raft_indexes.start, 0);
         loop {
-            let held = bounds.in_trail();
-            if next < held.start {
+            let on_disk = bounds.on_disk();
+            if next < on_disk.start {
                 if !entries.is_empty() {
                     // The next entry was purged during the read, so return only the entries before it.
                     break;
                 }
-                next = held.start;
+                next = on_disk.start;
             }
-            if next < held.end.min(numbers.end) {
-                let (behind, read) = self.read_trail(next..numbers.end, bytes_max - bytes, &mut entries)?;
-                if behind == next && bounds.cuts() == cuts && bounds.in_trail() == held {
+            if next < on_disk.end.min(raft_indexes.end) {
+                let (end, read) =
+                    self.read_from_disk(next..raft_indexes.end, bytes_max - bytes, &mut entries)?;
+                if end == next && bounds.truncations() == truncations && bounds.on_disk() == on_disk {
                     return Err(io::Error::other(format!(
-                        "entry {next} is missing, although the log should hold {held:?}"
+                        "entry {next} is missing, although the log should hold {on_disk:?}"
                     )));
                 }
-                (next, bytes) = (behind, bytes + read);
+                (next, bytes) = (end, bytes + read);
             }
-            if next >= numbers.end || bytes >= bytes_max || bounds.cuts() != cuts {
+            if next >= raft_indexes.end || bytes >= bytes_max || bounds.truncations() != truncations {
                 break;
             }
             let state = lock(&self.group.state);
             // If the next entry is not in the tail any more, the next iteration of the loop reads this entry from disk.
             if next >= state.first()
-                && state.read_tail(next..numbers.end, bytes_max - bytes, &mut entries).is_some()
+                && state.read_tail(next..raft_indexes.end, bytes_max - bytes, &mut entries).is_some()
             {
                 break;
             }
         }
-        Ok((bounds.cuts() == cuts).then_some(entries))
+        Ok((bounds.truncations() == truncations).then_some(entries))
     }
 }
 
@@ -158,7 +164,7 @@ impl LogStore for GroupLog {
 
     fn append(&self, mut entries: Vec<Entry>, done: Completion) -> io::Result<()> {
         self.change(Some(done), |state| {
-            state.stamp(&mut entries)?;
+            state.assign_log_indexes(&mut entries)?;
             Ok(Some(Operation::Append(entries)))
         })
     }
@@ -172,20 +178,20 @@ impl LogStore for GroupLog {
     }
 
     fn truncate_after(&self, last: Option<EntryId>) -> io::Result<()> {
-        self.change(None, |state| state.truncation(last))
+        self.change(None, |state| state.truncate_operation(last))
     }
 
     fn purge(&self, upto: EntryId) -> io::Result<()> {
-        self.change(None, |state| state.purging(upto))
+        self.change(None, |state| state.purge_operation(upto))
     }
 
     fn install(&self, last: EntryId, numbering: FenceState) -> io::Result<()> {
         self.change(None, |state| state.install(last, numbering))
     }
 
-    fn read(&self, numbers: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    fn read(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         loop {
-            let entries = self.read_once(numbers.clone(), bytes_max.max(1));
+            let entries = self.read_once(raft_indexes.clone(), bytes_max.max(1));
             self.inner.shared.check_readable()?;
             if let Some(entries) = entries? {
                 return Ok(entries);
@@ -193,16 +199,16 @@ impl LogStore for GroupLog {
         }
     }
 
-    fn read_cached(&self, numbers: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>> {
+    fn read_cached(&self, raft_indexes: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>> {
         let state = lock(&self.group.state);
         let mut entries = Vec::new();
-        let from = numbers.start.max(state.first());
-        state.read_tail(from..numbers.end, bytes_max, &mut entries)?;
+        let from = raft_indexes.start.max(state.first());
+        state.read_tail(from..raft_indexes.end, bytes_max, &mut entries)?;
         Some(entries)
     }
 
-    fn numbering_at(&self, number: u64) -> Option<FenceState> {
-        lock(&self.group.state).numbering_at(number)
+    fn numbering_at(&self, raft_index: u64) -> Option<FenceState> {
+        lock(&self.group.state).numbering_at(raft_index)
     }
 
     fn find(&self, log_index: u64) -> Option<u64> {

@@ -29,10 +29,10 @@ pub struct Comparison {
     /// The highest committed log index that any undamaged survivor knows.
     pub committed_index: u64,
     /// Voters whose directory was surveyed and is undamaged. The newest membership in the chosen log says which nodes are voters.
-    pub voters_here: BTreeSet<RaftId>,
+    pub voters_present: BTreeSet<RaftId>,
     /// All other voters of the newest membership in the chosen log.
     pub voters_missing: BTreeSet<RaftId>,
-    /// Whether `voters_here` are a majority. If they are, no acknowledged data is lost. These voters can elect a leader, so no rescue is
+    /// Whether `voters_present` are a majority. If they are, no acknowledged data is lost. These voters can elect a leader, so no rescue is
     /// necessary.
     pub is_majority: bool,
 }
@@ -130,7 +130,7 @@ pub enum CompareError {
 /// - If a rescue of one directory is unfinished.
 pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
     check(surveys)?;
-    let sound = surveys.iter().enumerate().filter(|(_, survey)| survey.is_sound());
+    let sound = surveys.iter().enumerate().filter(|(_, survey)| survey.is_usable());
     let ended = sound.clone().filter_map(|(at, survey)| Some((at, survey, survey.last?)));
     // If several surveys have the same last entry, choose the first of them. `max_by_key` would return the last of them, so the iterator is
     // reversed.
@@ -148,7 +148,7 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         last,
         last_index: best.last_index,
         committed_index,
-        voters_here: voters.intersection(&here).copied().collect(),
+        voters_present: voters.intersection(&here).copied().collect(),
         voters_missing: voters.difference(&here).copied().collect(),
         is_majority: is_majority(&best.membership, &here),
     })
@@ -188,7 +188,7 @@ fn is_majority(membership: &Membership, here: &BTreeSet<RaftId>) -> bool {
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Comparison { node, last, last_index, .. } = self;
-        let (here, missing) = (self.voters_here.len(), self.voters_missing.len());
+        let (here, missing) = (self.voters_present.len(), self.voters_missing.len());
         let (all, directory) = (here + missing, self.directory.display());
         if self.is_majority {
             let rest = if missing > 0 { ", and replace the others" } else { "" };

@@ -15,7 +15,7 @@ pub enum RescueError {
     /// The directory is not suitable. A survey or a rescue needs a directory with usable data. An import needs an empty directory. Nothing
     /// was changed.
     #[error("the data directory {directory} {reason}")]
-    Unfit {
+    Unusable {
         /// The directory.
         directory: String,
         /// Gives the reason and says what to do. In the error message, this text follows the directory's name.
@@ -33,6 +33,6 @@ pub enum RescueError {
     Disk(io::Error),
 }
 
-pub(super) fn unfit(path: &Path, reason: impl Into<String>) -> RescueError {
-    RescueError::Unfit { directory: path.display().to_string(), reason: reason.into() }
+pub(super) fn unusable(path: &Path, reason: impl Into<String>) -> RescueError {
+    RescueError::Unusable { directory: path.display().to_string(), reason: reason.into() }
 }

@@ -28,23 +28,23 @@ use lovebird_core::format::identity::{ClusterId, Identity, Membership};
 use lovebird_core::ports::log_store::{LogStore, Vote};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
-use super::error::{RescueError, unfit};
+use super::error::{RescueError, unusable};
 use super::open_log;
-use super::single_node::{self, durably};
-use super::survey::{Ending, Found, Survey, check_is_there, look};
+use super::single_node::{self, write_and_wait};
+use super::survey::{DirectoryState, Newest, Survey, check_exists, read_directory};
 use crate::directory;
-use crate::directory::identity::{self, Stated, Unfinished};
+use crate::directory::identity::{self, IdentityFile, UnfinishedTask};
 use crate::directory::metadata::MetadataFile;
 use crate::disk::Disk;
 use crate::log::IfMissing;
 
 /// Result of a rescue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rescued {
+pub struct RescueReport {
     /// The new identity of the directory.
     pub identity: Identity,
     /// Id of the old cluster.
-    pub was: ClusterId,
+    pub old_cluster: ClusterId,
     /// The entry that makes the node the only member. It is the last entry of the log.
     pub entry: EntryId,
     /// Log index of the last record. 0 if there are no records.
@@ -67,24 +67,24 @@ pub struct Rescued {
 /// # Errors
 /// Fails if the directory is in use or damaged, if it does not contain the node's address, or if the id is not new. In these cases, the
 /// directory is unchanged. After [`RescueError::Disk`], the rescue may be unfinished.
-pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Rescued, RescueError> {
-    check_is_there(&*disk, path)?;
+pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<RescueReport, RescueError> {
+    check_exists(&*disk, path)?;
     let _lock = directory::lock(&*disk, path)?;
-    let found = look(&*disk, path)?;
-    let Plan { rescued, entry } = plan(&found.survey, cluster)?;
-    let begun = Stated {
-        identity: found.survey.identity.clone(),
-        unfinished: Some(Unfinished::Rescue(rescued.identity.cluster)),
+    let directory_state = read_directory(&*disk, path)?;
+    let Plan { rescued, entry } = plan(&directory_state.survey, cluster)?;
+    let unfinished_file = IdentityFile {
+        identity: directory_state.survey.identity.clone(),
+        unfinished: Some(UnfinishedTask::Rescue(rescued.identity.cluster)),
     };
-    let done = Stated { identity: rescued.identity.clone(), unfinished: None };
-    let act = || {
-        identity::write(&*disk, path, &begun)?;
-        append(&disk, path, &found, entry)?;
+    let done = IdentityFile { identity: rescued.identity.clone(), unfinished: None };
+    let write_all = || {
+        identity::write(&*disk, path, &unfinished_file)?;
+        append(&disk, path, &directory_state, entry)?;
         MetadataFile::new(disk.clone(), path).save(&Metadata::default())?;
         identity::write(&*disk, path, &done)
     };
-    act().map_err(RescueError::Disk)?;
-    tracing::info!(directory = %path.display(), was = %rescued.was, cluster = %rescued.identity.cluster, "rescued");
+    write_all().map_err(RescueError::Disk)?;
+    tracing::info!(directory = %path.display(), was = %rescued.old_cluster, cluster = %rescued.identity.cluster, "rescued");
     Ok(rescued)
 }
 
@@ -92,13 +92,13 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
 /// the log already contains this log entry.
 #[derive(Debug)]
 struct Plan {
-    rescued: Rescued,
+    rescued: RescueReport,
     entry: Option<(Vote, Entry)>,
 }
 
 /// Decides what the rescue must write.
 fn plan(survey: &Survey, cluster: ClusterId) -> Result<Plan, RescueError> {
-    let refused = |reason: String| unfit(&survey.directory, reason);
+    let refused = |reason: String| unusable(&survey.directory, reason);
     if let Some(problem) = survey.problems.first() {
         return Err(refused(format!("cannot be rescued: {problem}")));
     }
@@ -111,22 +111,22 @@ fn plan(survey: &Survey, cluster: ClusterId) -> Result<Plan, RescueError> {
         )));
     };
     let membership = single_node::membership(before.id, address);
-    let is_alone = survey.membership_at == Some(last) && survey.membership == membership;
+    let is_only_member = survey.membership_at == Some(last) && survey.membership == membership;
     let cluster = survey.unfinished.unwrap_or(cluster);
-    let is_done = before.cluster == cluster && is_alone;
+    let is_done = before.cluster == cluster && is_only_member;
     if !is_done && [before.cluster, before.origin()].contains(&cluster) {
         return Err(RescueError::Config(format!(
             "the rescued cluster cannot keep its old id {cluster}, since its former members use it: choose a new one"
         )));
     }
-    let entry = if is_alone { None } else { Some(next(survey, last, &membership).map_err(refused)?) };
+    let entry = if is_only_member { None } else { Some(next(survey, last, &membership).map_err(refused)?) };
     // This directory may be an old copy. After the copy was made, the node may have used the original directory and become leader. A leader
     // creates its tokens from the number of starts. No token may be used twice, so replace the number of starts by a random number.
     let starts = if is_done { before.starts } else { cluster.0 as u32 >> 1 };
     let identity = Identity { cluster, starts, ..before.clone() };
-    let rescued = Rescued {
+    let rescued = RescueReport {
         identity,
-        was: before.cluster,
+        old_cluster: before.cluster,
         entry: entry.as_ref().map_or(last, |(_, entry)| entry.id()),
         last_index: survey.last_index,
         membership,
@@ -137,30 +137,36 @@ fn plan(survey: &Survey, cluster: ClusterId) -> Result<Plan, RescueError> {
 /// Creates a vote and the next entry after `last`. This entry makes `membership` the membership of the cluster. The returned error text
 /// does not name the directory. The caller puts the directory's name before this text.
 fn next(survey: &Survey, last: EntryId, membership: &Membership) -> Result<(Vote, Entry), String> {
-    let newest = survey.vote.map_or(0, |vote| vote.term).max(last.term);
-    let next = single_node::vote(survey.identity.id, newest).zip(last.raft_index.checked_add(1));
-    let (vote, number) = next
+    let highest_term = survey.vote.map_or(0, |vote| vote.term).max(last.term);
+    let next = single_node::vote(survey.identity.id, highest_term).zip(last.raft_index.checked_add(1));
+    let (vote, raft_index) = next
         .ok_or("has reached the highest possible term or raft index: start a new cluster from a snapshot")?;
-    let entry =
-        single_node::entry(EntryId::new(vote.term, number), membership).map_err(|error| error.to_string())?;
+    let entry = single_node::entry(EntryId::new(vote.term, raft_index), membership)
+        .map_err(|error| error.to_string())?;
     Ok((vote, entry))
 }
 
 /// Opens the log, which also makes the whole log durable. Then saves the vote and appends the entry, unless `entry` is `None`.
-fn append(disk: &Arc<dyn Disk>, path: &Path, found: &Found, entry: Option<(Vote, Entry)>) -> io::Result<()> {
+fn append(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    directory_state: &DirectoryState,
+    entry: Option<(Vote, Entry)>,
+) -> io::Result<()> {
     let log = open_log(disk, path, IfMissing::Refuse)?;
     let Some((vote, entry)) = entry else { return Ok(()) };
-    go_on_behind_snapshot(&*log, found)?;
-    durably(|done| log.save_vote(vote, done))?;
-    durably(|done| log.append(vec![entry], done))
+    purge_to_snapshot(&*log, directory_state)?;
+    write_and_wait(|done| log.save_vote(vote, done))?;
+    write_and_wait(|done| log.append(vec![entry], done))
 }
 
 /// If the newest snapshot is more recent than the log, purges the log up to the snapshot's last entry.
-fn go_on_behind_snapshot(log: &dyn LogStore, found: &Found) -> io::Result<()> {
-    let Some(snapshot) = found.snapshot.as_ref().filter(|_| found.ending != Ending::Log) else {
+fn purge_to_snapshot(log: &dyn LogStore, directory_state: &DirectoryState) -> io::Result<()> {
+    let Some(snapshot) = directory_state.snapshot.as_ref().filter(|_| directory_state.newest != Newest::Log)
+    else {
         return Ok(());
     };
-    if found.ending == Ending::SnapshotOverLog {
+    if directory_state.newest == Newest::ConflictingSnapshot {
         log.truncate_after(log.state().purged)?;
     }
     log.install(snapshot.last_entry(), snapshot.numbering)?;

@@ -22,10 +22,10 @@ use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotMeta};
 use lovebird_core::service::Model;
 
-use super::error::{RescueError, unfit};
-use super::single_node::{self, durably};
+use super::error::{RescueError, unusable};
+use super::single_node::{self, write_and_wait};
 use super::{GROUP, open_log};
-use crate::directory::identity::{self, IDENTITY, Stated, Unfinished};
+use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
 use crate::directory::{self, LOG, SNAPSHOTS};
 use crate::disk::Disk;
 use crate::log::IfMissing;
@@ -51,7 +51,7 @@ pub struct Import {
 
 /// Result of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Imported {
+pub struct ImportReport {
     /// The identity of the new directory. Its node is the only initial member.
     pub identity: Identity,
     /// Log index of the last record that is included in the state. The next record gets the next log index.
@@ -61,7 +61,7 @@ pub struct Imported {
     /// The last entry that is included in the snapshot.
     pub entry: EntryId,
     /// The old cluster's id, and its membership when the snapshot was taken.
-    pub was: (ClusterId, Membership),
+    pub old_cluster: (ClusterId, Membership),
 }
 
 /// Creates a data directory at `path` from the snapshot `file` on the disk `from`. `path` must not exist, or it must be an empty directory.
@@ -79,15 +79,15 @@ pub fn import(
     disk: Arc<dyn Disk>,
     path: &Path,
     import: &Import,
-) -> Result<Imported, RescueError> {
+) -> Result<ImportReport, RescueError> {
     let snapshot = open_file(from, file, Depth::Everything).map_err(RescueError::Snapshot)?;
     let old = snapshot.meta();
     check(import, old)?;
-    check_place(&*disk, path)?;
+    check_target(&*disk, path)?;
     disk.create_dir(path).map_err(RescueError::Disk)?;
     let _lock = directory::lock(&*disk, path)?;
     // Check the directory again while the lock is held. Another process may have used it since the first check.
-    check_place(&*disk, path)?;
+    check_target(&*disk, path)?;
     let identity = Identity {
         cluster: import.cluster,
         cluster_name: import.cluster_name.clone(),
@@ -96,25 +96,25 @@ pub fn import(
         model: import.model,
         starts: 1,
     };
-    let done = Stated { identity: identity.clone(), unfinished: None };
-    let begun = Stated { unfinished: Some(Unfinished::Import), ..done.clone() };
+    let done = IdentityFile { identity: identity.clone(), unfinished: None };
+    let unfinished_file = IdentityFile { unfinished: Some(UnfinishedTask::Import), ..done.clone() };
     let meta = meta(import, old);
-    let act = || {
-        identity::write(&*disk, path, &begun)?;
+    let write_all = || {
+        identity::write(&*disk, path, &unfinished_file)?;
         clear(&*disk, path)?;
         copy(&snapshot, &disk, path, &meta)?;
         begin_log(&disk, path, &meta, identity.id)?;
         identity::write(&*disk, path, &done)
     };
-    act().map_err(RescueError::Disk)?;
+    write_all().map_err(RescueError::Disk)?;
     let last_index = old.numbering.last_index;
     tracing::info!(directory = %path.display(), cluster = %import.cluster, last_index, "made a data directory from a snapshot");
-    Ok(Imported {
+    Ok(ImportReport {
         identity,
         last_index,
         time: old.numbering.time,
         entry: old.last_entry(),
-        was: (old.cluster, old.membership.clone()),
+        old_cluster: (old.cluster, old.membership.clone()),
     })
 }
 
@@ -136,14 +136,14 @@ fn check(import: &Import, old: &SnapshotMeta) -> Result<(), RescueError> {
 }
 
 /// Checks that `path` is empty, or that it holds only an unfinished import.
-fn check_place(disk: &dyn Disk, path: &Path) -> Result<(), RescueError> {
+fn check_target(disk: &dyn Disk, path: &Path) -> Result<(), RescueError> {
     directory::check_content(disk, path)?;
     if !disk.exists(&path.join(IDENTITY)).map_err(RescueError::Disk)? {
         return Ok(());
     }
-    let Stated { identity, unfinished } = identity::read(disk, path)?;
-    if unfinished != Some(Unfinished::Import) {
-        return Err(unfit(
+    let IdentityFile { identity, unfinished } = identity::read(disk, path)?;
+    if unfinished != Some(UnfinishedTask::Import) {
+        return Err(unusable(
             path,
             format!(
                 "belongs to node {} of the cluster {:?}: choose an empty one",
@@ -208,5 +208,5 @@ fn begin_log(disk: &Arc<dyn Disk>, path: &Path, meta: &SnapshotMeta, id: RaftId)
     let vote =
         single_node::vote(id, meta.last.0).ok_or_else(|| io::Error::other("there is no later term"))?;
     // The log writes the purge before the vote. So when the vote is durable, the purge is durable, too.
-    durably(|done| log.save_vote(vote, done))
+    write_and_wait(|done| log.save_vote(vote, done))
 }

@@ -67,8 +67,8 @@ use crate::disk::Disk;
 use crate::log::{Drive, IfMissing, Log, Options, Prepare};
 pub use compare::{CompareError, Comparison, compare};
 pub use error::RescueError;
-pub use force_new_cluster::{Rescued, rescue};
-pub use import::{Import, Imported, import};
+pub use force_new_cluster::{RescueReport, rescue};
+pub use import::{Import, ImportReport, import};
 pub use survey::{SnapshotPoint, Survey, survey};
 
 /// The only group of a node.

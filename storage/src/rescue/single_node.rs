@@ -34,7 +34,7 @@ pub(super) fn entry(at: EntryId, membership: &Membership) -> Result<Entry, Codec
 }
 
 /// Writes to a log and waits until the write is durable.
-pub(super) fn durably(write: impl FnOnce(Completion) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn write_and_wait(write: impl FnOnce(Completion) -> io::Result<()>) -> io::Result<()> {
     let (done, result) = mpsc::channel();
     write(Box::new(move |written| {
         // Sending cannot fail, because the receiver waits for this result.

@@ -11,13 +11,13 @@ use lovebird_core::ports::log_store::{LogState, Vote};
 use lovebird_core::ports::snapshot_store::SnapshotMeta;
 
 use super::GROUP;
-use super::error::{RescueError, unfit};
-use crate::directory::identity::{self, IDENTITY, Unfinished};
+use super::error::{RescueError, unusable};
+use crate::directory::identity::{self, IDENTITY, UnfinishedTask};
 use crate::directory::{LOG, SNAPSHOTS};
 use crate::disk::Disk;
 use crate::log::OpenError;
-use crate::log::inspect::{self, Examined, Held, Report, Verdict};
-use crate::snapshot::inspect::{Depth, SnapshotView, State, look as look_at_snapshots};
+use crate::log::inspect::{self, GroupView, Inspection, Report, Verdict};
+use crate::snapshot::inspect::{Depth, SnapshotView, State, inspect_directory};
 
 /// The content of a data directory.
 ///
@@ -68,7 +68,7 @@ pub struct SnapshotPoint {
 
 impl Survey {
     /// Whether this directory can be rescued.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_usable(&self) -> bool {
         self.problems.is_empty()
     }
 }
@@ -80,67 +80,67 @@ impl Survey {
 /// Fails if `path` is not a data directory, if its identity is damaged, or if the disk fails. A damaged log or snapshot does not cause an
 /// error. [`Survey::problems`] reports the damage.
 pub fn survey(disk: &dyn Disk, path: &Path) -> Result<Survey, RescueError> {
-    Ok(look(disk, path)?.survey)
+    Ok(read_directory(disk, path)?.survey)
 }
 
 /// A survey with additional data that a rescue needs.
-pub(super) struct Found {
+pub(super) struct DirectoryState {
     pub(super) survey: Survey,
     pub(super) snapshot: Option<Box<SnapshotMeta>>,
-    pub(super) ending: Ending,
+    pub(super) newest: Newest,
 }
 
 /// Says whether the log or the newest snapshot is more recent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum Newest {
     /// The log is more recent. The log still contains the snapshot's last entry, or has already purged this entry.
     Log,
     /// The snapshot is more recent. The node received the snapshot, but stopped before it purged its log.
     Snapshot,
     /// The log and the snapshot contradict each other. At the raft index of the snapshot's last entry, the log has a different entry. So
     /// this entry of the log and all later ones were never committed.
-    SnapshotOverLog,
+    ConflictingSnapshot,
 }
 
-pub(super) fn look(disk: &dyn Disk, path: &Path) -> Result<Found, RescueError> {
-    check_is_there(disk, path)?;
-    let stated = identity::read(disk, path)?;
-    let (identity, unfinished) = match stated.unfinished {
-        Some(Unfinished::Rescue(cluster)) => (stated.identity, Some(cluster)),
+pub(super) fn read_directory(disk: &dyn Disk, path: &Path) -> Result<DirectoryState, RescueError> {
+    check_exists(disk, path)?;
+    let identity_file = identity::read(disk, path)?;
+    let (identity, unfinished) = match identity_file.unfinished {
+        Some(UnfinishedTask::Rescue(cluster)) => (identity_file.identity, Some(cluster)),
         // If an import is unfinished, the directory has no usable data, so return an error.
-        _ => (stated.finished(path)?, None),
+        _ => (identity_file.finished(path)?, None),
     };
-    let examined = examine(disk, path).map_err(RescueError::Disk)?;
+    let inspection = examine(disk, path).map_err(RescueError::Disk)?;
     // A node writes a snapshot before it purges the log. So read the snapshots after the log: they then contain all data that the log has
     // already purged.
     let snapshots = snapshots(disk, path).map_err(RescueError::Disk)?;
-    Ok(summarize(path, &identity, unfinished, &examined, &snapshots))
+    Ok(summarize(path, &identity, unfinished, &inspection, &snapshots))
 }
 
 /// Checks that `path` is a data directory. Call this before you take the lock. Taking the lock creates a file, even if `path` is not a data
 /// directory.
-pub(super) fn check_is_there(disk: &dyn Disk, path: &Path) -> Result<(), RescueError> {
+pub(super) fn check_exists(disk: &dyn Disk, path: &Path) -> Result<(), RescueError> {
     match disk.exists(&path.join(IDENTITY)) {
         Ok(true) => Ok(()),
         Ok(false) => {
-            Err(unfit(path, "does not exist or is not a data directory: name the directory of a survivor"))
+            Err(unusable(path, "does not exist or is not a data directory: name the directory of a survivor"))
         }
         Err(error) => Err(RescueError::Disk(error)),
     }
 }
 
-fn examine(disk: &dyn Disk, path: &Path) -> io::Result<Examined> {
+fn examine(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
     let log = path.join(LOG);
     if disk.exists(&log)? {
         return inspect::examine(disk, &log);
     }
     let verdict = Verdict::Refused(OpenError::NoLog { dir: log });
-    Ok(Examined { report: Report { verdict, segments: Vec::new(), groups: Vec::new() }, held: Vec::new() })
+    Ok(Inspection { report: Report { verdict, segments: Vec::new(), groups: Vec::new() }, views: Vec::new() })
 }
 
 fn snapshots(disk: &dyn Disk, path: &Path) -> io::Result<Vec<SnapshotView>> {
     let dir = path.join(SNAPSHOTS);
-    if disk.exists(&dir)? { look_at_snapshots(disk, &dir, Depth::Everything) } else { Ok(Vec::new()) }
+    if disk.exists(&dir)? { inspect_directory(disk, &dir, Depth::Everything) } else { Ok(Vec::new()) }
 }
 
 /// Creates the survey from the content of the identity, the log and the snapshots.
@@ -148,26 +148,26 @@ fn summarize(
     path: &Path,
     identity: &Identity,
     unfinished: Option<ClusterId>,
-    examined: &Examined,
+    inspection: &Inspection,
     snapshots: &[SnapshotView],
-) -> Found {
-    let held = examined.held.iter().find(|held| held.group() == GROUP);
-    let state = held.map(Held::state).unwrap_or_default();
-    let snapshot = newest(snapshots);
-    let ending = ending(&state, held, snapshot);
-    let (memberships, unread) = memberships(held.filter(|_| ending == Ending::Log), snapshot);
-    let (last, last_index) = match snapshot.filter(|_| ending != Ending::Log) {
+) -> DirectoryState {
+    let log = inspection.views.iter().find(|log| log.group() == GROUP);
+    let state = log.map(GroupView::state).unwrap_or_default();
+    let snapshot = newest_snapshot(snapshots);
+    let newest = newest(&state, log, snapshot);
+    let (memberships, decode_error) = memberships(log.filter(|_| newest == Newest::Log), snapshot);
+    let (last, last_index) = match snapshot.filter(|_| newest != Newest::Log) {
         Some(snapshot) => (Some(snapshot.last_entry()), snapshot.numbering.last_index),
         None => (state.last, state.last_index),
     };
-    let (committed, committed_index) = committed(&state, held, snapshot, ending);
-    let in_force = memberships.first();
+    let (committed, committed_index) = committed(&state, log, snapshot, newest);
+    let current = memberships.first();
     let survey = Survey {
         directory: path.into(),
         identity: identity.clone(),
         unfinished,
-        verdict: examined.report.verdict.clone(),
-        problems: problems(examined, &state, snapshots, snapshot, last, unread),
+        verdict: inspection.report.verdict.clone(),
+        problems: problems(inspection, &state, snapshots, snapshot, last, decode_error),
         vote: state.vote,
         last,
         last_index,
@@ -178,14 +178,14 @@ fn summarize(
             last_index: meta.numbering.last_index,
             time: meta.numbering.time,
         }),
-        membership: in_force.map(|(_, membership)| membership.clone()).unwrap_or_default(),
-        membership_at: in_force.map(|(at, _)| *at),
+        membership: current.map(|(_, membership)| membership.clone()).unwrap_or_default(),
+        membership_at: current.map(|(at, _)| *at),
         address: address(&memberships, identity.id),
     };
-    Found { survey, snapshot: snapshot.cloned().map(Box::new), ending }
+    DirectoryState { survey, snapshot: snapshot.cloned().map(Box::new), newest }
 }
 
-fn newest(snapshots: &[SnapshotView]) -> Option<&SnapshotMeta> {
+fn newest_snapshot(snapshots: &[SnapshotView]) -> Option<&SnapshotMeta> {
     // The list begins with the oldest snapshot.
     snapshots.iter().rev().find_map(|view| match &view.state {
         State::Finished { meta, .. } if view.group == GROUP => Some(&**meta),
@@ -193,32 +193,32 @@ fn newest(snapshots: &[SnapshotView]) -> Option<&SnapshotMeta> {
     })
 }
 
-fn ending(state: &LogState, held: Option<&Held>, snapshot: Option<&SnapshotMeta>) -> Ending {
-    let Some(end) = snapshot.map(SnapshotMeta::last_entry) else { return Ending::Log };
+fn newest(state: &LogState, log: Option<&GroupView>, snapshot: Option<&SnapshotMeta>) -> Newest {
+    let Some(end) = snapshot.map(SnapshotMeta::last_entry) else { return Newest::Log };
     if state.last.is_none_or(|last| last.raft_index < end.raft_index) {
-        return Ending::Snapshot;
+        return Newest::Snapshot;
     }
-    let there = held.and_then(|held| held.at(end.raft_index));
+    let there = log.and_then(|log| log.at(end.raft_index));
     match there {
-        Some((id, _)) if id != end => Ending::SnapshotOverLog,
-        _ => Ending::Log,
+        Some((id, _)) if id != end => Newest::ConflictingSnapshot,
+        _ => Newest::Log,
     }
 }
 
 /// Returns the known memberships, newest first. If a membership cannot be read, returns an empty list and the reason.
 fn memberships(
-    held: Option<&Held>,
+    log: Option<&GroupView>,
     snapshot: Option<&SnapshotMeta>,
 ) -> (Vec<(EntryId, Membership)>, Option<String>) {
     let mut known = Vec::new();
-    for entry in held.iter().flat_map(|held| held.memberships()) {
+    for entry in log.iter().flat_map(|log| log.memberships()) {
         match decode(entry) {
             Ok(membership) => known.push((entry.id(), membership)),
             Err(problem) => return (Vec::new(), Some(problem)),
         }
     }
-    if let Some((meta, (term, number))) = snapshot.and_then(|meta| Some((meta, meta.membership_at?))) {
-        known.push((EntryId::new(term, number), meta.membership.clone()));
+    if let Some((meta, (term, raft_index))) = snapshot.and_then(|meta| Some((meta, meta.membership_at?))) {
+        known.push((EntryId::new(term, raft_index), meta.membership.clone()));
         known.sort_by_key(|(at, _)| std::cmp::Reverse(at.raft_index));
     }
     (known, None)
@@ -242,32 +242,32 @@ fn address(memberships: &[(EntryId, Membership)], id: RaftId) -> Option<String> 
 /// saved commit index may be greater than the last entry of the log. Such a commit index is ignored.
 fn committed(
     state: &LogState,
-    held: Option<&Held>,
+    log: Option<&GroupView>,
     snapshot: Option<&SnapshotMeta>,
-    ending: Ending,
+    newest: Newest,
 ) -> (Option<EntryId>, u64) {
     let of_snapshot = snapshot.map(|meta| (meta.last_entry(), meta.numbering.last_index));
     let at = |id: EntryId| {
-        let (there, numbering) = held?.at(id.raft_index)?;
+        let (there, numbering) = log?.at(id.raft_index)?;
         (there == id).then(|| (id, numbering.map_or(0, |numbering| numbering.last_index)))
     };
     // All purged entries were committed.
-    let of_log = [state.committed, state.purged].map(|id| id.filter(|_| ending == Ending::Log).and_then(at));
+    let of_log = [state.committed, state.purged].map(|id| id.filter(|_| newest == Newest::Log).and_then(at));
     let known = of_log.into_iter().chain([of_snapshot]).flatten().max_by_key(|(id, _)| id.raft_index);
     known.map_or((None, 0), |(id, last_index)| (Some(id), last_index))
 }
 
 /// Lists the reasons why this directory cannot be rescued.
 fn problems(
-    examined: &Examined,
+    inspection: &Inspection,
     state: &LogState,
     snapshots: &[SnapshotView],
     snapshot: Option<&SnapshotMeta>,
     last: Option<EntryId>,
-    unread: Option<String>,
+    decode_error: Option<String>,
 ) -> Vec<String> {
     let mut problems = Vec::new();
-    if let Verdict::Refused(error) = &examined.report.verdict {
+    if let Verdict::Refused(error) = &inspection.report.verdict {
         problems.push(error.to_string());
     } else if last.is_none() {
         problems.push("the log is empty: its node was never in a working cluster".to_owned());
@@ -286,8 +286,8 @@ fn problems(
             "the log is purged up to entry {purged} and {covered}: newer snapshots are missing"
         ));
     }
-    problems.extend(unread);
-    let others = examined.held.iter().map(Held::group).chain(snapshots.iter().map(|view| view.group));
+    problems.extend(decode_error);
+    let others = inspection.views.iter().map(GroupView::group).chain(snapshots.iter().map(|view| view.group));
     if let Some(other) = others.filter(|group| *group != GROUP).min() {
         problems.push(format!("it holds group {other} too, but this build can rescue only group {GROUP}"));
     }

@@ -88,7 +88,7 @@ impl fmt::Display for ChunkHeader {
 }
 
 /// Reads the chunks of a file one after another and verifies each of them.
-pub(super) struct Chunks {
+pub(super) struct ChunkReader {
     version: Version,
     footer: Footer,
     /// Offsets of the next chunk and of the footer.
@@ -102,10 +102,10 @@ pub(super) struct Chunks {
     stored: Vec<u8>,
 }
 
-impl Chunks {
+impl ChunkReader {
     /// Begins to read at the first chunk. `length` is the size of the file in bytes.
     pub(super) fn new(header: &Header, footer: Footer, length: u64) -> Self {
-        Chunks {
+        ChunkReader {
             version: header.version,
             footer,
             at: header.bytes,
@@ -140,32 +140,32 @@ impl Chunks {
         let mut header = [0; HEADER_BYTES_MAX];
         let header = &mut header[..header_bytes];
         read_exact_at(file, self.at, header)?;
-        let said = ChunkHeader::decode(self.version, header);
-        if !said.is_possible(self.end - self.at - header_bytes as u64) {
-            return Err(self.wrong(&format!("says that it has {said}")));
+        let fields = ChunkHeader::decode(self.version, header);
+        if !fields.is_possible(self.end - self.at - header_bytes as u64) {
+            return Err(self.wrong(&format!("says that it has {fields}")));
         }
         // Do not clear the buffers first, because the read overwrites every byte.
-        content.resize(said.content_bytes, 0);
-        if said.is_compressed() {
-            self.stored.resize(said.stored_bytes, 0);
+        content.resize(fields.content_bytes, 0);
+        if fields.is_compressed() {
+            self.stored.resize(fields.stored_bytes, 0);
         }
-        let stored = if said.is_compressed() { &mut self.stored } else { &mut *content };
+        let stored = if fields.is_compressed() { &mut self.stored } else { &mut *content };
         read_exact_at(file, self.at + header_bytes as u64, stored)?;
-        if chunk_crc(self.version, self.number, &header[..header_bytes - CRC_BYTES], stored) != said.crc {
+        if chunk_crc(self.version, self.number, &header[..header_bytes - CRC_BYTES], stored) != fields.crc {
             return Err(self.wrong("does not match its checksum"));
         }
         let crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, header), stored);
-        if said.is_compressed() {
+        if fields.is_compressed() {
             decompress(&self.stored, content)
                 .map_err(|e| self.wrong(&format!("does not decompress to what it says: {e}")))?;
         }
-        if said.content_crc.is_some_and(|crc| crc != crc32c::crc32c(content)) {
+        if fields.content_crc.is_some_and(|crc| crc != crc32c::crc32c(content)) {
             return Err(self.wrong("holds another content than was written"));
         }
         self.crc = crc;
-        self.at += (header_bytes + said.stored_bytes) as u64;
+        self.at += (header_bytes + fields.stored_bytes) as u64;
         self.number += 1;
-        self.content_bytes += said.content_bytes as u64;
+        self.content_bytes += fields.content_bytes as u64;
         Ok(())
     }
 

@@ -5,31 +5,31 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 /// A gate that every change must pass. It is open at first. After it was closed, it never opens again.
 #[derive(Default)]
-pub(super) struct Gate {
+pub(super) struct CloseGate {
     is_closed: RwLock<bool>,
 }
 
 /// Permission to change the directory. The gate cannot close until this value is dropped. While you hold this value, do not call user code
-/// or [`Gate::pass`], because such a call can cause a deadlock.
-pub(super) struct Passing<'a>(
+/// or [`CloseGate::permit`], because such a call can cause a deadlock.
+pub(super) struct Permit<'a>(
     #[expect(dead_code, reason = "held for what dropping it does")] RwLockReadGuard<'a, bool>,
 );
 
-impl Gate {
+impl CloseGate {
     /// Asks for permission to change the directory. Hold the result during one call to the disk, or during a few calls that belong
     /// together.
     ///
     /// # Errors
     /// Fails if the gate is closed.
-    pub(super) fn pass(&self) -> io::Result<Passing<'_>> {
+    pub(super) fn permit(&self) -> io::Result<Permit<'_>> {
         let is_closed = self.is_closed.read().unwrap_or_else(PoisonError::into_inner);
         if *is_closed {
             return Err(io::Error::other("the snapshots are closed"));
         }
-        Ok(Passing(is_closed))
+        Ok(Permit(is_closed))
     }
 
-    /// Waits until every [`Passing`] is dropped, then closes the gate permanently.
+    /// Waits until every [`Permit`] is dropped, then closes the gate permanently.
     pub(super) fn close(&self) {
         *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
     }

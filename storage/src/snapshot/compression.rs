@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gets_smaller_comes_back() {
+    fn compressible_content_round_trips() {
         let mut compressor = Compressor::new();
         let words = b"the state of a service repeats itself ".repeat(CHUNK_BYTES / 38 + 1);
         for bytes in [100, 70_000, CHUNK_BYTES] {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_get_smaller_is_left_as_it_is() {
+    fn incompressible_content_is_not_compressed() {
         let mut compressor = Compressor::new();
         for bytes in [1, 12, 13, 1000, CHUNK_BYTES] {
             assert_eq!(compressor.compress(&random(bytes)), None, "{bytes} bytes");
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn another_length_than_was_claimed_is_refused() {
+    fn wrong_content_length_is_refused() {
         let content = vec![7; 5000];
         let mut compressor = Compressor::new();
         let stored = compressor.compress(&content).unwrap();

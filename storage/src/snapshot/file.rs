@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta};
 
-use super::chunk::Chunks;
+use super::chunk::ChunkReader;
 use super::format::{Footer, Header};
 use crate::disk::DiskFile;
 
@@ -46,11 +46,11 @@ impl OpenSnapshot {
         self.footer.content_bytes
     }
 
-    fn content(&self) -> Content {
-        Content {
+    fn content(&self) -> ContentReader {
+        ContentReader {
             path: self.path.clone(),
             file: self.file.clone(),
-            chunks: Chunks::new(&self.header, self.footer, self.id.length),
+            chunks: ChunkReader::new(&self.header, self.footer, self.id.length),
             chunk: Vec::new(),
             read: 0,
         }
@@ -80,16 +80,16 @@ impl SnapshotFile for OpenSnapshot {
 }
 
 /// Reads the state machine's data. Keeps only one chunk in memory.
-struct Content {
+struct ContentReader {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
-    chunks: Chunks,
+    chunks: ChunkReader,
     chunk: Vec<u8>,
     /// Number of bytes that the caller has already read from the current chunk.
     read: usize,
 }
 
-impl Content {
+impl ContentReader {
     /// Reads the next chunk. Returns `false` at the end.
     fn next_chunk(&mut self) -> io::Result<bool> {
         self.read = 0;
@@ -98,7 +98,7 @@ impl Content {
     }
 }
 
-impl Read for Content {
+impl Read for ContentReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.read == self.chunk.len() && !buffer.is_empty() {
             self.next_chunk()?;

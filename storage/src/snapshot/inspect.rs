@@ -8,9 +8,9 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta};
 
 use super::file::{self, OpenSnapshot};
-use super::{PARTIAL_SUFFIX, SUFFIX, age, damaged, format, open_finished};
+use super::{PARTIAL_SUFFIX, SUFFIX, damaged, format, open_finished, sort_key};
 use crate::disk::Disk;
-use crate::disk::stable_read::steady;
+use crate::disk::stable_read::stable_read;
 
 /// How much of each file to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub struct FileView {
 /// - `InvalidData` if the file is not a finished snapshot, or if a part that was read is damaged.
 /// - `Unsupported` if a newer version wrote it.
 /// - Errors of the disk.
-pub fn look_at_file(disk: &dyn Disk, path: &Path, depth: Depth) -> io::Result<FileView> {
+pub fn inspect_file(disk: &dyn Disk, path: &Path, depth: Depth) -> io::Result<FileView> {
     let snapshot = open_file(disk, path, depth)?;
     Ok(FileView {
         path: path.into(),
@@ -101,14 +101,14 @@ pub(crate) fn open_file(disk: &dyn Disk, path: &Path, depth: Depth) -> io::Resul
 ///
 /// # Errors
 /// Errors of the disk. A damaged snapshot does not cause an error.
-pub fn look(disk: &dyn Disk, dir: &Path, depth: Depth) -> io::Result<Vec<SnapshotView>> {
+pub fn inspect_directory(disk: &dyn Disk, dir: &Path, depth: Depth) -> io::Result<Vec<SnapshotView>> {
     let mut groups: Vec<GroupId> = disk.list(dir)?.iter().filter_map(|name| group_of(name)).collect();
     groups.sort_unstable();
     let mut views = Vec::new();
     for group in groups {
         let dir = dir.join(directory_of(group));
-        // If a file disappears during the inspection, a newer snapshot has replaced it. So `steady` inspects the group again.
-        views.extend(steady(&dir, || look_at_group(disk, &dir, group, depth), |_| None::<()>)?);
+        // If a file disappears during the inspection, a newer snapshot has replaced it. So `stable_read` inspects the group again.
+        views.extend(stable_read(&dir, || inspect_group(disk, &dir, group, depth), |_| None::<()>)?);
     }
     Ok(views)
 }
@@ -122,7 +122,7 @@ fn group_of(name: &str) -> Option<GroupId> {
     (directory_of(group) == name).then_some(group)
 }
 
-fn look_at_group(disk: &dyn Disk, dir: &Path, group: GroupId, depth: Depth) -> io::Result<Vec<SnapshotView>> {
+fn inspect_group(disk: &dyn Disk, dir: &Path, group: GroupId, depth: Depth) -> io::Result<Vec<SnapshotView>> {
     let (mut finished, mut others) = (Vec::new(), Vec::new());
     for name in disk.list(dir)? {
         let path = dir.join(&name);
@@ -140,7 +140,7 @@ fn look_at_group(disk: &dyn Disk, dir: &Path, group: GroupId, depth: Depth) -> i
                 Ok(snapshot) => {
                     let meta = Box::new(snapshot.meta().clone());
                     view.state = State::Finished { meta, id: snapshot.id() };
-                    finished.push((age(&snapshot), view));
+                    finished.push((sort_key(&snapshot), view));
                 }
                 Err(e) => {
                     view.state = refusal(e)?;
@@ -149,7 +149,7 @@ fn look_at_group(disk: &dyn Disk, dir: &Path, group: GroupId, depth: Depth) -> i
             }
         }
     }
-    finished.sort_by_key(|(age, _)| *age);
+    finished.sort_by_key(|(sort_key, _)| *sort_key);
     Ok(finished.into_iter().map(|(_, view)| view).chain(others).collect())
 }
 

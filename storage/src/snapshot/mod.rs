@@ -54,15 +54,15 @@ use lovebird_core::ports::snapshot_store::{
 
 use crate::disk::{Disk, DiskFile};
 use crate::sync::lock;
-use close_gate::Gate;
+use close_gate::CloseGate;
 pub use compression::Compression;
 use file::OpenSnapshot;
-use partial::Partial;
+use partial::PartialFile;
 use receive::{FileReceiver, PartialTransfer};
 use write::ChunkWriter;
 
 /// Number of finished snapshots to keep. These are the newest one and the one before it. A peer may still be receiving the older one.
-const KEPT: usize = 2;
+const RETAINED_SNAPSHOTS: usize = 2;
 
 const SUFFIX: &str = ".snapshot";
 const PARTIAL_SUFFIX: &str = ".partial";
@@ -84,15 +84,15 @@ struct Files {
     group: GroupId,
     options: SnapshotOptions,
     /// Every change of the directory needs the permission of this gate.
-    gate: Arc<Gate>,
+    gate: Arc<CloseGate>,
     /// Finished files, oldest first.
     finished: Mutex<Vec<Arc<OpenSnapshot>>>,
-    arrived: Mutex<Option<PartialTransfer>>,
+    transfer: Mutex<Option<PartialTransfer>>,
     /// A random number that is part of all temporary names. It is different each time the directory is opened, so no temporary name is used
     /// again.
-    opening: u64,
+    name_prefix: u64,
     /// Number for the next temporary name. It increases, so that two files never have the same temporary name.
-    partials: AtomicU64,
+    next_partial: AtomicU64,
 }
 
 impl SnapshotDirectory {
@@ -136,14 +136,14 @@ impl SnapshotDirectory {
                     tracing::warn!(%error, "removing an old snapshot that cannot be read; a newer one exists");
                     remove_old(&*disk, &path);
                 }
-                opened => finished.push(Arc::new(in_place(opened.map_err(damaged)?, &path, group)?)),
+                opened => finished.push(Arc::new(check_location(opened.map_err(damaged)?, &path, group)?)),
             }
         }
-        finished.sort_by_key(|snapshot| age(snapshot));
+        finished.sort_by_key(|snapshot| sort_key(snapshot));
         let finished = Mutex::new(finished);
-        let (gate, arrived, partials) = Default::default();
-        let opening = runtime::random_u64();
-        let files = Files { disk, dir, group, options, gate, finished, arrived, opening, partials };
+        let (gate, transfer, next_partial) = Default::default();
+        let name_prefix = runtime::random_u64();
+        let files = Files { disk, dir, group, options, gate, finished, transfer, name_prefix, next_partial };
         Ok(Arc::new(SnapshotDirectory(Arc::new(files))))
     }
 }
@@ -165,7 +165,7 @@ impl SnapshotStore for SnapshotDirectory {
     }
 
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
-        let _open = self.0.gate.pass()?;
+        let _permit = self.0.gate.permit()?;
         Ok(lock(&self.0.finished).last().map(|newest| newest.clone() as Arc<dyn SnapshotFile>))
     }
 
@@ -182,34 +182,34 @@ impl fmt::Debug for SnapshotDirectory {
 
 impl Files {
     /// Creates a file with a temporary name.
-    fn begin(&self) -> io::Result<Partial> {
-        let number = self.partials.fetch_add(1, Ordering::Relaxed);
-        let name = format!("{:016x}-{number:08}{PARTIAL_SUFFIX}", self.opening);
-        Partial::create(self.disk.clone(), self.gate.clone(), self.dir.join(name))
+    fn begin(&self) -> io::Result<PartialFile> {
+        let number = self.next_partial.fetch_add(1, Ordering::Relaxed);
+        let name = format!("{:016x}-{number:08}{PARTIAL_SUFFIX}", self.name_prefix);
+        PartialFile::create(self.disk.clone(), self.gate.clone(), self.dir.join(name))
     }
 
     /// Gives a complete file its final name. Then removes old snapshots and the received part of an outdated transfer.
-    fn publish(&self, partial: &mut Partial, name: &str) -> io::Result<Arc<dyn SnapshotFile>> {
-        let snapshot = self.give_name(partial, name)?;
+    fn publish(&self, partial: &mut PartialFile, name: &str) -> io::Result<Arc<dyn SnapshotFile>> {
+        let snapshot = self.rename_and_prune(partial, name)?;
         let last = snapshot.meta().last_entry();
-        let outdated = lock(&self.arrived).take_if(|arrived| arrived.id.last <= last);
-        // Dropping the outdated transfer removes its file. During this removal, do not hold the lock on `arrived`.
+        let outdated = lock(&self.transfer).take_if(|transfer| transfer.id.last <= last);
+        // Dropping the outdated transfer removes its file. During this removal, do not hold the lock on `transfer`.
         drop(outdated);
         Ok(snapshot)
     }
 
-    fn give_name(&self, partial: &mut Partial, name: &str) -> io::Result<Arc<dyn SnapshotFile>> {
-        let _open = self.gate.pass()?;
+    fn rename_and_prune(&self, partial: &mut PartialFile, name: &str) -> io::Result<Arc<dyn SnapshotFile>> {
+        let _permit = self.gate.permit()?;
         let path = self.dir.join(name);
         // Open the file before it gets its final name. If the file is invalid, opening fails, and the file does not get this name.
         let snapshot = Arc::new(OpenSnapshot::open(&path, partial.file().clone())?);
         let mut finished = lock(&self.finished);
         partial.rename(&path)?;
         // The new file replaces an older file with the same name. Handles that are already open can still read the older file.
-        finished.retain(|other| age(other) != age(&snapshot));
+        finished.retain(|other| sort_key(other) != sort_key(&snapshot));
         finished.push(snapshot.clone());
-        finished.sort_by_key(|snapshot| age(snapshot));
-        while finished.len() > KEPT {
+        finished.sort_by_key(|snapshot| sort_key(snapshot));
+        while finished.len() > RETAINED_SNAPSHOTS {
             lovebird_core::sometimes!("an old snapshot is removed");
             let oldest = finished.remove(0);
             // The removal needs no sync. After a crash, the file may exist again, but then the next new snapshot removes it.
@@ -224,7 +224,7 @@ impl Files {
         // are removed.
         let mut finished = lock(&self.finished);
         finished.clear();
-        drop(lock(&self.arrived).take());
+        drop(lock(&self.transfer).take());
         if let Err(error) = self.remove_unfinished() {
             // The file is removed the next time the directory is opened.
             tracing::warn!(dir = %self.dir.display(), %error, "an unfinished snapshot could not be removed");
@@ -249,9 +249,9 @@ fn unfinished(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns the sort key of a snapshot. A newer snapshot has a greater key.
-fn age(snapshot: &OpenSnapshot) -> (u64, u64) {
-    let EntryId { term, raft_index: number } = snapshot.meta().last_entry();
-    (number, term)
+fn sort_key(snapshot: &OpenSnapshot) -> (u64, u64) {
+    let EntryId { term, raft_index } = snapshot.meta().last_entry();
+    (raft_index, term)
 }
 
 fn file_name(last: EntryId) -> String {
@@ -269,11 +269,11 @@ fn remove_old(disk: &dyn Disk, path: &Path) {
 
 /// Opens a file with a final name. Such a file was complete when it got its name. So if a part is missing, the file is damaged.
 fn open_finished(path: &Path, file: Arc<dyn DiskFile>, group: GroupId) -> io::Result<OpenSnapshot> {
-    in_place(OpenSnapshot::open(path, file).map_err(damaged)?, path, group)
+    check_location(OpenSnapshot::open(path, file).map_err(damaged)?, path, group)
 }
 
 /// Checks that a snapshot is in the right directory and has the right name.
-fn in_place(snapshot: OpenSnapshot, path: &Path, group: GroupId) -> io::Result<OpenSnapshot> {
+fn check_location(snapshot: OpenSnapshot, path: &Path, group: GroupId) -> io::Result<OpenSnapshot> {
     let misplaced = |text: String| file::at(path, format::invalid(text));
     let meta = snapshot.meta();
     if meta.group != group {

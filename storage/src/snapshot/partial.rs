@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lovebird_core::planted::{self, Bug};
 
-use super::close_gate::Gate;
+use super::close_gate::CloseGate;
 use crate::disk::{Disk, DiskFile};
 
 /// Number of bytes to write between two syncs. A single sync at the end of a large file would delay the log's own syncs for a
@@ -29,9 +29,9 @@ use crate::disk::{Disk, DiskFile};
 const SYNC_BYTES: u64 = 2 << 20;
 
 /// Appends to a file and syncs it regularly. Dropping this value removes an unfinished file.
-pub(super) struct Partial {
+pub(super) struct PartialFile {
     disk: Arc<dyn Disk>,
-    gate: Arc<Gate>,
+    gate: Arc<CloseGate>,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     bytes: u64,
@@ -41,16 +41,30 @@ pub(super) struct Partial {
     /// the error.
     failed: bool,
     /// Whether the file has its final name. If it has, dropping this value does not remove the file.
-    named: bool,
+    is_renamed: bool,
 }
 
-impl Partial {
-    pub(super) fn create(disk: Arc<dyn Disk>, gate: Arc<Gate>, path: PathBuf) -> io::Result<Partial> {
+impl PartialFile {
+    pub(super) fn create(
+        disk: Arc<dyn Disk>,
+        gate: Arc<CloseGate>,
+        path: PathBuf,
+    ) -> io::Result<PartialFile> {
         let file = {
-            let _open = gate.pass()?;
+            let _permit = gate.permit()?;
             disk.create(&path)?
         };
-        Ok(Partial { disk, gate, path, file, bytes: 0, synced: 0, crc: 0, failed: false, named: false })
+        Ok(PartialFile {
+            disk,
+            gate,
+            path,
+            file,
+            bytes: 0,
+            synced: 0,
+            crc: 0,
+            failed: false,
+            is_renamed: false,
+        })
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -73,7 +87,7 @@ impl Partial {
     /// Appends bytes. After a failure, all later calls fail, too. Otherwise the file could have a gap.
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.unless_failed(|partial| {
-            let _open = partial.gate.pass()?;
+            let _permit = partial.gate.permit()?;
             partial.file.write_at(partial.bytes, bytes)?;
             partial.crc = crc32c::crc32c_append(partial.crc, bytes);
             partial.bytes += bytes.len() as u64;
@@ -85,15 +99,15 @@ impl Partial {
         })
     }
 
-    /// Syncs the file, gives it its final name, and syncs the directory. The caller must hold a [`Passing`](super::close_gate::Passing) of the
-    /// gate.
+    /// Syncs the file, gives it its final name, and syncs the directory. The caller must hold a [`Permit`](super::close_gate::Permit) of
+    /// the gate.
     pub(super) fn rename(&mut self, name: &Path) -> io::Result<()> {
         self.unless_failed(|partial| {
             if !planted::is(Bug::NameSnapshotBeforeSync) {
                 partial.file.sync_data()?;
             }
             partial.disk.rename(&partial.path, name)?;
-            partial.named = true;
+            partial.is_renamed = true;
             if planted::is(Bug::PurgeBeforeSnapshot) {
                 return Ok(());
             }
@@ -101,7 +115,7 @@ impl Partial {
         })
     }
 
-    fn unless_failed(&mut self, act: impl FnOnce(&mut Partial) -> io::Result<()>) -> io::Result<()> {
+    fn unless_failed(&mut self, act: impl FnOnce(&mut PartialFile) -> io::Result<()>) -> io::Result<()> {
         if self.failed {
             return Err(io::Error::other("an earlier write of this snapshot has failed; begin it again"));
         }
@@ -111,11 +125,11 @@ impl Partial {
     }
 }
 
-impl Drop for Partial {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         // Remove the file only if the gate is open. The thread that closes the gate removes all unfinished files.
-        if !self.named
-            && let Ok(_open) = self.gate.pass()
+        if !self.is_renamed
+            && let Ok(_permit) = self.gate.permit()
             && let Err(error) = self.disk.remove(&self.path)
         {
             // The file is harmless, because it has a temporary name. It is removed the next time the directory is opened.

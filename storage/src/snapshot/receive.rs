@@ -7,7 +7,7 @@ use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotRec
 
 use super::file::OpenSnapshot;
 use super::format::invalid;
-use super::partial::Partial;
+use super::partial::PartialFile;
 use super::{Files, file_name};
 use crate::sync::lock;
 
@@ -15,55 +15,55 @@ use crate::sync::lock;
 /// the same file continues after it. When the process ends, the part is lost.
 pub(super) struct PartialTransfer {
     pub(super) id: SnapshotId,
-    pub(super) partial: Partial,
+    pub(super) partial: PartialFile,
 }
 
 /// One transfer of a snapshot file. If this value is dropped, the next transfer can continue with the received part.
 pub(super) struct FileReceiver {
     files: Arc<Files>,
-    arrived: Option<PartialTransfer>,
+    transfer: Option<PartialTransfer>,
 }
 
 impl FileReceiver {
     pub(super) fn start(files: Arc<Files>, id: SnapshotId) -> io::Result<FileReceiver> {
-        let waiting = lock(&files.arrived).take();
+        let interrupted = lock(&files.transfer).take();
         lovebird_core::sometimes!(
-            waiting.as_ref().is_some_and(|arrived| arrived.id != id),
+            interrupted.as_ref().is_some_and(|transfer| transfer.id != id),
             "what has arrived of a snapshot is given up for another one"
         );
-        let arrived = match waiting.filter(|arrived| arrived.id == id) {
-            Some(arrived) => arrived,
+        let transfer = match interrupted.filter(|transfer| transfer.id == id) {
+            Some(transfer) => transfer,
             None => PartialTransfer { id, partial: files.begin()? },
         };
-        Ok(FileReceiver { files, arrived: Some(arrived) })
+        Ok(FileReceiver { files, transfer: Some(transfer) })
     }
 }
 
 impl SnapshotReceiver for FileReceiver {
     fn offset(&self) -> u64 {
-        self.arrived.as_ref().map_or(0, |arrived| arrived.partial.bytes())
+        self.transfer.as_ref().map_or(0, |transfer| transfer.partial.bytes())
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some(arrived) = &mut self.arrived else {
+        let Some(transfer) = &mut self.transfer else {
             return Err(io::Error::other("this transfer has failed; begin it again"));
         };
-        let end = arrived.partial.bytes() + bytes.len() as u64;
-        if end > arrived.id.length {
-            let length = arrived.id.length;
-            self.arrived = None;
+        let end = transfer.partial.bytes() + bytes.len() as u64;
+        if end > transfer.id.length {
+            let length = transfer.id.length;
+            self.transfer = None;
             return Err(invalid(format!("received {end} bytes of a snapshot that should have {length}")));
         }
-        let written = arrived.partial.append(bytes);
+        let written = transfer.partial.append(bytes);
         if written.is_err() {
             // After a failed write, it is unknown which data is in the file. So discard the file.
-            self.arrived = None;
+            self.transfer = None;
         }
         written
     }
 
     fn finish(mut self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
-        let Some(PartialTransfer { id, mut partial }) = self.arrived.take() else {
+        let Some(PartialTransfer { id, mut partial }) = self.transfer.take() else {
             return Err(io::Error::other("this transfer has failed; begin it again"));
         };
         if partial.bytes() != id.length {
@@ -89,11 +89,11 @@ impl SnapshotReceiver for FileReceiver {
 impl Drop for FileReceiver {
     fn drop(&mut self) {
         // After the snapshots are closed, no transfer can continue, so do not keep the received part.
-        let Ok(_open) = self.files.gate.pass() else { return };
-        let mut waiting = lock(&self.files.arrived);
+        let Ok(_permit) = self.files.gate.permit() else { return };
+        let mut interrupted = lock(&self.files.transfer);
         // A newer transfer may already have stored its received part. In that case, keep the newer part.
-        if waiting.is_none() {
-            *waiting = self.arrived.take();
+        if interrupted.is_none() {
+            *interrupted = self.transfer.take();
         }
     }
 }

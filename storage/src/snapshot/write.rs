@@ -9,13 +9,13 @@ use super::chunk::encode_chunk_header;
 use super::compression::{Compression, Compressor};
 use super::file::OpenSnapshot;
 use super::format::{CHUNK_BYTES, Footer, Version, encode_header};
-use super::partial::Partial;
+use super::partial::PartialFile;
 use super::{Files, file_name};
 
 /// Writes a snapshot chunk by chunk. Keeps only one chunk and its compressed form in memory.
 pub(super) struct ChunkWriter {
     files: Arc<Files>,
-    partial: Partial,
+    partial: PartialFile,
     name: String,
     version: Version,
     compressor: Option<Compressor>,

@@ -68,14 +68,14 @@ fn durable() -> Completion {
     Box::new(|result| result.unwrap())
 }
 
-fn commands(number: u64, position: u64, records: u32, bytes: usize) -> Entry {
+fn commands(raft_index: u64, position: u64, records: u32, bytes: usize) -> Entry {
     let mut batch = BytesMut::new();
     for record in 0..records {
-        push_record(&mut batch, Number::NONE, &vec![number as u8 + record as u8; bytes]);
+        push_record(&mut batch, Number::NONE, &vec![raft_index as u8 + record as u8; bytes]);
     }
     let mut entry = Entry::new(EntryKind::Commands, batch.freeze());
-    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (3, number, records);
-    (entry.header.codec, entry.header.time) = (1, 1_700_000_000_000_000_000 + number);
+    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (3, raft_index, records);
+    (entry.header.codec, entry.header.time) = (1, 1_700_000_000_000_000_000 + raft_index);
     entry.header.fence = Fence { token: TOKEN, position };
     entry
 }
@@ -114,8 +114,8 @@ fn write(disk: &Arc<dyn Disk>, dir: &Path) {
     blank.header.term = 1;
     a.save_vote(Vote { term: 3, node: RaftId::new(1, 0xfeed), committed: true }, durable()).unwrap();
     a.append(vec![blank, barrier()], durable()).unwrap();
-    for number in 2..12 {
-        a.append(vec![commands(number, number - 1, 2, 300)], durable()).unwrap();
+    for raft_index in 2..12 {
+        a.append(vec![commands(raft_index, raft_index - 1, 2, 300)], durable()).unwrap();
     }
     a.truncate_after(Some(EntryId::new(3, 9))).unwrap();
     a.save_committed(Some(EntryId::new(3, 8))).unwrap();
@@ -138,7 +138,7 @@ fn contents(path: &Path) -> Vec<u8> {
     bytes
 }
 
-fn place(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
+fn write_to(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
     disk.create_dir(path.parent().unwrap()).unwrap();
     disk.create(path).unwrap().write_at(0, bytes).unwrap();
 }
@@ -147,7 +147,7 @@ fn place(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
 fn disk() -> Arc<dyn Disk> {
     let memory: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     for name in FILES {
-        place(&*memory, &Path::new("/v1").join(name), &contents(&fixtures("v1").join(name)));
+        write_to(&*memory, &Path::new("/v1").join(name), &contents(&fixtures("v1").join(name)));
     }
     memory
 }
@@ -174,7 +174,8 @@ fn files_of_the_first_version_can_be_read() {
         last_index: 19,
     };
     assert_eq!(a.state(), state);
-    let mut entries: Vec<Entry> = (5..10).map(|number| commands(number, number - 1, 2, 300)).collect();
+    let mut entries: Vec<Entry> =
+        (5..10).map(|raft_index| commands(raft_index, raft_index - 1, 2, 300)).collect();
     entries.push(commands(10, 9, 3, 200));
     for (entry, first) in entries.iter_mut().zip([7, 9, 11, 13, 15, 17]) {
         entry.header.first_index = first;
@@ -241,7 +242,7 @@ fn write_compressed(dir: &Path) {
     writer.write_all(&b"the state at log index 6, ".repeat(10)).unwrap();
     let whole = writer.finish().unwrap().read_raw(0, usize::MAX).unwrap();
     for (what, _) in DAMAGED {
-        place(&RealDisk, &dir.join("damaged").join(what), &damaged(what, whole.to_vec()));
+        write_to(&RealDisk, &dir.join("damaged").join(what), &damaged(what, whole.to_vec()));
     }
 }
 
@@ -279,7 +280,7 @@ fn compressed_snapshots_can_be_read_and_damaged_ones_are_refused() {
     }
     let read = |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::new());
-        place(&*disk, &Path::new("/v2").join(SNAPSHOT), bytes);
+        write_to(&*disk, &Path::new("/v2").join(SNAPSHOT), bytes);
         let snapshot = snapshots(disk, Path::new("/v2"), Compression::default())?.latest()?.unwrap();
         let mut content = Vec::new();
         snapshot.open()?.read_to_end(&mut content)?;

@@ -42,7 +42,7 @@ fn write(disk: Arc<dyn Disk>, dir: &Path) -> Vec<Entry> {
     let log = Log::open(disk, dir, &small()).unwrap();
     let group = log.group(0);
     group.save_vote(vote(), ignore()).unwrap();
-    stretch(&*group, 12, 300);
+    append_batches(&*group, 12, 300);
     group.read(0..99, usize::MAX).unwrap()
 }
 
@@ -58,7 +58,7 @@ fn files(disk: &dyn Disk, dir: &Path) -> Vec<(String, Vec<u8>)> {
         .collect()
 }
 
-fn place(disk: &dyn Disk, dir: &Path, files: &[(String, Vec<u8>)]) {
+fn write_to(disk: &dyn Disk, dir: &Path, files: &[(String, Vec<u8>)]) {
     disk.create_dir(dir).unwrap();
     for (name, bytes) in files {
         disk.create(&dir.join(name)).unwrap().write_at(0, bytes).unwrap();
@@ -97,7 +97,7 @@ fn logs_with_footers_and_marks_can_be_opened_and_damaged_ones_are_refused() {
         for (what, _) in DIRECTORIES {
             let mut files = whole.clone();
             damaged(what, &mut files);
-            place(&RealDisk, &fixtures().join(what), &files);
+            write_to(&RealDisk, &fixtures().join(what), &files);
         }
     }
     let good = files(&RealDisk, &fixtures().join("good"));
@@ -107,7 +107,7 @@ fn logs_with_footers_and_marks_can_be_opened_and_damaged_ones_are_refused() {
     for (what, words) in DIRECTORIES {
         for check in [Check::LastSegment, Check::Everything] {
             let disk = MemoryDisk::new();
-            place(&disk, dir, &files(&RealDisk, &fixtures().join(what)));
+            write_to(&disk, dir, &files(&RealDisk, &fixtures().join(what)));
             let opened = Log::open(Arc::new(disk), dir, &Options { check, ..small() });
             match (opened, words) {
                 (Ok(log), None) => {

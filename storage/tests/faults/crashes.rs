@@ -15,20 +15,20 @@ type Version = (Option<EntryId>, Vec<Entry>);
 
 /// All versions of a log, and the last acknowledged version.
 #[derive(Default)]
-struct Story {
+struct History {
     versions: Vec<Version>,
     acknowledged: Arc<Mutex<usize>>,
 }
 
-impl Story {
+impl History {
     /// Stores the current content of the log as a new version. If the disk has already failed, the log can return only the entries in its
     /// cache. This method then takes the other entries from the previous version.
     fn note(&mut self, log: &dyn LogStore) {
         let state = log.state();
         let first = state.purged.map_or(0, |purged| purged.raft_index + 1);
         let behind = state.last.map_or(0, |last| last.raft_index + 1);
-        let tail = |number| log.read_cached(number..behind, usize::MAX);
-        let cached = (first..behind).find_map(|number| Some((number, tail(number)?)));
+        let tail = |raft_index| log.read_cached(raft_index..behind, usize::MAX);
+        let cached = (first..behind).find_map(|raft_index| Some((raft_index, tail(raft_index)?)));
         let (cached_from, cached) = cached.unwrap_or((behind, Vec::new()));
         let before = self.versions.last().map_or(&[][..], |(_, entries)| entries);
         let kept = before.iter().filter(|entry| (first..cached_from).contains(&entry.header.raft_index));
@@ -80,20 +80,23 @@ enum Outage {
 }
 
 /// Simulates power failures at the `n`-th call to the disk, for every possible `n`. Returns the number of calls.
-fn at_every_call(prepare: impl Fn(&MemoryDisk, &mut Story), act: impl Fn(&MemoryDisk, &mut Story)) -> u64 {
+fn at_every_call(
+    prepare: impl Fn(&MemoryDisk, &mut History),
+    act: impl Fn(&MemoryDisk, &mut History),
+) -> u64 {
     for nth in 1.. {
         let mut reached = false;
         for outage in [Outage::Before, Outage::Within, Outage::AfterAKill] {
             for survives in 0..4 {
                 let disk = MemoryDisk::new();
-                let mut story = Story::default();
-                prepare(&disk, &mut story);
-                reached = end_at(&disk, nth, outage, survivors(survives, nth), || act(&disk, &mut story));
+                let mut history = History::default();
+                prepare(&disk, &mut history);
+                reached = end_at(&disk, nth, outage, survivors(survives, nth), || act(&disk, &mut history));
                 // Keep the log open until the next power failure, because closing the log would sync all data. The test must notice if the
                 // log forgets to sync when it is opened.
                 let log = open(&disk);
                 let found = version(&*log.group(0));
-                story.check(&found);
+                history.check(&found);
                 disk.crash();
                 drop(log);
                 let again = version(&*open(&disk).group(0));
@@ -149,48 +152,48 @@ fn survivors(survives: u64, nth: u64) -> impl FnMut() -> bool + Send + 'static {
     }
 }
 
-fn nothing(_: &MemoryDisk, story: &mut Story) {
-    story.versions.push((None, Vec::new()));
+fn nothing(_: &MemoryDisk, history: &mut History) {
+    history.versions.push((None, Vec::new()));
 }
 
 /// Writes a barrier and `count` entries of 500 bytes.
-fn entries(disk: &MemoryDisk, story: &mut Story, count: u64) {
-    nothing(disk, story);
+fn entries(disk: &MemoryDisk, history: &mut History, count: u64) {
+    nothing(disk, history);
     let log = open(disk);
     let group = log.group(0);
-    story.append(&*group, vec![barrier(1, 0)]);
-    for number in 1..=count {
-        story.append(&*group, vec![commands(1, number, number, 1, 500)]);
+    history.append(&*group, vec![barrier(1, 0)]);
+    for raft_index in 1..=count {
+        history.append(&*group, vec![commands(1, raft_index, raft_index, 1, 500)]);
     }
 }
 
-fn making() -> u64 {
-    at_every_call(nothing, |disk, story| {
+fn creation() -> u64 {
+    at_every_call(nothing, |disk, history| {
         if let Ok(log) = try_open(disk) {
-            story.append(&*log.group(0), vec![barrier(1, 0)]);
+            history.append(&*log.group(0), vec![barrier(1, 0)]);
         }
     })
 }
 
 /// Tests how the log begins a new segment. The number of free sectors at the end of the old segment is different each time.
 fn rotation() -> u64 {
-    (1..4).map(rotation_behind).sum()
+    (1..4).map(rotation_after).sum()
 }
 
-fn rotation_behind(short_entries: u64) -> u64 {
+fn rotation_after(short_entries: u64) -> u64 {
     at_every_call(
-        |disk, story| entries(disk, story, 10),
-        |disk, story| {
+        |disk, history| entries(disk, history, 10),
+        |disk, history| {
             let Ok(log) = try_open(disk) else { return };
             let group = log.group(0);
-            for number in 11..20 {
+            for raft_index in 11..20 {
                 // After a short entry, the segment still has space for a mark, but not for another frame.
-                let bytes = if number <= 10 + short_entries { 10 } else { 500 };
+                let bytes = if raft_index <= 10 + short_entries { 10 } else { 500 };
                 // The test does not wait for this purge. So the frame of the purge is not synced yet when the next segment begins.
-                if group.purge(id(1, number - 10)).is_ok() {
-                    story.note(&*group);
+                if group.purge(id(1, raft_index - 10)).is_ok() {
+                    history.note(&*group);
                 }
-                story.append(&*group, vec![commands(1, number, number, 1, bytes)]);
+                history.append(&*group, vec![commands(1, raft_index, raft_index, 1, bytes)]);
             }
             assert!(segments(disk).len() > 1 || group.failure().is_some());
         },
@@ -199,14 +202,14 @@ fn rotation_behind(short_entries: u64) -> u64 {
 
 fn purge() -> u64 {
     at_every_call(
-        |disk, story| entries(disk, story, 60),
-        |disk, story| {
+        |disk, history| entries(disk, history, 60),
+        |disk, history| {
             let Ok(log) = try_open(disk) else { return };
             let group = log.group(0);
             if group.purge(id(1, 50)).is_ok() {
-                story.note(&*group);
+                history.note(&*group);
             }
-            story.append(&*group, vec![blank(1, 61)]);
+            history.append(&*group, vec![blank(1, 61)]);
             // If the log could not remove a segment, it removes this segment later, together with the next one.
             let struck = group.failure().is_some() || disk.pending_failures() == 0;
             assert!(segments(disk).len() < 3 || struck);
@@ -216,15 +219,15 @@ fn purge() -> u64 {
 
 fn truncation() -> u64 {
     at_every_call(
-        |disk, story| entries(disk, story, 30),
-        |disk, story| {
+        |disk, history| entries(disk, history, 30),
+        |disk, history| {
             let Ok(log) = try_open(disk) else { return };
             let group = log.group(0);
             if group.truncate_after(Some(id(1, 12))).is_ok() {
-                story.note(&*group);
+                history.note(&*group);
             }
-            for number in 13..30 {
-                story.append(&*group, vec![blank(2, number)]);
+            for raft_index in 13..30 {
+                history.append(&*group, vec![blank(2, raft_index)]);
             }
         },
     )
@@ -233,11 +236,11 @@ fn truncation() -> u64 {
 /// The power fails during the last write of the log, and then again while the log is opened.
 fn opening() -> u64 {
     at_every_call(
-        |disk, story| {
-            entries(disk, story, 3);
+        |disk, history| {
+            entries(disk, history, 3);
             disk.fail(Fault::ShortWrite, 1, std::io::ErrorKind::Other);
             if let Ok(log) = try_open(disk) {
-                story.append(&*log.group(0), vec![commands(1, 4, 4, 1, 3000)]);
+                history.append(&*log.group(0), vec![commands(1, 4, 4, 1, 3000)]);
             }
             disk.crash_keeping(&mut || true);
         },
@@ -251,7 +254,7 @@ pub fn rows() -> Vec<Row> {
         "**opens**: everything that was acknowledged is there, at every call to the disk".to_owned()
     };
     vec![
-        Row { fault: "while a log is made", verdict: all(making()) },
+        Row { fault: "while a log is made", verdict: all(creation()) },
         Row { fault: "while a segment is filled, sealed and the next one begun", verdict: all(rotation()) },
         Row { fault: "while a purge is written and segments are removed", verdict: all(purge()) },
         Row { fault: "while entries are cut off and others take their place", verdict: all(truncation()) },

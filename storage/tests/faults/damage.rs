@@ -9,11 +9,11 @@ use lovebird_storage::log::{Check, IfMissing, Options};
 use lovebird_storage::{Disk, MemoryDisk};
 
 use crate::support::*;
-use crate::verdict::{Row, Verdict, looked_at, on_the_real_disk, same, verdict};
+use crate::verdict::{Row, Verdict, inspection_error, on_the_real_disk, same, verdict};
 
 /// Says how the node stopped.
 #[derive(Clone, Copy, PartialEq)]
-enum End {
+enum Shutdown {
     /// The node shut down properly.
     Closed,
     /// The process was killed.
@@ -24,29 +24,29 @@ enum End {
 
 /// Creates a log with one segment. The segment begins with a header of 512 bytes. Then comes a frame of 512 bytes that is called the head.
 /// Then there is one frame of 512 bytes for each entry: a barrier, and entries 1 to 5.
-fn small(end: End) -> (MemoryDisk, Vec<Entry>) {
+fn small(end: Shutdown) -> (MemoryDisk, Vec<Entry>) {
     let disk = MemoryDisk::new();
     let log = open(&disk);
-    stretch(&*log.group(0), 5, 10);
+    append_batches(&*log.group(0), 5, 10);
     let entries = log.group(0).read(0..99, usize::MAX).unwrap();
     match end {
-        End::Closed => drop(log),
-        End::Killed => disk.crash_keeping(&mut || true),
-        End::PowerLoss => disk.crash(),
+        Shutdown::Closed => drop(log),
+        Shutdown::Killed => disk.crash_keeping(&mut || true),
+        Shutdown::PowerLoss => disk.crash(),
     }
     (disk, entries)
 }
 
 /// File offset of an entry's frame in a small log.
-fn frame_of(number: u64) -> u64 {
-    512 * (number + 2)
+fn frame_of(raft_index: u64) -> u64 {
+    512 * (raft_index + 2)
 }
 
 /// A log with several segments.
 fn large() -> (MemoryDisk, Vec<Entry>) {
     let disk = MemoryDisk::new();
     let log = open(&disk);
-    stretch(&*log.group(0), 100, 500);
+    append_batches(&*log.group(0), 100, 500);
     let entries = log.group(0).read(0..999, usize::MAX).unwrap();
     drop(log);
     assert!(segments(&disk).len() > 3);
@@ -54,14 +54,18 @@ fn large() -> (MemoryDisk, Vec<Entry>) {
 }
 
 /// Damages a log and returns the verdict. Checks that the result on the real disk is the same.
-fn judged((disk, entries): (MemoryDisk, Vec<Entry>), damage: impl FnOnce(&MemoryDisk)) -> Verdict {
+fn verdict_after((disk, entries): (MemoryDisk, Vec<Entry>), damage: impl FnOnce(&MemoryDisk)) -> Verdict {
     damage(&disk);
     let real = on_the_real_disk(&disk, &options());
     let verdict = verdict(&disk, &entries, &options());
     match &verdict {
         Verdict::Refused(why) => {
             assert_eq!(real.as_ref(), Err(why));
-            assert_eq!(looked_at(&disk).as_ref(), Some(why), "an inspection must give the same reason");
+            assert_eq!(
+                inspection_error(&disk).as_ref(),
+                Some(why),
+                "an inspection must give the same reason"
+            );
         }
         _ => assert_eq!(real, Ok(())),
     }
@@ -79,7 +83,7 @@ fn overwrite(disk: &MemoryDisk, offset: u64, bytes: &[u8]) {
 /// Simulates a power failure during the write of a sixth entry. Only the first `cut` bytes of its frame reach the disk, and the entry was
 /// not acknowledged.
 fn cut_write(cut: usize) -> Verdict {
-    let (disk, entries) = small(End::PowerLoss);
+    let (disk, entries) = small(Shutdown::PowerLoss);
     let log = open(&disk);
     log.group(0).append(vec![commands(1, 6, 6, 1, 10)], ignore()).unwrap();
     let frame = frame_of(6) as usize;
@@ -92,7 +96,7 @@ fn cut_write(cut: usize) -> Verdict {
 
 /// For each number in `bytes`, creates a new log and flips one bit in one byte. The file offset of this byte is `at` plus the number.
 fn flips(make: impl Fn() -> (MemoryDisk, Vec<Entry>), at: u64, bytes: &[u64]) -> Verdict {
-    same(bytes.iter().map(|byte| judged(make(), |disk| flip(&*segment(disk, 0), at + byte))))
+    same(bytes.iter().map(|byte| verdict_after(make(), |disk| flip(&*segment(disk, 0), at + byte))))
 }
 
 /// Offsets of the last frame and of the footer in the first segment of a large log.
@@ -108,7 +112,7 @@ fn renamed(disk: &MemoryDisk, from: usize, to: &str) {
 }
 
 fn removed(at: usize) -> Verdict {
-    judged(large(), |disk| {
+    verdict_after(large(), |disk| {
         let at = at.min(segments(disk).len() - 1);
         disk.remove(&Path::new(DIR).join(&segments(disk)[at])).unwrap();
     })
@@ -132,46 +136,48 @@ fn of_the_last_segment() -> Vec<(&'static str, Verdict)> {
         ("the last write, not acknowledged, cut at any byte", same((0..512).map(cut_write))),
         (
             "garbage after the last frame",
-            judged(small(End::PowerLoss), |disk| overwrite(disk, frame_of(6), &garbage)),
+            verdict_after(small(Shutdown::PowerLoss), |disk| overwrite(disk, frame_of(6), &garbage)),
         ),
         (
             "after a power loss seconds after the last write: the last frame zeroed, or a bit of it flipped. Until the system has \
              written the mark after the frame, nothing on the disk proves that it was acknowledged",
             same([
-                judged(small(End::PowerLoss), |disk| overwrite(disk, frame_of(5), &[0; 512])),
-                flips(|| small(End::PowerLoss), frame_of(5), &FRAME),
+                verdict_after(small(Shutdown::PowerLoss), |disk| overwrite(disk, frame_of(5), &[0; 512])),
+                flips(|| small(Shutdown::PowerLoss), frame_of(5), &FRAME),
             ]),
         ),
         (
             "after a clean end, or when the process was killed: the last frame zeroed, or a bit of it flipped",
-            same([End::Closed, End::Killed].map(|end| {
+            same([Shutdown::Closed, Shutdown::Killed].map(|end| {
                 same([
-                    judged(small(end), |disk| overwrite(disk, frame_of(5), &[0; 512])),
+                    verdict_after(small(end), |disk| overwrite(disk, frame_of(5), &[0; 512])),
                     flips(|| small(end), frame_of(5), &FRAME),
                 ])
             })),
         ),
         (
             "any frame before the last one zeroed, or a bit of it flipped",
-            same((2..5).map(|number| {
+            same((2..5).map(|raft_index| {
                 same([
-                    judged(small(End::PowerLoss), |disk| overwrite(disk, frame_of(number), &[0; 512])),
-                    flips(|| small(End::PowerLoss), frame_of(number), &FRAME),
+                    verdict_after(small(Shutdown::PowerLoss), |disk| {
+                        overwrite(disk, frame_of(raft_index), &[0; 512])
+                    }),
+                    flips(|| small(Shutdown::PowerLoss), frame_of(raft_index), &FRAME),
                 ])
             })),
         ),
         (
             "two frames swapped",
-            judged(small(End::PowerLoss), |disk| {
+            verdict_after(small(Shutdown::PowerLoss), |disk| {
                 let bytes = contents(&*segment(disk, 0));
-                let frame = |number| &bytes[frame_of(number) as usize..][..512];
+                let frame = |raft_index| &bytes[frame_of(raft_index) as usize..][..512];
                 overwrite(disk, frame_of(2), frame(3));
                 overwrite(disk, frame_of(3), frame(2));
             }),
         ),
         (
             "a frame repeated after the last one",
-            judged(small(End::PowerLoss), |disk| {
+            verdict_after(small(Shutdown::PowerLoss), |disk| {
                 let bytes = contents(&*segment(disk, 0));
                 overwrite(disk, frame_of(6), &bytes[frame_of(5) as usize..][..512]);
             }),
@@ -187,13 +193,13 @@ fn of_sealed_segments() -> Vec<(&'static str, Verdict)> {
     let checked = verdict(&disk, &entries, &everything);
     vec![
         ("a bit of a segment's header flipped", flips(large, 0, &[0, 7, 12, 16, 24, 32, 40, 47])),
-        ("a segment's header zeroed", judged(large(), |disk| overwrite(disk, 0, &[0; 512]))),
+        ("a segment's header zeroed", verdict_after(large(), |disk| overwrite(disk, 0, &[0; 512]))),
         ("a bit of a segment's head flipped", flips(large, 512, &[0, 5, 8, 16, 24, 32, 40])),
         ("a bit of a sealed segment's frames flipped", flips(large, last, &[64 + 12 + 5, 64 + 12 + 100])),
         ("the same, opened with `Check::Everything`", checked),
         (
             "an entry of a sealed segment overwritten with another one",
-            judged(large(), |disk| {
+            verdict_after(large(), |disk| {
                 let bytes = contents(&*segment(disk, 0));
                 let frames = frames(&bytes);
                 let (from, to) = (frames[4] + 76, frames[5] + 76);
@@ -203,7 +209,7 @@ fn of_sealed_segments() -> Vec<(&'static str, Verdict)> {
         ("a bit of a footer flipped", flips(large, footer, &[0, 8, 12, 16, 24, 32, 48, 56, 64, 130, 200])),
         (
             "a sealed segment cut short, footer and last frame gone",
-            judged(large(), |disk| segment(disk, 0).set_len(last).unwrap()),
+            verdict_after(large(), |disk| segment(disk, 0).set_len(last).unwrap()),
         ),
     ]
 }
@@ -213,8 +219,8 @@ fn of_sealed_segments() -> Vec<(&'static str, Verdict)> {
 /// entries of `bytes` bytes.
 fn of_a_copy(bytes: usize, term: u64) -> Verdict {
     let start = MemoryDisk::new();
-    stretch(&*open(&start).group(0), 5, 500);
-    let go_on = |bytes: usize, term: u64| {
+    append_batches(&*open(&start).group(0), 5, 500);
+    let check_writable = |bytes: usize, term: u64| {
         let disk = MemoryDisk::new();
         disk.create_dir(Path::new(DIR)).unwrap();
         for name in segments(&start) {
@@ -224,15 +230,15 @@ fn of_a_copy(bytes: usize, term: u64) -> Verdict {
         let log = open(&disk);
         let group = log.group(0);
         group.save_vote(Vote { term, node: RaftId::new(1, 7), committed: true }, ignore()).unwrap();
-        for number in 6..60 {
-            group.append(vec![commands(1, number, number, 1, bytes)], ignore()).unwrap();
+        for raft_index in 6..60 {
+            group.append(vec![commands(1, raft_index, raft_index, 1, bytes)], ignore()).unwrap();
         }
         let entries = group.read(0..99, usize::MAX).unwrap();
         drop((group, log));
         (disk, entries)
     };
-    let copy = contents(&*segment(&go_on(bytes, term).0, 1));
-    judged(go_on(500, 5), |disk| {
+    let copy = contents(&*segment(&check_writable(bytes, term).0, 1));
+    verdict_after(check_writable(500, 5), |disk| {
         let ours = segment(disk, 1);
         ours.set_len(copy.len() as u64).unwrap();
         ours.write_at(0, &copy).unwrap();
@@ -243,32 +249,35 @@ fn of_a_copy(bytes: usize, term: u64) -> Verdict {
 fn of_later_versions() -> Vec<(&'static str, Verdict)> {
     let frame = |at: u64, change: fn(&mut [u8])| {
         same(
-            [End::Closed, End::Killed, End::PowerLoss]
-                .map(|end| judged(small(end), |disk| forge(&*segment(disk, 0), at as usize, change))),
+            [Shutdown::Closed, Shutdown::Killed, Shutdown::PowerLoss]
+                .map(|end| verdict_after(small(end), |disk| forge(&*segment(disk, 0), at as usize, change))),
         )
     };
     let (_, footer) = ends();
     vec![
-        ("a segment of a later version", judged(small(End::Closed), |disk| overwrite(disk, 8, &[2]))),
+        (
+            "a segment of a later version",
+            verdict_after(small(Shutdown::Closed), |disk| overwrite(disk, 8, &[2])),
+        ),
         ("the last frame of a later version", frame(frame_of(5), |frame| frame[8] = 2)),
         ("a mark of a later version", {
-            judged(small(End::Closed), |disk| {
+            verdict_after(small(Shutdown::Closed), |disk| {
                 forge(&*segment(disk, 0), frame_of(6) as usize, |mark| mark[8] = 2)
             })
         }),
         (
             "frames of a later version in a sealed segment",
-            judged(large(), |disk| {
+            verdict_after(large(), |disk| {
                 let first = segment(disk, 0);
                 first.set_len(footer).unwrap();
                 let at = frames(&contents(&*first))[4];
                 forge(&*first, at, |frame| frame[8] = 2);
             }),
         ),
-        ("a footer of a later version", judged(large(), |disk| overwrite(disk, footer + 8, &[2]))),
+        ("a footer of a later version", verdict_after(large(), |disk| overwrite(disk, footer + 8, &[2]))),
         (
             "the same, and all later segments missing",
-            judged(large(), |disk| {
+            verdict_after(large(), |disk| {
                 overwrite(disk, footer + 8, &[2]);
                 for name in &segments(disk)[1..] {
                     disk.remove(&Path::new(DIR).join(name)).unwrap();
@@ -282,7 +291,7 @@ fn of_later_versions() -> Vec<(&'static str, Verdict)> {
         ),
         (
             "an entry of a later version in a sealed segment",
-            judged(large(), |disk| {
+            verdict_after(large(), |disk| {
                 let first = segment(disk, 0);
                 let at = frames(&contents(&*first))[4];
                 forge(&*first, at, |frame| forge_entry(frame, |entry| entry[0] = 2));
@@ -305,7 +314,7 @@ fn of_files() -> Vec<(&'static str, Verdict)> {
         ("all segments missing, where the data directory knows that there was a log", gone),
         (
             "two segments swapped",
-            judged(large(), |disk| {
+            verdict_after(large(), |disk| {
                 let names = segments(disk);
                 renamed(disk, 1, "aside");
                 renamed(disk, 1, &names[1]);
@@ -314,7 +323,7 @@ fn of_files() -> Vec<(&'static str, Verdict)> {
         ),
         (
             "a segment of another log among the others",
-            judged(large(), |disk| {
+            verdict_after(large(), |disk| {
                 let other = contents(&*segment(&large().0, 1));
                 let ours = segment(disk, 1);
                 ours.write_at(0, &other).unwrap();
@@ -325,17 +334,17 @@ fn of_files() -> Vec<(&'static str, Verdict)> {
         ("the same, where all its frames have the same lengths", of_a_copy(500, 6)),
         (
             "another program's file in the directory",
-            judged(small(End::Closed), |disk| renamed(disk, 0, "notes.txt")),
+            verdict_after(small(Shutdown::Closed), |disk| renamed(disk, 0, "notes.txt")),
         ),
         (
             "another program's file with the name of a segment",
-            judged(small(End::Closed), |disk| {
+            verdict_after(small(Shutdown::Closed), |disk| {
                 overwrite(disk, 0, b"Dear diary, today I lost a disk. It was all I had.")
             }),
         ),
         (
             "an unfinished new segment, left by a crash",
-            judged(small(End::PowerLoss), |disk| {
+            verdict_after(small(Shutdown::PowerLoss), |disk| {
                 let spare = disk.create(&Path::new(DIR).join("0000000000000001.spare")).unwrap();
                 spare.write_at(0, b"LBIRDLOG").unwrap();
             }),

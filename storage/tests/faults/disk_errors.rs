@@ -23,7 +23,7 @@ pub fn rows() -> Vec<Row> {
         ("the directory cannot be synced", stopped_by(Fault::SyncDir, ErrorKind::Other, 20_000)),
     ];
     let mut rows: Vec<Row> = rows.into_iter().map(|(fault, verdict)| Row { fault, verdict }).collect();
-    rows.push(Row { fault: "a purged segment cannot be removed", verdict: goes_on_without_removal() });
+    rows.push(Row { fault: "a purged segment cannot be removed", verdict: failed_removal() });
     rows.push(Row {
         fault: "a footer cannot be written, or there is no space for it",
         verdict: without_a_footer(),
@@ -41,11 +41,11 @@ fn stopped_by(fault: Fault, error: ErrorKind, entry_bytes: usize) -> String {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 3, 10);
+    append_batches(&*group, 3, 10);
     let acknowledged = group.read(0..99, usize::MAX).unwrap();
 
     disk.fail(fault, 1, error);
-    let ends = Ends::default();
+    let ends = Completions::default();
     // The append returns no error, because it only queues the entry. The later write to disk fails.
     group.append(vec![commands(1, 4, 4, 1, entry_bytes)], ends.of(4)).unwrap();
     assert!(matches!(&ends.all()[..], [(4, Err(_))]), "{:?}", ends.all());
@@ -79,11 +79,11 @@ fn stopped_by(fault: Fault, error: ErrorKind, entry_bytes: usize) -> String {
     stopped(&cause)
 }
 
-fn goes_on_without_removal() -> String {
+fn failed_removal() -> String {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 100, 500);
+    append_batches(&*group, 100, 500);
     let before = segments(&disk);
     disk.fail(Fault::Remove, 1, ErrorKind::Other);
     group.purge(id(1, 60)).unwrap();
@@ -114,13 +114,13 @@ fn without_a_footer() -> String {
         (Fault::Sync, ErrorKind::Other),
     ] {
         let disk = MemoryDisk::new();
-        stretch(&*open(&disk).group(0), 3, 500);
+        append_batches(&*open(&disk).group(0), 3, 500);
         let log = open(&disk);
         let group = log.group(0);
         group.append(vec![commands(1, 4, 4, 1, 11_000)], ignore()).unwrap();
         disk.fail_within(&Path::new(DIR).join(&segments(&disk)[0]), fault, 1, error);
-        for number in 5..8 {
-            group.append(vec![commands(1, number, number, 1, 500)], ignore()).unwrap();
+        for raft_index in 5..8 {
+            group.append(vec![commands(1, raft_index, raft_index, 1, 500)], ignore()).unwrap();
         }
         assert_eq!(
             (disk.pending_failures(), segments(&disk).len(), group.failure()),

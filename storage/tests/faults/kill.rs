@@ -21,16 +21,16 @@ fn open(dir: &Path) -> Log {
     Log::open(Arc::new(RealDisk), dir, &options).unwrap()
 }
 
-fn entry(number: u64) -> Entry {
+fn entry(raft_index: u64) -> Entry {
     let mut batch = BytesMut::new();
-    push_record(&mut batch, Number::NONE, &vec![number as u8; (number % 700) as usize]);
+    push_record(&mut batch, Number::NONE, &vec![raft_index as u8; (raft_index % 700) as usize]);
     let mut entry = Entry::new(EntryKind::Barrier, Bytes::new());
-    if number > 0 {
+    if raft_index > 0 {
         entry = Entry::new(EntryKind::Commands, batch.freeze());
         entry.header.record_count = 1;
-        entry.header.fence.position = number;
+        entry.header.fence.position = raft_index;
     }
-    (entry.header.term, entry.header.raft_index) = (1, number);
+    (entry.header.term, entry.header.raft_index) = (1, raft_index);
     entry.header.fence.token.counter = 1;
     entry
 }
@@ -47,14 +47,14 @@ fn write_until_killed(dir: &Path) {
             let _ = std::io::stdout().lock().write_all(format!("\ndurable {what}\n").as_bytes());
         })
     };
-    for number in next.. {
-        log.append(vec![entry(number)], acknowledge(format!("entry {number}"))).unwrap();
-        if number % 50 == 0 {
-            let vote = Vote { term: number, node: RaftId::new(1, 2), committed: true };
-            log.save_vote(vote, acknowledge(format!("vote {number}"))).unwrap();
+    for raft_index in next.. {
+        log.append(vec![entry(raft_index)], acknowledge(format!("entry {raft_index}"))).unwrap();
+        if raft_index % 50 == 0 {
+            let vote = Vote { term: raft_index, node: RaftId::new(1, 2), committed: true };
+            log.save_vote(vote, acknowledge(format!("vote {raft_index}"))).unwrap();
         }
-        if number % 300 == 0 && number > 0 {
-            log.purge(EntryId::new(1, number - 200)).unwrap();
+        if raft_index % 300 == 0 && raft_index > 0 {
+            log.purge(EntryId::new(1, raft_index - 200)).unwrap();
         }
     }
 }
@@ -92,8 +92,8 @@ fn run_and_kill(dir: &Path, acknowledged: usize) -> (u64, u64) {
         let line = line.unwrap();
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
-            ["durable", "entry", number] => entries = number.parse().unwrap_or(entries),
-            ["durable", "vote", number] => votes = number.parse().unwrap_or(votes),
+            ["durable", "entry", raft_index] => entries = raft_index.parse().unwrap_or(entries),
+            ["durable", "vote", raft_index] => votes = raft_index.parse().unwrap_or(votes),
             _ => continue,
         }
         seen += 1;
@@ -112,9 +112,9 @@ fn check(log: &dyn LogStore, last: u64) {
     let first = log.state().purged.map_or(0, |purged| purged.raft_index + 1);
     let entries = log.read(0..u64::MAX, usize::MAX).unwrap();
     assert_eq!(entries.len() as u64, last + 1 - first);
-    for (found, number) in entries.iter().zip(first..) {
-        let mut expected = entry(number);
-        expected.header.first_index = number;
+    for (found, raft_index) in entries.iter().zip(first..) {
+        let mut expected = entry(raft_index);
+        expected.header.first_index = raft_index;
         assert_eq!(*found, expected);
     }
 }

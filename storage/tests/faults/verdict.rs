@@ -85,7 +85,7 @@ pub fn verdict(disk: &MemoryDisk, acknowledged: &[Entry], options: &Options) -> 
         Ok(log) => {
             let group = log.group(0);
             let verdict = read(&*group, acknowledged);
-            go_on(disk, log, options);
+            check_writable(disk, log, options);
             verdict
         }
     }
@@ -101,8 +101,8 @@ fn read(log: &dyn LogStore, acknowledged: &[Entry]) -> Verdict {
         Err(_) => {
             let mut refused = Vec::new();
             for entry in acknowledged {
-                let number = entry.header.raft_index;
-                match log.read(number..number + 1, 1) {
+                let raft_index = entry.header.raft_index;
+                match log.read(raft_index..raft_index + 1, 1) {
                     Ok(found) => assert_eq!(found, std::slice::from_ref(entry)),
                     Err(error) => refused.push(sentence(&error)),
                 }
@@ -114,7 +114,7 @@ fn read(log: &dyn LogStore, acknowledged: &[Entry]) -> Verdict {
 }
 
 /// Appends an entry to an opened log and checks that it survives a crash.
-fn go_on(disk: &MemoryDisk, log: Log, options: &Options) {
+fn check_writable(disk: &MemoryDisk, log: Log, options: &Options) {
     let group = log.group(0);
     let next = group.state().last.map_or(0, |last| last.raft_index + 1);
     group.append(vec![blank(9, next)], ignore()).unwrap();
@@ -144,7 +144,7 @@ pub fn same(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
 }
 
 /// Inspects the log without opening it. If the inspection says that a node would refuse the log, returns the reason.
-pub fn looked_at(disk: &MemoryDisk) -> Option<String> {
+pub fn inspection_error(disk: &MemoryDisk) -> Option<String> {
     match inspect::verify(disk, Path::new(DIR)).unwrap().verdict {
         inspect::Verdict::Refused(error) => Some(sentence(&error.into())),
         _ => None,

@@ -28,7 +28,7 @@ fn appends_do_not_wait_while_segments_are_removed() {
     let options = Options { drive: Drive::Thread, ..options() };
     let log = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap();
     let group = log.group(0);
-    stretch(&*group, 200, 500);
+    append_batches(&*group, 200, 500);
     append(&*group, blank(1, 201));
     let before = segments(&disk);
 
@@ -44,8 +44,8 @@ fn appends_do_not_wait_while_segments_are_removed() {
     group.purge(id(1, 150)).unwrap();
     let first: PathBuf = removing.1.recv_timeout(LONG).unwrap();
     assert!(first.ends_with(&before[0]), "{first:?} goes before {before:?}");
-    for number in 202..250 {
-        append(&*group, blank(1, number));
+    for raft_index in 202..250 {
+        append(&*group, blank(1, raft_index));
     }
     group.purge(id(1, 240)).unwrap();
     append(&*group, blank(1, 250));
@@ -59,7 +59,7 @@ fn appends_do_not_wait_while_segments_are_removed() {
     let group = log.group(0);
     assert_eq!(
         ids(&group.read(0..999, usize::MAX).unwrap()),
-        (241..251).map(|number| (1, number)).collect::<Vec<_>>()
+        (241..251).map(|raft_index| (1, raft_index)).collect::<Vec<_>>()
     );
     group.append(vec![blank(1, 251)], ignore()).unwrap();
     assert!(segments(&disk).len() < 3, "{:?}", segments(&disk));

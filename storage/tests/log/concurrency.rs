@@ -13,10 +13,10 @@ use crate::support::*;
 
 /// Creates an entry with a hash of all earlier entries in its `time` field. So a reader can check that it got the right entries in the
 /// right order.
-fn entry(before: u64, term: u64, number: u64) -> Entry {
-    let mut entry = blank(term, number);
+fn entry(before: u64, term: u64, raft_index: u64) -> Entry {
+    let mut entry = blank(term, raft_index);
     // The mixing constant of SplitMix (Steele, Lea and Flood).
-    entry.header.time = (before ^ term << 32 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1;
+    entry.header.time = (before ^ term << 32 ^ raft_index).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1;
     entry
 }
 
@@ -53,10 +53,10 @@ fn write(log: &dyn LogStore, rounds: u64) {
         let mut entries = Vec::new();
         for at in 0..40 {
             let before = entries.last().cloned().or_else(|| last(log)).map(|entry: Entry| entry.header);
-            let (time, number) = before.map_or((0, 0), |before| (before.time, before.raft_index + 1));
+            let (time, raft_index) = before.map_or((0, 0), |before| (before.time, before.raft_index + 1));
             // Sometimes this loop appends an entry that a truncation has just removed. The log's thread may not have written the first
             // append of this entry yet.
-            entries.push(entry(time, round / 3 + 1 + at / 39, number));
+            entries.push(entry(time, round / 3 + 1 + at / 39, raft_index));
         }
         let range = entries[0].header.raft_index..entries[39].header.raft_index + 1;
         let durable = durable.clone();

@@ -12,12 +12,12 @@ fn all_queued_writes_fail_in_order_if_one_write_fails() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    let ends = Ends::default();
+    let ends = Completions::default();
     let (again, others, failing) = (group.clone(), ends.clone(), disk.clone());
     let done = Box::new(move |result: std::io::Result<()>| {
         result.unwrap();
-        for number in 1..=10 {
-            again.append(vec![blank(1, number)], others.of(number)).unwrap();
+        for raft_index in 1..=10 {
+            again.append(vec![blank(1, raft_index)], others.of(raft_index)).unwrap();
         }
         failing.fail(Fault::Sync, 1, ErrorKind::Other);
     });
@@ -32,7 +32,7 @@ fn a_restart_syncs_frames_that_an_earlier_sync_failed_to_write() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 3, 10);
+    append_batches(&*group, 3, 10);
     disk.fail(Fault::Sync, 1, ErrorKind::Other);
     group.append(vec![commands(1, 4, 4, 1, 10)], Box::new(|end| assert!(end.is_err()))).unwrap();
     drop((group, log));

@@ -13,15 +13,15 @@ use lovebird_storage::log::inspect::{
 };
 use lovebird_storage::{Disk, MemoryDisk};
 
-use crate::hooked_disk::{Meddled, Moment};
+use crate::hooked_disk::{HookPoint, HookedDisk};
 use crate::support::*;
 
-fn look(disk: &dyn Disk) -> Report {
+fn examine(disk: &dyn Disk) -> Report {
     verify(disk, Path::new(DIR)).unwrap()
 }
 
 fn refusal(disk: &dyn Disk) -> String {
-    match look(disk).verdict {
+    match examine(disk).verdict {
         Verdict::Refused(error) => error.to_string(),
         other => panic!("the log is {other:?}"),
     }
@@ -47,7 +47,7 @@ fn indexes(segments: &[SegmentView]) -> Vec<u64> {
 /// A closed log with several segments.
 fn long_log() -> MemoryDisk {
     let disk = MemoryDisk::new();
-    stretch(&*open(&disk).group(0), 100, 500);
+    append_batches(&*open(&disk).group(0), 100, 500);
     assert!(segments(&disk).len() > 3);
     disk
 }
@@ -56,7 +56,7 @@ fn long_log() -> MemoryDisk {
 fn inspection_of_a_good_log_matches_the_log_itself() {
     let disk = long_log();
     disk.start_recording();
-    let report = look(&disk);
+    let report = examine(&disk);
     let views = walk(&disk);
     assert_eq!(disk.take_calls(), [], "an inspection must not change the log");
     let state = open(&disk).group(0).state();
@@ -91,7 +91,7 @@ fn outcomes_contain_records_but_openings_of_sessions_do_not() {
     let entries = vec![barrier(1, 0), sessions(1, 1, 1, 9), outcomes(1, 2, 2, 3, 5), sessions(1, 3, 3, 9)];
     open(&disk).group(0).append(entries, ignore()).unwrap();
     let views = walk(&disk);
-    assert_eq!(look(&disk).verdict, Verdict::Good);
+    assert_eq!(examine(&disk).verdict, Verdict::Good);
     assert_eq!(indexes(&views), [1, 2, 3]);
     let mut operations = views[0].frames.iter().flat_map(|frame| frame.operations());
     let Change::Append(entries) = operations.next().unwrap().unwrap().change else {
@@ -99,7 +99,7 @@ fn outcomes_contain_records_but_openings_of_sessions_do_not() {
     };
     let numbers = |view: &EntryView| -> Vec<_> {
         let numbers = view.records().map(|record| record.unwrap().record.number);
-        numbers.map(|number| (number.session, number.sequence, number.window)).collect()
+        numbers.map(|raft_index| (raft_index.session, raft_index.sequence, raft_index.window)).collect()
     };
     assert_eq!(numbers(&entries[1]), []);
     assert_eq!(numbers(&entries[2]), [(5, 202, 1), (5, 203, 1), (5, 204, 1)]);
@@ -135,15 +135,15 @@ fn inspection_reports_the_torn_tail_that_opening_would_cut() {
     let end = walk(&disk).last().unwrap().bytes_used;
     file.write_at(end, b"LBFR, and then the power went").unwrap();
     let torn = Verdict::Torn { path: last.clone(), offset: end, bytes: 512 };
-    assert_eq!(look(&disk).verdict, torn);
+    assert_eq!(examine(&disk).verdict, torn);
     assert_eq!(
-        look(&disk).groups[0].state.last,
+        examine(&disk).groups[0].state.last,
         Some(id(1, 100)),
         "all acknowledged entries must still be reported"
     );
     assert_eq!(walk(&disk).last().unwrap().torn_bytes, 512);
     open(&disk);
-    assert_eq!(look(&disk).verdict, Verdict::Good);
+    assert_eq!(examine(&disk).verdict, Verdict::Good);
     let garbage = b"and then the power went";
     let found = contents(&*file)[end as usize..].windows(garbage.len()).any(|bytes| bytes == garbage);
     assert!(!found, "opening the log must cut the torn tail");
@@ -158,7 +158,7 @@ fn inspection_reports_the_same_damage_as_opening_and_shows_the_rest() {
     flip(&*file(&disk, &names[1]), damaged + 100);
     let text = refusal(&disk);
     assert!(text.contains(&names[1]) && text.contains(&format!("at byte {damaged}")), "{text}");
-    assert_eq!(look(&disk).segments.len(), 1, "only the segments before the damage are good");
+    assert_eq!(examine(&disk).segments.len(), 1, "only the segments before the damage are good");
     let views = walk(&disk);
     assert_eq!((views[1].frames.len(), views[1].bytes_used), (3, damaged));
     let [problem] = &views[1].problems[..] else { panic!("{:?}", views[1].problems) };
@@ -204,7 +204,7 @@ fn inspection_finds_a_footer_that_contradicts_its_frames() {
         let crc = crc32c::crc32c(&footer[16..64 + length]);
         footer[12..16].copy_from_slice(&crc.to_le_bytes());
         first.write_at(at as u64, &footer).unwrap();
-        match look(&disk).verdict {
+        match examine(&disk).verdict {
             // There are two harmless cases. In the first case, the changed footer is invalid, and a node ignores it when it opens the log.
             // In the second case, the node does not use the changed byte.
             Verdict::Good => harmless += 1,
@@ -217,7 +217,7 @@ fn inspection_finds_a_footer_that_contradicts_its_frames() {
     }
     assert_eq!(found.len(), 3, "{found:?}, and {harmless} harmless");
     first.write_at(at as u64, &bytes[at..]).unwrap();
-    assert_eq!(look(&disk).verdict, Verdict::Good);
+    assert_eq!(examine(&disk).verdict, Verdict::Good);
 }
 
 /// Writes that a node makes during an inspection.
@@ -243,8 +243,8 @@ impl Work {
             Work::AppendLarge => (1, 15_000),
             Work::Purge => (0, 0),
         };
-        for number in last + 1..=last + entries {
-            group.append(vec![commands(1, number, number, 1, bytes)], ignore()).unwrap();
+        for raft_index in last + 1..=last + entries {
+            group.append(vec![commands(1, raft_index, raft_index, 1, bytes)], ignore()).unwrap();
         }
         if matches!(self, Work::AppendAndPurge | Work::Purge) {
             group.purge(id(1, last + entries - 1)).unwrap();
@@ -253,37 +253,42 @@ impl Work {
 }
 
 /// Inspects a log while a node writes to it. The function `wanted` selects some moments of the inspection. The selected moments are
-/// numbered from 1. The node writes only at the moment with the number `turn`. Returns the number of selected moments.
-fn look_while(work: Work, turn: usize, wanted: fn(&Moment) -> bool, look: &dyn Fn(&dyn Disk)) -> usize {
+/// numbered from 1. The node writes only at the moment with the number `nth`. Returns the number of selected moments.
+fn inspect_during(
+    work: Work,
+    nth: usize,
+    wanted: fn(&HookPoint) -> bool,
+    examine: &dyn Fn(&dyn Disk),
+) -> usize {
     let disk = MemoryDisk::new();
     let group = open(&disk).group(0);
-    stretch(&*group, 60, 500);
+    append_batches(&*group, 60, 500);
     let moments = Arc::new(Mutex::new(0));
     let counted = moments.clone();
-    let meddler = move |moment: Moment| {
+    let hook = move |moment: HookPoint| {
         if wanted(&moment) {
             let mut moments = counted.lock().unwrap();
             *moments += 1;
-            if *moments == turn {
+            if *moments == nth {
                 work.begin(&*group);
             }
         }
     };
-    look(&Meddled { disk, meddler: Arc::new(Mutex::new(meddler)) });
+    examine(&HookedDisk { disk, hook: Arc::new(Mutex::new(hook)) });
     *moments.lock().unwrap()
 }
 
 /// Runs one inspection for each moment that `wanted` selects. The node writes at this moment.
-fn look_at_every_moment(work: Work, wanted: fn(&Moment) -> bool, look: &dyn Fn(&dyn Disk)) {
-    let moments = look_while(work, 0, wanted, look);
+fn inspect_at_every_point(work: Work, wanted: fn(&HookPoint) -> bool, examine: &dyn Fn(&dyn Disk)) {
+    let moments = inspect_during(work, 0, wanted, examine);
     assert!(moments > 0, "`wanted` must select at least one moment");
-    for turn in 1..=moments {
-        look_while(work, turn, wanted, look);
+    for nth in 1..=moments {
+        inspect_during(work, nth, wanted, examine);
     }
 }
 
 fn is_good(disk: &dyn Disk) {
-    let report = look(disk);
+    let report = examine(disk);
     assert_eq!(report.verdict, Verdict::Good);
     assert!(report.groups[0].state.last_index >= 60);
     for view in walk(disk) {
@@ -291,7 +296,7 @@ fn is_good(disk: &dyn Disk) {
     }
 }
 
-fn walks_well(disk: &dyn Disk) {
+fn check_segments(disk: &dyn Disk) {
     let views = walk(disk);
     for view in &views {
         assert_eq!((&view.problems[..], view.torn_bytes), (&[][..], 0), "segment {}", view.number);
@@ -304,29 +309,29 @@ fn walks_well(disk: &dyn Disk) {
 
 #[test]
 fn frames_written_during_an_inspection_are_not_reported_as_damage() {
-    fn reading(moment: &Moment) -> bool {
-        matches!(moment, Moment::Reading(..))
+    fn reading(moment: &HookPoint) -> bool {
+        matches!(moment, HookPoint::Reading(..))
     }
     // The inspection reads a part of the file. Then the node writes two frames, the first of them into this part. So the inspection finds
     // only the second frame. The second frame proves that the first one was synced. The inspection must not report the missing frame as
     // damage.
-    look_at_every_moment(Work::Append(2), reading, &is_good);
-    look_at_every_moment(Work::Append(2), reading, &walks_well);
-    look_at_every_moment(Work::Append(40), reading, &is_good);
-    look_at_every_moment(Work::Append(40), reading, &walks_well);
+    inspect_at_every_point(Work::Append(2), reading, &is_good);
+    inspect_at_every_point(Work::Append(2), reading, &check_segments);
+    inspect_at_every_point(Work::Append(40), reading, &is_good);
+    inspect_at_every_point(Work::Append(40), reading, &check_segments);
 }
 
 #[test]
 fn segments_created_or_removed_during_an_inspection_are_not_reported_as_damage() {
     for wanted in [
-        (|moment: &Moment| matches!(moment, Moment::Listed)) as fn(&Moment) -> bool,
-        |moment| matches!(moment, Moment::Opened(_)),
-        |moment| matches!(moment, Moment::Measured(_)),
-        |moment| matches!(moment, Moment::Reading(..)),
+        (|moment: &HookPoint| matches!(moment, HookPoint::Listed)) as fn(&HookPoint) -> bool,
+        |moment| matches!(moment, HookPoint::Opened(_)),
+        |moment| matches!(moment, HookPoint::Measured(_)),
+        |moment| matches!(moment, HookPoint::Reading(..)),
     ] {
         for work in [Work::Append(40), Work::AppendAndPurge, Work::AppendLarge, Work::Purge] {
-            look_at_every_moment(work, wanted, &is_good);
-            look_at_every_moment(work, wanted, &walks_well);
+            inspect_at_every_point(work, wanted, &is_good);
+            inspect_at_every_point(work, wanted, &check_segments);
         }
     }
 }
@@ -338,6 +343,6 @@ fn inspection_does_not_retry_if_there_is_no_log() {
     let error = verify(&disk, Path::new(DIR)).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::NotFound);
     disk.create_dir(Path::new(DIR)).unwrap();
-    assert!(matches!(look(&disk).verdict, Verdict::Refused(OpenError::NoLog { .. })));
+    assert!(matches!(examine(&disk).verdict, Verdict::Refused(OpenError::NoLog { .. })));
     assert_eq!(disk.take_calls(), Vec::<Call>::new());
 }

@@ -20,7 +20,7 @@ use crate::support::*;
 
 /// An operation of the test. Every operation is possible in every state of the log.
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     /// Appends entries of the current term. Each number selects the kind of one entry.
     Append(Vec<u8>),
     /// Begins a new term.
@@ -41,19 +41,19 @@ enum Act {
     Restart,
 }
 
-fn acts() -> impl Strategy<Value = Vec<(u8, Act)>> {
+fn actions() -> impl Strategy<Value = Vec<(u8, Action)>> {
     let act = prop_oneof![
-        6 => prop::collection::vec(any::<u8>(), 0..6).prop_map(Act::Append),
-        1 => Just(Act::Term),
-        2 => (0..6u8).prop_map(Act::Truncate),
-        2 => (0..12u8).prop_map(Act::Purge),
-        1 => (1..9u8).prop_map(Act::Install),
-        1 => Just(Act::Vote),
-        1 => Just(Act::Committed),
-        1 => any::<u64>().prop_map(Act::Crash),
+        6 => prop::collection::vec(any::<u8>(), 0..6).prop_map(Action::Append),
+        1 => Just(Action::Term),
+        2 => (0..6u8).prop_map(Action::Truncate),
+        2 => (0..12u8).prop_map(Action::Purge),
+        1 => (1..9u8).prop_map(Action::Install),
+        1 => Just(Action::Vote),
+        1 => Just(Action::Committed),
+        1 => any::<u64>().prop_map(Action::Crash),
         2 => (prop::collection::vec(any::<u8>(), 0..6), any::<u64>())
-            .prop_map(|(kinds, seed)| Act::CrashWithin(kinds, seed)),
-        1 => Just(Act::Restart),
+            .prop_map(|(kinds, seed)| Action::CrashWithin(kinds, seed)),
+        1 => Just(Action::Restart),
     ];
     prop::collection::vec((0..2u8, act), 1..80)
 }
@@ -154,10 +154,10 @@ impl Test {
         Test { disk, log, groups: BTreeMap::from([(0, group()), (1, group())]), term: 1 }
     }
 
-    fn act(&mut self, group: u32, act: &Act) {
+    fn act(&mut self, group: u32, act: &Action) {
         match act {
-            Act::Term => self.term += 1,
-            Act::Restart => {
+            Action::Term => self.term += 1,
+            Action::Restart => {
                 self.log = None;
                 self.check_whole();
                 self.log = Some(open(&self.disk));
@@ -165,7 +165,7 @@ impl Test {
                     *group.acknowledged.lock().unwrap() = group.versions.len() - 1;
                 });
             }
-            Act::Crash(seed) => {
+            Action::Crash(seed) => {
                 let mut chance = *seed;
                 self.disk.crash_keeping(&mut || {
                     // The random generator xorshift64, by Marsaglia. Without `| 1`, the generator would return only zeros for the seed 0.
@@ -177,25 +177,25 @@ impl Test {
                 self.log = Some(open(&self.disk));
                 self.check_crash();
             }
-            Act::CrashWithin(kinds, seed) => {
+            Action::CrashWithin(kinds, seed) => {
                 // Make one of the next calls to the disk fail. A write makes two or three calls, or more if it begins a new segment.
                 self.disk.fail(Fault::Any, seed % 6 + 1, std::io::ErrorKind::Other);
-                let write = if kinds.is_empty() { Act::Vote } else { Act::Append(kinds.clone()) };
+                let write = if kinds.is_empty() { Action::Vote } else { Action::Append(kinds.clone()) };
                 self.write(group, &write);
-                self.act(group, &Act::Crash(*seed));
+                self.act(group, &Action::Crash(*seed));
             }
             act => self.write(group, act),
         }
         self.check();
     }
 
-    fn write(&mut self, number: u32, act: &Act) {
-        let log = self.log.as_ref().unwrap().group(number);
+    fn write(&mut self, raft_index: u32, act: &Action) {
+        let log = self.log.as_ref().unwrap().group(raft_index);
         let term = self.term;
-        let group = self.groups.get_mut(&number).unwrap();
+        let group = self.groups.get_mut(&raft_index).unwrap();
         let mut model = group.now();
         match act {
-            Act::Append(kinds) => {
+            Action::Append(kinds) => {
                 let mut entries = Vec::new();
                 for kind in kinds {
                     let entry = next_entry(&model, term, *kind);
@@ -204,19 +204,19 @@ impl Test {
                 }
                 log.append(entries, group.acknowledge()).unwrap();
             }
-            Act::Truncate(entries) => {
+            Action::Truncate(entries) => {
                 let keep = model.entries.len().saturating_sub(usize::from(*entries));
                 model.entries.truncate(keep);
                 log.truncate_after(model.last()).unwrap();
             }
-            Act::Purge(entries) => {
+            Action::Purge(entries) => {
                 let drop = usize::from(*entries).min(model.entries.len());
                 let Some(last) = drop.checked_sub(1) else { return };
                 model.purged = Some((model.entries[last].id(), model.numberings()[last]));
                 model.entries.drain(..drop);
                 log.purge(model.purged.unwrap().0).unwrap();
             }
-            Act::Install(ahead) => {
+            Action::Install(ahead) => {
                 let last =
                     EntryId::new(term, model.last().map_or(0, |last| last.raft_index) + u64::from(*ahead));
                 let mut numbering = model.end();
@@ -226,16 +226,18 @@ impl Test {
                 log.install(last, numbering).unwrap();
                 log.purge(last).unwrap();
             }
-            Act::Vote => {
-                let vote = Vote { term, node: RaftId::new(number.into(), 3), committed: false };
+            Action::Vote => {
+                let vote = Vote { term, node: RaftId::new(raft_index.into(), 3), committed: false };
                 model.vote = Some(vote);
                 log.save_vote(vote, group.acknowledge()).unwrap();
             }
-            Act::Committed => {
+            Action::Committed => {
                 model.committed = model.last();
                 log.save_committed(model.committed).unwrap();
             }
-            Act::Term | Act::Crash(_) | Act::CrashWithin(..) | Act::Restart => unreachable!("not a write"),
+            Action::Term | Action::Crash(_) | Action::CrashWithin(..) | Action::Restart => {
+                unreachable!("not a write")
+            }
         }
         group.versions.push(model);
     }
@@ -243,13 +245,13 @@ impl Test {
     /// Checks the content of each group after a crash. The content must be the last acknowledged version or a later one. The test continues
     /// with this version.
     fn check_crash(&mut self) {
-        for (number, group) in &mut self.groups {
-            let found = Model::of(&*self.log.as_ref().unwrap().group(*number));
+        for (raft_index, group) in &mut self.groups {
+            let found = Model::of(&*self.log.as_ref().unwrap().group(*raft_index));
             let acknowledged = *group.acknowledged.lock().unwrap();
             let version = group.versions[acknowledged..].iter().rposition(|version| *version == found);
             let Some(version) = version else {
                 panic!(
-                    "group {number} is {found:#?}, which is not one of {:#?}",
+                    "group {raft_index} is {found:#?}, which is not one of {:#?}",
                     &group.versions[acknowledged..]
                 );
             };
@@ -262,8 +264,8 @@ impl Test {
     fn check_whole(&self) {
         let everything = Options { check: Check::Everything, ..options() };
         let log = Log::open(Arc::new(self.disk.mount()), Path::new(DIR), &everything).unwrap();
-        for (number, group) in &self.groups {
-            assert_eq!(Model::of(&*log.group(*number)), group.now());
+        for (raft_index, group) in &self.groups {
+            assert_eq!(Model::of(&*log.group(*raft_index)), group.now());
         }
     }
 
@@ -282,8 +284,8 @@ impl Test {
     /// Compares the log with the model.
     fn check(&self) {
         self.check_inspected();
-        for (number, group) in &self.groups {
-            let log = self.log.as_ref().unwrap().group(*number);
+        for (raft_index, group) in &self.groups {
+            let log = self.log.as_ref().unwrap().group(*raft_index);
             let model = group.now();
             assert_eq!(Model::of(&*log), model);
             let state = log.state();
@@ -306,16 +308,16 @@ impl Test {
 /// Creates a blank entry, a barrier, or a batch of any kind. A batch may have a wrong position. Such a batch is invalid, and its records
 /// get no log index.
 fn next_entry(model: &Model, term: u64, kind: u8) -> Entry {
-    let number = model.last().map_or(model.first(), |last| last.raft_index + 1);
+    let raft_index = model.last().map_or(model.first(), |last| last.raft_index + 1);
     let (end, bytes) = (model.end(), usize::from(kind) * 4);
     match kind % 8 {
-        0 => blank(term, number),
-        1 | 2 => barrier(term, number),
-        3 if kind < 128 => commands(term, number, end.position + 2, 1, bytes),
-        3 => sessions(term, number, end.position + 2, bytes),
-        4 => sessions(term, number, end.position + 1, bytes),
-        5 => outcomes(term, number, end.position + 1, u32::from(kind % 5) + 1, bytes),
-        _ => commands(term, number, end.position + 1, u32::from(kind % 5) + 1, bytes),
+        0 => blank(term, raft_index),
+        1 | 2 => barrier(term, raft_index),
+        3 if kind < 128 => commands(term, raft_index, end.position + 2, 1, bytes),
+        3 => sessions(term, raft_index, end.position + 2, bytes),
+        4 => sessions(term, raft_index, end.position + 1, bytes),
+        5 => outcomes(term, raft_index, end.position + 1, u32::from(kind % 5) + 1, bytes),
+        _ => commands(term, raft_index, end.position + 1, u32::from(kind % 5) + 1, bytes),
     }
 }
 
@@ -323,11 +325,11 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn log_is_always_a_prefix_with_all_acknowledged_entries(acts in acts()) {
+    fn log_is_always_a_prefix_with_all_acknowledged_entries(actions in actions()) {
         let mut test = Test::new();
-        for (group, act) in &acts {
+        for (group, act) in &actions {
             test.act(u32::from(*group), act);
         }
-        test.act(0, &Act::Restart);
+        test.act(0, &Action::Restart);
     }
 }

@@ -1,3 +1,5 @@
+//! Reads entries from the cache and from disk, also during purges and truncations.
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ fn old_entries_come_from_the_disk_and_new_ones_from_memory() {
     let disk = MemoryDisk::new();
     let log = open_small(&disk);
     let group = log.group(0);
-    stretch(&*group, 100, 200);
+    append_batches(&*group, 100, 200);
     let reopened = open_small(&disk).group(0);
     assert_eq!(reopened.read_cached(99..101, usize::MAX), None, "the cache must be empty after opening");
     for group in [&group, &reopened] {
@@ -74,7 +76,7 @@ fn entry_damaged_on_disk_is_not_returned() {
     let disk = MemoryDisk::new();
     let log = open_small(&disk);
     let group = log.group(0);
-    stretch(&*group, 100, 200);
+    append_batches(&*group, 100, 200);
     let file = file(&disk, &segments(&disk)[0]);
     // An offset inside the payload of an early entry.
     let at = contents(&*file).windows(100).position(|bytes| bytes == [5; 100]).unwrap();
@@ -89,7 +91,7 @@ fn reader_gets_correct_entries_during_a_purge() {
     let disk = MemoryDisk::new();
     let log = open_small(&disk);
     let group = log.group(0);
-    stretch(&*group, 100, 200);
+    append_batches(&*group, 100, 200);
     let reading = std::thread::spawn({
         let group = group.clone();
         move || {
@@ -105,8 +107,8 @@ fn reader_gets_correct_entries_during_a_purge() {
             }
         }
     });
-    for number in 1..=95 {
-        group.purge(id(1, number)).unwrap();
+    for raft_index in 1..=95 {
+        group.purge(id(1, raft_index)).unwrap();
     }
     reading.join().unwrap();
 }
@@ -116,16 +118,16 @@ fn reader_does_not_mix_truncated_entries_with_their_replacements() {
     let disk = MemoryDisk::new();
     let options = Options { cache_bytes: 1000, ..options() };
     let group = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap().group(0);
-    stretch(&*group, 50, 100);
+    append_batches(&*group, 50, 100);
     let meanwhile = group.clone();
     disk.while_reading(move || {
         meanwhile.truncate_after(Some(id(1, 10))).unwrap();
-        meanwhile.append((11..60).map(|number| blank(2, number)).collect(), ignore()).unwrap();
+        meanwhile.append((11..60).map(|raft_index| blank(2, raft_index)).collect(), ignore()).unwrap();
     });
     // The log reads the first entries from the disk. During this read, the test replaces the later entries.
     let found = ids(&group.read(0..999, usize::MAX).unwrap());
     assert_eq!(group.state().last, Some(id(2, 59)), "the log must have been truncated during the read");
     let expected: Vec<_> =
-        (0..11).map(|number| (1, number)).chain((11..60).map(|number| (2, number))).collect();
+        (0..11).map(|raft_index| (1, raft_index)).chain((11..60).map(|raft_index| (2, raft_index))).collect();
     assert_eq!(found, expected);
 }

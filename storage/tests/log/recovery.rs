@@ -1,3 +1,5 @@
+//! Opens logs with torn, damaged, missing and foreign segments.
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,14 +21,14 @@ fn refusal(disk: &MemoryDisk) -> String {
 fn small_log(entries: u64) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let log = open(&disk);
-    stretch(&*log.group(0), entries, 10);
+    append_batches(&*log.group(0), entries, 10);
     disk.crash();
     disk
 }
 
-/// File offset of the frame with entry `number` in a [`small_log`].
-fn frame_of(number: u64) -> u64 {
-    512 * (number + 2)
+/// File offset of the frame with entry `raft_index` in a [`small_log`].
+fn frame_of(raft_index: u64) -> u64 {
+    512 * (raft_index + 2)
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn torn_tail_is_cut_at_every_byte_of_the_last_frame() {
 fn damage_that_was_refused_is_still_refused_after_a_power_loss() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
-    stretch(&*log.group(0), 5, 10);
+    append_batches(&*log.group(0), 5, 10);
     disk.kill();
     drop(log);
     // The disk has eight synced sectors. Damage the last of them, which contains entry 5.
@@ -123,19 +125,19 @@ fn flipped_bit_in_the_last_frame_of_a_log_that_was_closed_is_refused() {
 
 #[test]
 fn flipped_bit_before_acknowledged_data_is_refused() {
-    for number in 0..5 {
+    for raft_index in 0..5 {
         for byte in [0, 5, 8, 16, 24, 32, 40, 64, 80, 150] {
             let disk = small_log(5);
             let name = segments(&disk)[0].clone();
-            let at = frame_of(number);
+            let at = frame_of(raft_index);
             flip(&*file(&disk, &name), at + byte);
             let before = contents(&*file(&disk, &name));
             let text = refusal(&disk);
             assert!(text.contains(&name) && text.contains(&format!("at byte {at}")), "{text}");
-            let lost = match number {
+            let lost = match raft_index {
                 // No frame before entry 0 contains data of this group. So the reported loss begins with log index 1.
                 0 => "group 0 from log index 1 to 5 at least".to_owned(),
-                _ => format!("group 0 from log index {number} to 5 at least"),
+                _ => format!("group 0 from log index {raft_index} to 5 at least"),
             };
             assert!(text.contains(&lost), "{text}");
             assert!(text.contains("replace this replica"), "{text}");
@@ -146,7 +148,7 @@ fn flipped_bit_before_acknowledged_data_is_refused() {
 
 /// Creates a log with several segments. Returns the first segment and the offset of its last frame.
 fn sealed(disk: &MemoryDisk) -> (Arc<dyn DiskFile>, u64) {
-    stretch(&*open(disk).group(0), 100, 500);
+    append_batches(&*open(disk).group(0), 100, 500);
     let names = segments(disk);
     assert!(names.len() > 3, "{names:?}");
     let first = file(disk, &names[0]);
@@ -162,9 +164,9 @@ fn flipped_bit_in_a_sealed_segment_is_refused_when_it_is_read() {
     flip(&*first, last + 100);
     let group = open(&disk).group(0);
     let mut refused = 0;
-    for number in 0..=100 {
-        match group.read(number..number + 1, 1) {
-            Ok(entries) => assert_eq!(ids(&entries), [(1, number)]),
+    for raft_index in 0..=100 {
+        match group.read(raft_index..raft_index + 1, 1) {
+            Ok(entries) => assert_eq!(ids(&entries), [(1, raft_index)]),
             Err(error) => {
                 let text = error.to_string();
                 assert!(text.contains("0000000000000001.segment is damaged at byte"), "{text}");
@@ -229,8 +231,8 @@ fn frame_of_a_cut_tail_never_reappears() {
     let log = open(&disk);
     let group = log.group(0);
     // Write three frames without a sync. They are not acknowledged.
-    for number in [0, 1, 2] {
-        group.purge(id(1, number)).unwrap();
+    for raft_index in [0, 1, 2] {
+        group.purge(id(1, raft_index)).unwrap();
     }
     // The crash destroys the first frame. The other two frames survive.
     let mut asked = 0;
@@ -279,7 +281,7 @@ fn frame_after_a_lost_one_is_not_accepted_after_the_old_mark() {
 #[test]
 fn missing_segments_are_noticed() {
     let disk = MemoryDisk::new();
-    stretch(&*open(&disk).group(0), 100, 500);
+    append_batches(&*open(&disk).group(0), 100, 500);
     let names = segments(&disk);
     let middle = Path::new(DIR).join(&names[2]);
     let aside = Path::new(DIR).join("0000000000009999.segment");
@@ -314,7 +316,7 @@ fn segments_prepared_in_advance_are_used_and_none_is_left_over() {
     let options = Options { prepare: Prepare::Zeros, ..options() };
     let log = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap();
     disk.start_recording();
-    stretch(&*log.group(0), 100, 500);
+    append_batches(&*log.group(0), 100, 500);
     drop(log);
     let calls = disk.take_calls();
     let renamed = calls.iter().filter(|call| matches!(call, Call::Rename(..))).count();
@@ -329,7 +331,7 @@ fn segments_prepared_in_advance_are_used_and_none_is_left_over() {
 #[test]
 fn swapped_and_foreign_files_are_refused() {
     let disk = MemoryDisk::new();
-    stretch(&*open(&disk).group(0), 100, 500);
+    append_batches(&*open(&disk).group(0), 100, 500);
     let names = segments(&disk);
     let path = |at: usize| Path::new(DIR).join(&names[at]);
     let aside = Path::new("/data/aside");
@@ -339,7 +341,7 @@ fn swapped_and_foreign_files_are_refused() {
     assert!(refusal(&disk).contains("swapped"));
 
     let other = MemoryDisk::new();
-    stretch(&*open(&other).group(0), 100, 500);
+    append_batches(&*open(&other).group(0), 100, 500);
     let theirs = contents(&*file(&other, &names[1]));
     file(&other, &names[1]).write_at(0, &theirs).unwrap();
     file(&other, &names[0]).write_at(0, &contents(&*file(&small_log(1), &names[0]))).unwrap();
@@ -368,16 +370,16 @@ fn missing_log_is_not_created_again_if_there_must_be_one() {
 
 /// The log of group 0 begins with entry 5. A truncation removes all entries, and the log begins with entry 5 again. Then a purge of group 1
 /// removes the oldest segment. This segment contained the first version of entry 5.
-fn begun_anew(behind: u64) -> (MemoryDisk, Vec<Entry>) {
+fn emptied_and_refilled(behind: u64) -> (MemoryDisk, Vec<Entry>) {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let (group, other) = (log.group(0), log.group(1));
-    group.append((5..8).map(|number| blank(1, number)).collect(), ignore()).unwrap();
-    stretch(&*other, 40, 1000);
+    group.append((5..8).map(|raft_index| blank(1, raft_index)).collect(), ignore()).unwrap();
+    append_batches(&*other, 40, 1000);
     group.truncate_after(None).unwrap();
-    group.append((5..8).map(|number| blank(2, number)).collect(), ignore()).unwrap();
-    for number in 41..=40 + behind {
-        other.append(vec![commands(1, number, number, 1, 1000)], ignore()).unwrap();
+    group.append((5..8).map(|raft_index| blank(2, raft_index)).collect(), ignore()).unwrap();
+    for raft_index in 41..=40 + behind {
+        other.append(vec![commands(1, raft_index, raft_index, 1, 1000)], ignore()).unwrap();
     }
     other.purge(id(1, 40 + behind)).unwrap();
     other.append(vec![blank(1, 41 + behind)], ignore()).unwrap();
@@ -391,7 +393,7 @@ fn begun_anew(behind: u64) -> (MemoryDisk, Vec<Entry>) {
 fn emptied_log_that_begins_again_in_any_segment_can_be_opened() {
     // The second version of entry 5 is in the last segment, or in an earlier segment with a footer.
     for behind in [0, 40] {
-        let (disk, entries) = begun_anew(behind);
+        let (disk, entries) = emptied_and_refilled(behind);
         assert_eq!(ids(&entries), [(2, 5), (2, 6), (2, 7)]);
         assert_eq!(
             open(&disk).group(0).read(0..9, usize::MAX).unwrap(),

@@ -11,7 +11,7 @@ const FIRST: &str = "0000000000000001.segment";
 /// Creates a log with entries 0 to 5 in its first segment. Also returns the offsets of the frames.
 fn log() -> (MemoryDisk, Vec<usize>) {
     let disk = MemoryDisk::new();
-    stretch(&*open(&disk).group(0), 5, 100);
+    append_batches(&*open(&disk).group(0), 5, 100);
     let frames = frames(&contents(&*file(&disk, FIRST)));
     (disk, frames)
 }
@@ -49,7 +49,7 @@ fn an_unreadable_sector_with_possibly_acknowledged_data_is_reported_and_nothing_
 #[test]
 fn a_sealed_segment_with_an_unreadable_footer_is_read_completely() {
     let disk = MemoryDisk::new();
-    stretch(&*open(&disk).group(0), 100, 500);
+    append_batches(&*open(&disk).group(0), 100, 500);
     assert!(segments(&disk).len() > 3);
     let end = file(&disk, FIRST).len().unwrap() - 512;
     disk.make_unreadable(&Path::new(DIR).join(FIRST), end);

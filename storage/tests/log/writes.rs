@@ -1,3 +1,5 @@
+//! Appends, votes, truncations and purges, and the syncs that they need.
+
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
@@ -49,13 +51,13 @@ fn acknowledgement_comes_after_the_sync_also_with_the_writer_thread() {
     let log = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap();
     disk.start_recording();
     let (ended, ends) = mpsc::channel();
-    for number in 0..200 {
+    for raft_index in 0..200 {
         let (disk, ended) = (disk.clone(), ended.clone());
         let done = Box::new(move |result: std::io::Result<()>| {
-            disk.note(number.to_string());
+            disk.note(raft_index.to_string());
             ended.send(result).unwrap();
         });
-        log.group(0).append(vec![blank(1, number)], done).unwrap();
+        log.group(0).append(vec![blank(1, raft_index)], done).unwrap();
     }
     for _ in 0..200 {
         ends.recv().unwrap().unwrap();
@@ -67,9 +69,9 @@ fn acknowledgement_comes_after_the_sync_also_with_the_writer_thread() {
         match call {
             Call::Write { .. } => dirty = true,
             Call::Sync(_) => dirty = false,
-            Call::Note(number) => {
-                assert!(!dirty, "write {number} was acknowledged before it was synced");
-                assert_eq!(number, next.to_string());
+            Call::Note(raft_index) => {
+                assert!(!dirty, "write {raft_index} was acknowledged before it was synced");
+                assert_eq!(raft_index, next.to_string());
                 next += 1;
             }
             _ => {}
@@ -83,14 +85,14 @@ fn writes_that_arrive_during_a_sync_form_the_next_batch() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    let ends = Ends::default();
+    let ends = Completions::default();
     disk.start_recording();
     let (again, others) = (group.clone(), ends.clone());
     // The log calls this completion while its writer is busy. So the log queues the following writes, as it does during a sync.
     let done = Box::new(move |result: std::io::Result<()>| {
         result.unwrap();
-        for number in 1..=50 {
-            again.append(vec![blank(1, number)], others.of(number)).unwrap();
+        for raft_index in 1..=50 {
+            again.append(vec![blank(1, raft_index)], others.of(raft_index)).unwrap();
         }
         again.save_vote(vote(1), others.of(51)).unwrap();
     });
@@ -104,7 +106,7 @@ fn commit_points_and_purges_cost_no_sync() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 5, 10);
+    append_batches(&*group, 5, 10);
     disk.start_recording();
     group.save_committed(Some(id(1, 3))).unwrap();
     assert_eq!(letters(&disk), "", "a commit point alone must not be written");
@@ -121,7 +123,7 @@ fn votes_entries_and_commit_points_survive_a_crash_in_order() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let (a, b) = (log.group(0), log.group(7));
-    stretch(&*a, 3, 10);
+    append_batches(&*a, 3, 10);
     a.save_committed(Some(id(1, 2))).unwrap();
     b.append(vec![blank(4, 100)], ignore()).unwrap();
     b.save_vote(vote(5), ignore()).unwrap();
@@ -150,7 +152,7 @@ fn leader_assigns_log_indexes_and_follower_checks_them() {
     follower.append(entries.clone(), ignore()).unwrap();
     assert_eq!(follower.read(0..9, usize::MAX).unwrap(), entries);
 
-    let ends = Ends::default();
+    let ends = Completions::default();
     let mut wrong = commands(1, 5, 3, 1, 5);
     wrong.header.first_index = 8;
     let error = follower.append(vec![wrong], ends.of(0)).unwrap_err().to_string();
@@ -174,7 +176,7 @@ fn truncation_resets_the_numbering() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 4, 10);
+    append_batches(&*group, 4, 10);
     assert_eq!(group.state().last_index, 4);
     group.truncate_after(Some(id(1, 2))).unwrap();
     assert_eq!((group.state().last, group.state().last_index), (Some(id(1, 2)), 2));
@@ -192,7 +194,7 @@ fn purge_beyond_the_end_knows_the_numbering_only_if_installed() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let unknown = log.group(0);
-    stretch(&*unknown, 2, 10);
+    append_batches(&*unknown, 2, 10);
     unknown.purge(id(3, 50)).unwrap();
     assert_eq!((unknown.state().purged, unknown.state().last), (Some(id(3, 50)), Some(id(3, 50))));
     unknown.append(vec![blank(3, 51), barrier(3, 52)], ignore()).unwrap();
@@ -225,7 +227,7 @@ fn purged_segments_are_removed_without_losing_state() {
     quiet.save_vote(vote(8), ignore()).unwrap();
     quiet.purge(id(2, 30)).unwrap();
     quiet.save_committed(Some(id(2, 30))).unwrap();
-    stretch(&*busy, 200, 500);
+    append_batches(&*busy, 200, 500);
     let before = segments(&disk).len();
     assert!(before > 10, "{before} segments");
     disk.start_recording();
@@ -251,11 +253,11 @@ fn truncation_to_a_point_before_the_first_remaining_segments_head_works() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 30, 500);
+    append_batches(&*group, 30, 500);
     group.append(vec![blank(1, 31)], ignore()).unwrap();
     let before = segments(&disk).len();
     group.truncate_after(Some(id(1, 20))).unwrap();
-    group.append((21..80).map(|number| blank(2, number)).collect(), ignore()).unwrap();
+    group.append((21..80).map(|raft_index| blank(2, raft_index)).collect(), ignore()).unwrap();
     group.purge(id(2, 60)).unwrap();
     assert!(segments(&disk).len() < before, "{before} segments, then {:?}", segments(&disk));
     let (state, entries) = (group.state(), group.read(0..999, usize::MAX).unwrap());
@@ -270,7 +272,7 @@ fn entry_larger_than_a_segment_gets_its_own_segment() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     let group = log.group(0);
-    stretch(&*group, 2, 100_000);
+    append_batches(&*group, 2, 100_000);
     group.append(vec![commands(1, 3, 3, 1, 10)], ignore()).unwrap();
     let entries = group.read(0..9, usize::MAX).unwrap();
     disk.crash();

@@ -12,19 +12,19 @@ use lovebird_storage::{Disk, MemoryDisk};
 use super::support::*;
 
 /// Returns the survey of a node whose log has these `entries`. The node knows that the entries up to `committed` are committed.
-fn surveyed(node: u64, entries: Vec<Entry>, committed: u64) -> Survey {
+fn survey_of(node: u64, entries: Vec<Entry>, committed: u64) -> Survey {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let path = PathBuf::from(format!("/data/{node}"));
     let committed = entries.iter().map(Entry::id).find(|id| id.raft_index == committed);
-    leave(&disk, &path, node, entries, committed);
+    create_directory(&disk, &path, node, entries, committed);
     survey(&*disk, &path).unwrap()
 }
 
 #[test]
 fn log_with_the_highest_last_term_wins_and_then_the_longest_log() {
-    let short = surveyed(1, history(20), 10);
-    let long = surveyed(2, history(30), 10);
-    let late = surveyed(3, [history(19), vec![barrier(2, 20)]].concat(), 10);
+    let short = survey_of(1, history(20), 10);
+    let long = survey_of(2, history(30), 10);
+    let late = survey_of(3, [history(19), vec![barrier(2, 20)]].concat(), 10);
     let chosen = |surveys: &[&Survey]| {
         let surveys: Vec<Survey> = surveys.iter().map(|survey| (*survey).clone()).collect();
         let comparison = compare(&surveys).unwrap();
@@ -36,16 +36,16 @@ fn log_with_the_highest_last_term_wins_and_then_the_longest_log() {
     assert_eq!(chosen(&[&long, &short]), raft_id(2));
     assert_eq!(chosen(&[&long, &late]), raft_id(3), "a later term must win against a longer log");
     assert_eq!(chosen(&[&late, &short, &long]), raft_id(3));
-    let equal = surveyed(3, history(30), 10);
+    let equal = survey_of(3, history(30), 10);
     assert_eq!(chosen(&[&long, &equal]), raft_id(2));
     assert_eq!(chosen(&[&equal, &long]), raft_id(3), "the first of two equal logs must win");
 }
 
 #[test]
 fn single_survivor_of_three_may_lack_acknowledged_records() {
-    let comparison = compare(&[surveyed(2, history(30), 25)]).unwrap();
+    let comparison = compare(&[survey_of(2, history(30), 25)]).unwrap();
     assert!(!comparison.is_majority);
-    assert_eq!(comparison.voters_here, [raft_id(2)].into());
+    assert_eq!(comparison.voters_present, [raft_id(2)].into());
     assert_eq!(comparison.voters_missing, [raft_id(1), raft_id(3)].into());
     assert_eq!(comparison.lost_from(), Some(30));
     assert_eq!(comparison.in_doubt(), Some(25..=29));
@@ -59,7 +59,7 @@ fn single_survivor_of_three_may_lack_acknowledged_records() {
 
 #[test]
 fn surviving_majority_needs_no_rescue() {
-    let comparison = compare(&[surveyed(2, history(30), 29), surveyed(3, history(28), 10)]).unwrap();
+    let comparison = compare(&[survey_of(2, history(30), 29), survey_of(3, history(28), 10)]).unwrap();
     assert!(comparison.is_majority);
     assert_eq!(comparison.lost_from(), None);
     assert!(
@@ -67,16 +67,16 @@ fn surviving_majority_needs_no_rescue() {
         "{comparison}"
     );
     assert!(comparison.to_string().ends_with("Record 29 may never have been acknowledged, and is kept"));
-    let everybody = [1, 2, 3].map(|node| surveyed(node, history(30), 29));
+    let everybody = [1, 2, 3].map(|node| survey_of(node, history(30), 29));
     assert!(compare(&everybody).unwrap().to_string().contains("is needed: start them. The log of"));
-    let all = compare(&[surveyed(2, history(30), 30), surveyed(3, history(28), 10)]).unwrap();
+    let all = compare(&[survey_of(2, history(30), 30), survey_of(3, history(28), 10)]).unwrap();
     assert_eq!(all.in_doubt(), None);
     assert!(all.to_string().ends_with("All of its records were committed"), "{all}");
 }
 
 #[test]
 fn records_that_any_survivor_knows_as_committed_are_not_in_doubt() {
-    let comparison = compare(&[surveyed(2, history(30), 5), surveyed(3, history(28), 27)]).unwrap();
+    let comparison = compare(&[survey_of(2, history(30), 5), survey_of(3, history(28), 27)]).unwrap();
     assert_eq!((comparison.node, comparison.in_doubt()), (raft_id(2), Some(27..=29)));
 }
 
@@ -85,12 +85,12 @@ fn learners_do_not_count_for_a_majority() {
     let voters = |voters: &[u64], learners: &[u64]| {
         let mut entries = history(20);
         entries.push(membership(1, 21, &members(voters, learners)));
-        [surveyed(2, entries.clone(), 5), surveyed(3, entries, 5)]
+        [survey_of(2, entries.clone(), 5), survey_of(3, entries, 5)]
     };
     assert!(compare(&voters(&[2, 3, 4], &[1])).unwrap().is_majority);
     let comparison = compare(&voters(&[1, 3, 4], &[2])).unwrap();
     assert!(!comparison.is_majority);
-    assert_eq!(comparison.voters_here, [raft_id(3)].into());
+    assert_eq!(comparison.voters_present, [raft_id(3)].into());
     assert!(
         !compare(&voters(&[1, 2, 3, 4], &[])).unwrap().is_majority,
         "two of four voters are not a majority"
@@ -105,7 +105,7 @@ fn a_joint_configuration_needs_a_majority_of_both_sets() {
         let voters = vec![[1, 2, 3].map(raft_id).into(), second];
         let mut entries = history(20);
         entries.push(membership(1, 21, &Membership { voters, ..all }));
-        [surveyed(2, entries.clone(), 5), surveyed(3, entries, 5)]
+        [survey_of(2, entries.clone(), 5), survey_of(3, entries, 5)]
     };
     assert!(!compare(&joint(&[3, 4, 5])).unwrap().is_majority);
     assert!(compare(&joint(&[2, 3, 4])).unwrap().is_majority);
@@ -113,16 +113,16 @@ fn a_joint_configuration_needs_a_majority_of_both_sets() {
 
 #[test]
 fn another_incarnation_of_a_voter_does_not_count() {
-    let mut other = surveyed(3, history(30), 5);
+    let mut other = survey_of(3, history(30), 5);
     other.identity.id.incarnation += 1;
-    assert!(!compare(&[surveyed(2, history(30), 5), other]).unwrap().is_majority);
+    assert!(!compare(&[survey_of(2, history(30), 5), other]).unwrap().is_majority);
 }
 
 #[test]
 fn damaged_directory_is_neither_chosen_nor_counted() {
-    let mut damaged = surveyed(3, history(30), 19);
+    let mut damaged = survey_of(3, history(30), 19);
     damaged.problems.push("it is damaged".to_owned());
-    let comparison = compare(&[damaged.clone(), surveyed(2, history(20), 5)]).unwrap();
+    let comparison = compare(&[damaged.clone(), survey_of(2, history(20), 5)]).unwrap();
     assert_eq!((comparison.chosen, comparison.node), (1, raft_id(2)));
     assert_eq!(comparison.in_doubt(), Some(5..=19), "the commit points of a damaged directory may be wrong");
     assert_eq!(comparison.voters_missing, [raft_id(1), raft_id(3)].into());
@@ -132,14 +132,14 @@ fn damaged_directory_is_neither_chosen_nor_counted() {
 
 #[test]
 fn unknown_membership_gives_no_majority() {
-    let mut found = surveyed(2, history(20), 5);
+    let mut found = survey_of(2, history(20), 5);
     found.membership = Membership::default();
     assert!(!compare(&[found]).unwrap().is_majority);
 }
 
 #[test]
 fn directories_that_do_not_belong_together_are_not_compared() {
-    let (one, other) = (surveyed(2, history(20), 5), surveyed(3, history(20), 5));
+    let (one, other) = (survey_of(2, history(20), 5), survey_of(3, history(20), 5));
     let mut cluster = other.clone();
     cluster.identity.cluster = ClusterId(7);
     let mut model = other.clone();

@@ -13,7 +13,7 @@ use lovebird_storage::disk::Fault;
 use lovebird_storage::rescue::{Import, import, rescue, survey};
 use lovebird_storage::{DataDirectory, Disk, Expected, MemoryDisk, Origin};
 
-use super::imports::{exported, is_imported, wanted};
+use super::imports::{assert_imported, exported, import_options};
 use super::support::*;
 
 const PATH: &str = "/data";
@@ -38,11 +38,12 @@ const SEEDS: u64 = 12;
 /// Functions that create directories for a rescue. The first directory has only a log. The second one also has a snapshot that is more
 /// recent than the log.
 fn survivors() -> [fn(&Arc<dyn Disk>); 2] {
-    let plain = |disk: &Arc<dyn Disk>| leave(disk, Path::new(PATH), 2, history(20), Some(id(1, 15)));
+    let plain =
+        |disk: &Arc<dyn Disk>| create_directory(disk, Path::new(PATH), 2, history(20), Some(id(1, 15)));
     let behind = |disk: &Arc<dyn Disk>| {
-        leave(disk, Path::new("/whole"), 1, [history(9), vec![barrier(1, 10)]].concat(), None);
+        create_directory(disk, Path::new("/whole"), 1, [history(9), vec![barrier(1, 10)]].concat(), None);
         let meta = meta_at(&*log(disk, Path::new("/whole")), 10, &members(&[1, 2, 3], &[]));
-        leave(disk, Path::new(PATH), 2, history(6), None);
+        create_directory(disk, Path::new(PATH), 2, history(6), None);
         take_snapshot(disk, Path::new(PATH), &meta);
     };
     [plain, behind]
@@ -50,54 +51,54 @@ fn survivors() -> [fn(&Arc<dyn Disk>); 2] {
 
 /// The state of a directory after an interrupted rescue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Found {
+enum RescueState {
     Old,
     Unfinished,
     Rescued,
 }
 
 /// Returns the state of the directory. Fails if the directory has parts of two states.
-fn found(disk: &Arc<dyn Disk>, cluster: ClusterId) -> Found {
+fn rescue_state(disk: &Arc<dyn Disk>, cluster: ClusterId) -> RescueState {
     let path = Path::new(PATH);
     let said = survey(&**disk, path).unwrap();
-    assert!(said.is_sound(), "{:?}", said.problems);
+    assert!(said.is_usable(), "{:?}", said.problems);
     match identity(disk, path, 2) {
         Ok(identity) if identity.cluster == old() => {
             assert_eq!((said.membership, said.unfinished), (members(&[1, 2, 3], &[]), None));
             assert_eq!(said.vote.unwrap().node, raft_id(1));
-            Found::Old
+            RescueState::Old
         }
         Ok(identity) => {
             assert_eq!(identity.cluster, cluster);
-            assert_eq!((said.membership, said.unfinished), (alone(2), None));
+            assert_eq!((said.membership, said.unfinished), (single_member(2), None));
             assert_eq!((said.vote.unwrap().node, said.membership_at), (raft_id(2), said.last));
-            Found::Rescued
+            RescueState::Rescued
         }
         Err(refused) => {
             assert!(refused.contains("run the rescue again"), "{refused}");
             assert_eq!(said.unfinished, Some(cluster));
-            Found::Unfinished
+            RescueState::Unfinished
         }
     }
 }
 
 /// Runs the rescue again with another cluster id. After the rescue has succeeded, simulates a power failure.
-fn finish(memory: &MemoryDisk, disk: &Arc<dyn Disk>, before: Found, first: ClusterId) {
+fn finish(memory: &MemoryDisk, disk: &Arc<dyn Disk>, before: RescueState, first: ClusterId) {
     let path = Path::new(PATH);
     let other = ClusterId(0xabc);
     let records = survey(&**disk, path).unwrap().last_index;
     let rescued = rescue(Arc::new(memory.mount()), path, other).unwrap();
     memory.crash();
-    let cluster = if before == Found::Unfinished { first } else { other };
+    let cluster = if before == RescueState::Unfinished { first } else { other };
     assert_eq!(rescued.identity.cluster, cluster, "the rescue must continue with the first id");
-    assert_eq!(found(disk, cluster), Found::Rescued);
+    assert_eq!(rescue_state(disk, cluster), RescueState::Rescued);
     assert_eq!(last_entry(disk, path).id(), rescued.entry);
     assert_eq!(survey(&**disk, path).unwrap().last_index, records, "the number of records must not change");
 }
 
 #[test]
 fn rescue_survives_a_loss_of_power_at_any_call() {
-    let mut ends = BTreeMap::<Found, u64>::new();
+    let mut ends = BTreeMap::<RescueState, u64>::new();
     for prepare in survivors() {
         for seed in 0..SEEDS {
             for nth in 1.. {
@@ -109,17 +110,17 @@ fn rescue_survives_a_loss_of_power_at_any_call() {
                 if result.is_ok() {
                     // The rescue finished before the `nth` call, so nothing was interrupted.
                     memory.crash();
-                    assert_eq!(found(&disk, NEW), Found::Rescued);
+                    assert_eq!(rescue_state(&disk, NEW), RescueState::Rescued);
                     break;
                 }
-                let end = found(&disk, NEW);
+                let end = rescue_state(&disk, NEW);
                 *ends.entry(end).or_default() += 1;
                 finish(&memory, &disk, end, NEW);
             }
         }
     }
     // Check that the interruptions have produced each state often enough. Otherwise the test would prove nothing.
-    for end in [Found::Old, Found::Unfinished, Found::Rescued] {
+    for end in [RescueState::Old, RescueState::Unfinished, RescueState::Rescued] {
         assert!(ends.get(&end).is_some_and(|count| *count > 10), "{ends:?}");
     }
 }
@@ -137,10 +138,10 @@ fn rescue_survives_a_failure_or_a_kill_at_any_call() {
             let result = rescue(Arc::new(memory.mount()), Path::new(PATH), NEW);
             let has_failed = memory.pending_failures() == 0;
             memory.kill();
-            let end = found(&disk, NEW);
+            let end = rescue_state(&disk, NEW);
             if !has_failed {
                 result.unwrap();
-                assert_eq!(end, Found::Rescued);
+                assert_eq!(end, RescueState::Rescued);
                 break;
             }
             finish(&memory, &disk, end, NEW);
@@ -150,37 +151,37 @@ fn rescue_survives_a_failure_or_a_kill_at_any_call() {
 
 /// The state after an interrupted import: there is no data directory, nodes refuse the directory, or the directory is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Left {
+enum ImportState {
     Nothing,
     Unfinished,
     Imported,
 }
 
-fn left(disk: &Arc<dyn Disk>, meta: &SnapshotMeta, import: &Import) -> Left {
+fn import_state(disk: &Arc<dyn Disk>, meta: &SnapshotMeta, import: &Import) -> ImportState {
     let path = Path::new(PATH);
     let expected = Expected {
         cluster_name: "hawks".to_owned(),
         node: 9,
-        origin: Origin::Found,
+        origin: Origin::RescueState,
         model: Model::StateMachine,
     };
     match DataDirectory::open(disk.clone(), path, &expected, 1).map_err(|error| error.to_string()) {
         Ok(directory) => {
             drop(directory);
-            is_imported(disk, path, meta, import);
-            Left::Imported
+            assert_imported(disk, path, meta, import);
+            ImportState::Imported
         }
-        Err(refused) if refused.contains("nothing says which cluster") => Left::Nothing,
+        Err(refused) if refused.contains("nothing says which cluster") => ImportState::Nothing,
         Err(refused) => {
             assert!(refused.contains("run the import again"), "{refused}");
-            Left::Unfinished
+            ImportState::Unfinished
         }
     }
 }
 
 #[test]
 fn import_survives_a_loss_of_power_at_any_call() {
-    let mut ends = BTreeMap::<Left, u64>::new();
+    let mut ends = BTreeMap::<ImportState, u64>::new();
     for seed in 0..SEEDS {
         for nth in 1.. {
             let memory = MemoryDisk::new();
@@ -193,26 +194,26 @@ fn import_survives_a_loss_of_power_at_any_call() {
                 let machine = Arc::new(memory.mount());
                 import(&*machine, &file, machine.clone(), Path::new(PATH), import_)
             };
-            if attempt(&wanted()).is_ok() {
+            if attempt(&import_options()).is_ok() {
                 // The import finished before the `nth` call, so nothing was interrupted.
                 memory.crash();
-                assert_eq!(left(&disk, &meta, &wanted()), Left::Imported);
+                assert_eq!(import_state(&disk, &meta, &import_options()), ImportState::Imported);
                 break;
             }
-            let end = left(&disk, &meta, &wanted());
+            let end = import_state(&disk, &meta, &import_options());
             *ends.entry(end).or_default() += 1;
-            if end == Left::Imported {
+            if end == ImportState::Imported {
                 continue;
             }
             // The second import uses other ids, because each import needs new random ids.
-            let again = Import { cluster: ClusterId(0xabc), incarnation: 0x98, ..wanted() };
+            let again = Import { cluster: ClusterId(0xabc), incarnation: 0x98, ..import_options() };
             attempt(&again).unwrap();
             memory.crash();
-            is_imported(&disk, Path::new(PATH), &meta, &again);
+            assert_imported(&disk, Path::new(PATH), &meta, &again);
         }
     }
     // Check that the interruptions have produced each state often enough. Otherwise the test would prove nothing.
-    for end in [Left::Nothing, Left::Unfinished, Left::Imported] {
+    for end in [ImportState::Nothing, ImportState::Unfinished, ImportState::Imported] {
         assert!(ends.get(&end).is_some_and(|count| *count > 5), "{ends:?}");
     }
 }

@@ -11,7 +11,7 @@ use lovebird_core::ports::snapshot_store::SnapshotMeta;
 use lovebird_core::service::Model;
 use lovebird_storage::disk::Fault;
 use lovebird_storage::log::IfMissing;
-use lovebird_storage::rescue::{Import, Imported, RescueError, import, survey};
+use lovebird_storage::rescue::{Import, ImportReport, RescueError, import, survey};
 use lovebird_storage::{
     DataDirectory, Disk, Expected, MemoryDisk, Origin, ReadOnlyDisk, RealDisk, SnapshotDirectory,
     SnapshotOptions,
@@ -19,7 +19,7 @@ use lovebird_storage::{
 
 use super::support::*;
 
-pub fn wanted() -> Import {
+pub fn import_options() -> Import {
     Import {
         cluster: NEW,
         cluster_name: "hawks".to_owned(),
@@ -32,23 +32,23 @@ pub fn wanted() -> Import {
 
 /// Writes an exported snapshot of node 2, taken at entry 40. Returns its path and its metadata.
 pub fn exported(disk: &Arc<dyn Disk>) -> (PathBuf, SnapshotMeta) {
-    leave(disk, Path::new("/old"), 2, history(60), None);
+    create_directory(disk, Path::new("/old"), 2, history(60), None);
     export(disk, 40)
 }
 
-/// Takes and exports a snapshot at entry `number`.
-fn export(disk: &Arc<dyn Disk>, number: u64) -> (PathBuf, SnapshotMeta) {
+/// Takes and exports a snapshot at entry `raft_index`.
+fn export(disk: &Arc<dyn Disk>, raft_index: u64) -> (PathBuf, SnapshotMeta) {
     let path = Path::new("/old");
-    let meta = meta_at(&*log(disk, path), number, &members(&[1, 2, 3], &[4]));
+    let meta = meta_at(&*log(disk, path), raft_index, &members(&[1, 2, 3], &[4]));
     let meta = SnapshotMeta { sessions_bytes: 4, ..meta };
     let bytes = take_snapshot(disk, path, &meta).read_raw(0, usize::MAX).unwrap();
-    let file = PathBuf::from(format!("/exported-{number}"));
+    let file = PathBuf::from(format!("/exported-{raft_index}"));
     disk.create(&file).unwrap().write_at(0, &bytes).unwrap();
     (file, meta)
 }
 
 /// Checks that the directory is the correct result of an import.
-pub fn is_imported(disk: &Arc<dyn Disk>, path: &Path, old: &SnapshotMeta, import: &Import) {
+pub fn assert_imported(disk: &Arc<dyn Disk>, path: &Path, old: &SnapshotMeta, import: &Import) {
     let origin = Origin::Initial(BTreeSet::from([9]));
     let expected = Expected { cluster_name: "hawks".to_owned(), node: 9, origin, model: Model::StateMachine };
     let directory = DataDirectory::open(disk.clone(), path, &expected, 1).unwrap();
@@ -86,7 +86,7 @@ pub fn is_imported(disk: &Arc<dyn Disk>, path: &Path, old: &SnapshotMeta, import
     assert_eq!(state.vote, Some(vote), "the vote must prevent elections in earlier terms");
     drop(log);
     let found = survey(&**disk, path).unwrap();
-    assert!(found.is_sound(), "{:?}", found.problems);
+    assert!(found.is_usable(), "{:?}", found.problems);
     assert_eq!((found.last, found.membership), (end, membership));
 }
 
@@ -94,11 +94,11 @@ pub fn is_imported(disk: &Arc<dyn Disk>, path: &Path, old: &SnapshotMeta, import
 fn snapshot_can_start_a_new_cluster() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let (file, meta) = exported(&disk);
-    let imported = import(&*disk, &file, disk.clone(), Path::new("/new"), &wanted()).unwrap();
-    let Imported { identity, last_index, time, entry, was } = imported;
+    let imported = import(&*disk, &file, disk.clone(), Path::new("/new"), &import_options()).unwrap();
+    let ImportReport { identity, last_index, time, entry, old_cluster } = imported;
     assert_eq!((identity.cluster, last_index, time, entry), (NEW, 39, TIME + 40, id(1, 40)));
-    assert_eq!(was, (old(), members(&[1, 2, 3], &[4])));
-    is_imported(&disk, Path::new("/new"), &meta, &wanted());
+    assert_eq!(old_cluster, (old(), members(&[1, 2, 3], &[4])));
+    assert_imported(&disk, Path::new("/new"), &meta, &import_options());
 }
 
 #[test]
@@ -113,8 +113,8 @@ fn read_only_file_can_be_imported() {
     permissions.set_readonly(true);
     std::fs::set_permissions(&file, permissions).unwrap();
     let (real, path): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), temp.path().join("deep/data"));
-    import(&ReadOnlyDisk, &file, real.clone(), &path, &wanted()).unwrap();
-    is_imported(&real, &path, &meta, &wanted());
+    import(&ReadOnlyDisk, &file, real.clone(), &path, &import_options()).unwrap();
+    assert_imported(&real, &path, &meta, &import_options());
 }
 
 fn contents(disk: &Arc<dyn Disk>, path: &Path) -> Vec<u8> {
@@ -142,7 +142,7 @@ fn damaged_file_is_refused_and_nothing_is_created() {
     let broken = Path::new("/broken");
     for (bytes, words) in cases {
         disk.create(broken).unwrap().write_at(0, &bytes).unwrap();
-        let error = import(&*disk, broken, disk.clone(), Path::new("/new"), &wanted()).unwrap_err();
+        let error = import(&*disk, broken, disk.clone(), Path::new("/new"), &import_options()).unwrap_err();
         let RescueError::Snapshot(inner) = &error else { panic!("{error}") };
         // If the damaged byte is in the version, the error is `Unsupported`, not `InvalidData`.
         assert!(matches!(inner.kind(), ErrorKind::InvalidData | ErrorKind::Unsupported), "{error}");
@@ -160,7 +160,8 @@ fn used_directory_is_refused_and_not_changed() {
     let path = Path::new("/new");
     disk.create_dir(path).unwrap();
     disk.create(&path.join("thesis.tex")).unwrap();
-    let refused = |path: &Path| import(&*disk, &file, disk.clone(), path, &wanted()).unwrap_err().to_string();
+    let refused =
+        |path: &Path| import(&*disk, &file, disk.clone(), path, &import_options()).unwrap_err().to_string();
     assert!(refused(path).contains("is not empty and is no data directory"), "{}", refused(path));
     assert_eq!(disk.list(path).unwrap(), ["thesis.tex"]);
     let before = survey(&*disk, Path::new("/old")).unwrap();
@@ -174,10 +175,10 @@ fn invalid_import_is_refused_before_anything_is_created() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let (file, _) = exported(&disk);
     for (import_, words) in [
-        (Import { cluster: old(), ..wanted() }, "must not have the old one's id"),
-        (Import { node: 0, ..wanted() }, "at least 1"),
-        (Import { address: String::new(), ..wanted() }, "no address"),
-        (Import { cluster_name: "two\nlines".to_owned(), ..wanted() }, "control characters"),
+        (Import { cluster: old(), ..import_options() }, "must not have the old one's id"),
+        (Import { node: 0, ..import_options() }, "at least 1"),
+        (Import { address: String::new(), ..import_options() }, "no address"),
+        (Import { cluster_name: "two\nlines".to_owned(), ..import_options() }, "control characters"),
     ] {
         let error = import(&*disk, &file, disk.clone(), Path::new("/new"), &import_).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
@@ -197,13 +198,13 @@ fn unfinished_import_cannot_be_used() {
     let (file, meta) = exported(&disk);
     let path = Path::new("/new");
     fail(&memory, path);
-    let error = import(&*disk, &file, disk.clone(), path, &wanted()).unwrap_err();
+    let error = import(&*disk, &file, disk.clone(), path, &import_options()).unwrap_err();
     assert!(matches!(error, RescueError::Disk(_)), "{error}");
     let error = survey(&*disk, path).unwrap_err().to_string();
     assert!(error.contains("run the import again, or delete the directory"), "{error}");
     DataDirectory::remove(&*disk, path).unwrap();
-    import(&*disk, &file, disk.clone(), path, &wanted()).unwrap();
-    is_imported(&disk, path, &meta, &wanted());
+    import(&*disk, &file, disk.clone(), path, &import_options()).unwrap();
+    assert_imported(&disk, path, &meta, &import_options());
 }
 
 #[test]
@@ -216,10 +217,10 @@ fn repeated_import_contains_nothing_from_an_unfinished_one() {
     let path = Path::new("/new");
     // The import writes the identity file twice, and the second write finishes the import. Make this second write fail.
     memory.fail_within(&path.join("identity.new"), Fault::Rename, 2, ErrorKind::Other);
-    import(&*disk, &later, disk.clone(), path, &wanted()).unwrap_err();
+    import(&*disk, &later, disk.clone(), path, &import_options()).unwrap_err();
     assert_ne!(disk.list(&path.join("snapshots/group-0")).unwrap(), [""; 0]);
     assert_ne!(disk.list(&path.join("log")).unwrap(), [""; 0]);
-    let again = Import { cluster: ClusterId(5), incarnation: 0x98, ..wanted() };
+    let again = Import { cluster: ClusterId(5), incarnation: 0x98, ..import_options() };
     import(&*disk, &earlier, disk.clone(), path, &again).unwrap();
-    is_imported(&disk, path, &meta, &again);
+    assert_imported(&disk, path, &meta, &again);
 }

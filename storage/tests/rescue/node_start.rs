@@ -22,18 +22,18 @@ use lovebird_storage::{
 use super::support::*;
 
 /// The log index, the random number and the value of every command.
-type Drawn = Vec<(u64, u64, u64)>;
+type DrawHistory = Vec<(u64, u64, u64)>;
 
 /// A state machine that stores every command with its log index and random number.
 #[derive(Default)]
-struct Draws(Drawn);
+struct RandomMachine(DrawHistory);
 
-impl StateMachine for Draws {
+impl StateMachine for RandomMachine {
     type Command = u64;
     type Reply = u64;
     type Query = ();
-    type Answer = Drawn;
-    type Snapshot = Drawn;
+    type Answer = DrawHistory;
+    type Snapshot = DrawHistory;
 
     fn apply(&mut self, context: &Context, command: u64) -> u64 {
         let drawn = context.random().next_u64();
@@ -41,30 +41,30 @@ impl StateMachine for Draws {
         drawn
     }
 
-    fn query(&self, _: &Context, (): ()) -> Drawn {
+    fn query(&self, _: &Context, (): ()) -> DrawHistory {
         self.0.clone()
     }
 
-    fn snapshot(&self) -> Drawn {
+    fn snapshot(&self) -> DrawHistory {
         self.0.clone()
     }
 
-    fn restore(&mut self, snapshot: Drawn) {
+    fn restore(&mut self, snapshot: DrawHistory) {
         self.0 = snapshot;
     }
 }
 
 /// A network without other nodes. The test fails if the node tries to connect to another node.
-struct Nobody;
+struct NoNetwork;
 
-impl Transport for Nobody {
+impl Transport for NoNetwork {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
         panic!("a single node must not connect to {address}");
     }
 }
 
 /// Starts a node on the directory in the usual way.
-async fn start(path: &Path, expected: &Expected) -> Node<Draws> {
+async fn start(path: &Path, expected: &Expected) -> Node<RandomMachine> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let mut directory = DataDirectory::open(disk.clone(), path, expected, 0xbad).unwrap();
     assert_eq!(directory.missing_log(), IfMissing::Refuse);
@@ -81,7 +81,7 @@ async fn start(path: &Path, expected: &Expected) -> Node<Draws> {
         log: log.group(0),
         snapshots,
         metadata: Arc::new(directory.metadata()),
-        transport: Arc::new(Nobody),
+        transport: Arc::new(NoNetwork),
         guard: Box::new((log, directory)),
     };
     let options = Options {
@@ -91,12 +91,12 @@ async fn start(path: &Path, expected: &Expected) -> Node<Draws> {
         election: Duration::from_millis(100),
         ..Options::default()
     };
-    let node = Node::open(Draws::default(), parts, options).await.unwrap();
+    let node = Node::open(RandomMachine::default(), parts, options).await.unwrap();
     node.join().await.unwrap();
     node
 }
 
-async fn state(node: &Node<Draws>) -> Drawn {
+async fn state(node: &Node<RandomMachine>) -> DrawHistory {
     node.client().query((), Read::Linearizable).await.unwrap().answer
 }
 
@@ -104,10 +104,10 @@ fn drawn(cluster: ClusterId, index: u64) -> u64 {
     Context::new(cluster, index, 1, Duration::ZERO).random().next_u64()
 }
 
-/// Waits until `is_so` returns `true`. Fails if this takes too long.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Waits until `condition` returns `true`. Fails if this takes too long.
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..1000 {
-        if is_so() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -126,14 +126,14 @@ async fn rescued_node_elects_itself_and_its_state_machine_draws_the_same_numbers
     };
     let mut entries = history(8);
     entries.extend([membership(1, 9, &joint), command(1, 10, 8)]);
-    leave(&disk, &path, 2, entries, Some(id(1, 5)));
+    create_directory(&disk, &path, 2, entries, Some(id(1, 5)));
     rescue(disk.clone(), &path, NEW).unwrap();
 
     let expected = Expected { origin: Origin::Found, ..expected(2) };
     let node = start(&path, &expected).await;
     let numbers = [2, 3, 4, 5, 6, 7, 8, 10];
-    let mut all: Drawn =
-        (1..).zip(numbers).map(|(index, number)| (index, drawn(old(), index), number * 10)).collect();
+    let mut all: DrawHistory =
+        (1..).zip(numbers).map(|(index, raft_index)| (index, drawn(old(), index), raft_index * 10)).collect();
     assert_eq!(state(&node).await, all, "all records must be kept with the same context, committed or not");
     for value in [1000, 2000] {
         let committed = node.client().propose(value).await.unwrap();
@@ -157,7 +157,7 @@ async fn rescued_node_elects_itself_and_its_state_machine_draws_the_same_numbers
 async fn imported_node_continues_with_its_state_sessions_and_log_indexes() {
     let temp = tempfile::tempdir().unwrap();
     let (disk, old_path): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), temp.path().join("old"));
-    leave(&disk, &old_path, 2, history(5), Some(id(1, 5)));
+    create_directory(&disk, &old_path, 2, history(5), Some(id(1, 5)));
     rescue(disk.clone(), &old_path, NEW).unwrap();
     let node = start(&old_path, &Expected { origin: Origin::Found, ..expected(2) }).await;
     let client = node.client();
@@ -173,7 +173,7 @@ async fn imported_node_continues_with_its_state_sessions_and_log_indexes() {
     let snapshots = old_path.join("snapshots/group-0");
     let newest = snapshots.join(disk.list(&snapshots).unwrap().pop().unwrap());
     let path = temp.path().join("new");
-    let wanted = Import {
+    let import_options = Import {
         cluster: ClusterId(5),
         cluster_name: "hawks".to_owned(),
         node: 9,
@@ -181,7 +181,7 @@ async fn imported_node_continues_with_its_state_sessions_and_log_indexes() {
         address: address(9),
         model: Model::StateMachine,
     };
-    let imported = import(&*disk, &newest, disk.clone(), &path, &wanted).unwrap();
+    let imported = import(&*disk, &newest, disk.clone(), &path, &import_options).unwrap();
     assert!(imported.last_index > first.index);
 
     let origin = Origin::Initial([9].into());

@@ -52,7 +52,7 @@ pub fn members(voters: &[u64], learners: &[u64]) -> Membership {
     }
 }
 
-pub fn alone(node: u64) -> Membership {
+pub fn single_member(node: u64) -> Membership {
     Membership {
         voters: vec![BTreeSet::from([raft_id(node)])],
         members: BTreeMap::from([(raft_id(node), address(node))]),
@@ -69,31 +69,31 @@ fn token(term: u64) -> Token {
     Token { node: 1, incarnation: raft_id(1).incarnation, counter: term }
 }
 
-fn placed(mut entry: Entry, term: u64, number: u64) -> Entry {
-    (entry.header.term, entry.header.raft_index) = (term, number);
+fn with_id(mut entry: Entry, term: u64, raft_index: u64) -> Entry {
+    (entry.header.term, entry.header.raft_index) = (term, raft_index);
     entry
 }
 
-pub fn membership(term: u64, number: u64, membership: &Membership) -> Entry {
+pub fn membership(term: u64, raft_index: u64, membership: &Membership) -> Entry {
     let mut entry = Entry::new(EntryKind::Membership, Bincode::encode(membership).unwrap().into());
     entry.header.codec = Bincode::ID;
-    placed(entry, term, number)
+    with_id(entry, term, raft_index)
 }
 
-pub fn barrier(term: u64, number: u64) -> Entry {
-    let mut entry = placed(Entry::new(EntryKind::Barrier, Bytes::new()), term, number);
-    (entry.header.time, entry.header.fence.token) = (TIME + number, token(term));
+pub fn barrier(term: u64, raft_index: u64) -> Entry {
+    let mut entry = with_id(Entry::new(EntryKind::Barrier, Bytes::new()), term, raft_index);
+    (entry.header.time, entry.header.fence.token) = (TIME + raft_index, token(term));
     entry
 }
 
 /// Creates an entry with one command. `position` is the entry's position after the barrier of `term`. The value of the command is ten times
 /// the raft index of the entry.
-pub fn command(term: u64, number: u64, position: u64) -> Entry {
+pub fn command(term: u64, raft_index: u64, position: u64) -> Entry {
     let mut batch = BytesMut::new();
-    push_record(&mut batch, Number::NONE, &Bincode::encode(&(number * 10)).unwrap());
-    let mut entry = placed(Entry::new(EntryKind::Commands, batch.freeze()), term, number);
+    push_record(&mut batch, Number::NONE, &Bincode::encode(&(raft_index * 10)).unwrap());
+    let mut entry = with_id(Entry::new(EntryKind::Commands, batch.freeze()), term, raft_index);
     (entry.header.codec, entry.header.record_count) = (Bincode::ID, 1);
-    (entry.header.time, entry.header.fence) = (TIME + number, Fence { token: token(term), position });
+    (entry.header.time, entry.header.fence) = (TIME + raft_index, Fence { token: token(term), position });
     entry
 }
 
@@ -101,7 +101,7 @@ pub fn command(term: u64, number: u64, position: u64) -> Entry {
 /// term 1.
 pub fn history(last: u64) -> Vec<Entry> {
     let beginning = [membership(1, 0, &members(&[1, 2, 3], &[])), barrier(1, 1)];
-    beginning.into_iter().chain((2..=last).map(|number| command(1, number, number - 1))).collect()
+    beginning.into_iter().chain((2..=last).map(|raft_index| command(1, raft_index, raft_index - 1))).collect()
 }
 
 /// Options with small segments, so that a few entries already need several segments.
@@ -121,7 +121,13 @@ pub fn durable() -> Completion {
 
 /// Creates the directory of a node that has started once. The node has appended `entries` one by one. In the term of the first entry, it
 /// has voted for node 1. `committed` is its commit index.
-pub fn leave(disk: &Arc<dyn Disk>, path: &Path, node: u64, entries: Vec<Entry>, committed: Option<EntryId>) {
+pub fn create_directory(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    node: u64,
+    entries: Vec<Entry>,
+    committed: Option<EntryId>,
+) {
     let mut directory =
         DataDirectory::open(disk.clone(), path, &expected(node), raft_id(node).incarnation).unwrap();
     let log = Log::open(disk.clone(), &path.join("log"), &options(IfMissing::Create)).unwrap().group(0);
@@ -156,14 +162,14 @@ pub fn identity(disk: &Arc<dyn Disk>, path: &Path, node: u64) -> Result<Identity
     opened.map(|directory| directory.identity().clone()).map_err(|error| error.to_string())
 }
 
-/// Returns the metadata for a snapshot of group 0. `number` is the raft index of the last entry that the snapshot includes.
-pub fn meta_at(log: &dyn LogStore, number: u64, membership: &Membership) -> SnapshotMeta {
-    let id = log.read(number..number + 1, usize::MAX).unwrap()[0].id();
+/// Returns the metadata for a snapshot of group 0. `raft_index` is the raft index of the last entry that the snapshot includes.
+pub fn meta_at(log: &dyn LogStore, raft_index: u64, membership: &Membership) -> SnapshotMeta {
+    let id = log.read(raft_index..raft_index + 1, usize::MAX).unwrap()[0].id();
     SnapshotMeta {
         cluster: old(),
         group: 0,
         last: (id.term, id.raft_index),
-        numbering: log.numbering_at(number).unwrap(),
+        numbering: log.numbering_at(raft_index).unwrap(),
         membership_at: Some((1, 0)),
         membership: membership.clone(),
         sessions_bytes: 0,
@@ -181,6 +187,6 @@ pub fn take_snapshot(disk: &Arc<dyn Disk>, path: &Path, meta: &SnapshotMeta) -> 
     writer.finish().unwrap()
 }
 
-pub fn id(term: u64, number: u64) -> EntryId {
-    EntryId::new(term, number)
+pub fn id(term: u64, raft_index: u64) -> EntryId {
+    EntryId::new(term, raft_index)
 }

@@ -17,16 +17,16 @@ fn disk() -> (MemoryDisk, Arc<dyn Disk>, PathBuf) {
     (memory.clone(), Arc::new(memory), PathBuf::from("/data"))
 }
 
-fn look(disk: &Arc<dyn Disk>, path: &Path) -> Survey {
+fn survey_of(disk: &Arc<dyn Disk>, path: &Path) -> Survey {
     survey(&**disk, path).unwrap()
 }
 
 #[test]
 fn survey_reports_the_state_of_a_good_directory() {
     let (_, disk, path) = disk();
-    leave(&disk, &path, 2, history(60), Some(id(1, 55)));
-    let found = look(&disk, &path);
-    assert!(found.is_sound(), "{:?}", found.problems);
+    create_directory(&disk, &path, 2, history(60), Some(id(1, 55)));
+    let found = survey_of(&disk, &path);
+    assert!(found.is_usable(), "{:?}", found.problems);
     assert_eq!((found.verdict.clone(), found.unfinished), (Verdict::Good, None));
     assert_eq!(found.identity, identity(&disk, &path, 2).unwrap());
     assert_eq!(found.vote, Some(Vote { term: 1, node: raft_id(1), committed: true }));
@@ -46,8 +46,8 @@ fn newest_membership_counts_even_if_it_was_not_committed() {
     };
     let mut entries = history(10);
     entries.push(membership(1, 11, &joint));
-    leave(&disk, &path, 2, entries, Some(id(1, 3)));
-    let found = look(&disk, &path);
+    create_directory(&disk, &path, 2, entries, Some(id(1, 3)));
+    let found = survey_of(&disk, &path);
     assert_eq!((found.membership, found.membership_at), (joint, Some(id(1, 11))));
 
     // The next leader does not have entry 11. So this node removes entry 11 from its log.
@@ -55,7 +55,7 @@ fn newest_membership_counts_even_if_it_was_not_committed() {
     log.truncate_after(Some(id(1, 10))).unwrap();
     log.append(vec![barrier(2, 11)], durable()).unwrap();
     drop(log);
-    let found = look(&disk, &path);
+    let found = survey_of(&disk, &path);
     assert_eq!((found.last, found.last_index), (Some(id(2, 11)), 9));
     assert_eq!((found.membership, found.membership_at), (members(&[1, 2, 3], &[]), Some(id(1, 0))));
 }
@@ -63,14 +63,14 @@ fn newest_membership_counts_even_if_it_was_not_committed() {
 #[test]
 fn purged_membership_is_found_in_the_snapshot() {
     let (_, disk, path) = disk();
-    leave(&disk, &path, 3, history(60), Some(id(1, 30)));
+    create_directory(&disk, &path, 3, history(60), Some(id(1, 30)));
     let voters = members(&[1, 2, 3], &[4]);
     let log = log(&disk, &path);
     let meta = meta_at(&*log, 40, &voters);
     take_snapshot(&disk, &path, &meta);
     log.purge(id(1, 35)).unwrap();
     drop(log);
-    let found = look(&disk, &path);
+    let found = survey_of(&disk, &path);
     let snapshot = SnapshotPoint { last: id(1, 40), last_index: 39, time: TIME + 40 };
     assert_eq!(found.snapshot, Some(snapshot));
     assert_eq!((found.membership, found.membership_at), (voters, Some(id(1, 0))));
@@ -85,12 +85,12 @@ fn survey_ends_at_the_snapshot_if_that_is_newer_than_the_log() {
     let whole = PathBuf::from("/whole");
     let mut entries = history(40);
     entries.push(membership(1, 41, &members(&[3], &[])));
-    leave(&disk, &whole, 1, history(60), None);
+    create_directory(&disk, &whole, 1, history(60), None);
     let meta = meta_at(&*log(&disk, &whole), 50, &members(&[1, 2, 3], &[]));
-    leave(&disk, &path, 2, entries, Some(id(1, 41)));
+    create_directory(&disk, &path, 2, entries, Some(id(1, 41)));
     take_snapshot(&disk, &path, &meta);
-    let found = look(&disk, &path);
-    assert!(found.is_sound(), "{:?}", found.problems);
+    let found = survey_of(&disk, &path);
+    assert!(found.is_usable(), "{:?}", found.problems);
     assert_eq!((found.last, found.last_index), (Some(id(1, 50)), 49));
     assert_eq!((found.committed, found.committed_index), (Some(id(1, 50)), 49));
     assert_eq!(found.membership, members(&[1, 2, 3], &[]), "the membership in the log was never committed");
@@ -100,11 +100,11 @@ fn survey_ends_at_the_snapshot_if_that_is_newer_than_the_log() {
 fn log_that_contradicts_the_snapshot_is_ignored() {
     let (_, disk, path) = disk();
     let whole = PathBuf::from("/whole");
-    leave(&disk, &whole, 1, [history(9), vec![barrier(2, 10)]].concat(), None);
+    create_directory(&disk, &whole, 1, [history(9), vec![barrier(2, 10)]].concat(), None);
     let meta = meta_at(&*log(&disk, &whole), 10, &members(&[1, 2, 3], &[]));
-    leave(&disk, &path, 2, history(60), Some(id(1, 8)));
+    create_directory(&disk, &path, 2, history(60), Some(id(1, 8)));
     take_snapshot(&disk, &path, &meta);
-    let found = look(&disk, &path);
+    let found = survey_of(&disk, &path);
     assert_eq!((found.last, found.last_index), (Some(id(2, 10)), 8));
     assert_eq!((found.committed, found.committed_index), (Some(id(2, 10)), 8));
 }
@@ -113,8 +113,8 @@ fn log_that_contradicts_the_snapshot_is_ignored() {
 fn commit_point_outside_of_the_log_is_ignored() {
     for committed in [id(1, 61), id(2, 30)] {
         let (_, disk, path) = disk();
-        leave(&disk, &path, 2, history(60), Some(committed));
-        let found = look(&disk, &path);
+        create_directory(&disk, &path, 2, history(60), Some(committed));
+        let found = survey_of(&disk, &path);
         assert_eq!((found.committed, found.committed_index), (None, 0), "{committed}");
     }
 }
@@ -122,9 +122,9 @@ fn commit_point_outside_of_the_log_is_ignored() {
 #[test]
 fn damaged_log_is_reported_as_a_problem() {
     let (memory, disk, path) = disk();
-    leave(&disk, &path, 2, history(60), Some(id(1, 55)));
+    create_directory(&disk, &path, 2, history(60), Some(id(1, 55)));
     memory.flip_bit(7, |path| path.ends_with("log/0000000000000001.segment")).unwrap();
-    let found = look(&disk, &path);
+    let found = survey_of(&disk, &path);
     assert!(matches!(found.verdict, Verdict::Refused(_)));
     assert_eq!(found.problems, [found.verdict.to_string()]);
     assert_eq!((found.last, found.vote), (None, None));
@@ -133,37 +133,37 @@ fn damaged_log_is_reported_as_a_problem() {
 #[test]
 fn missing_log_or_missing_snapshots_are_reported_as_a_problem() {
     let (_, disk, path) = disk();
-    leave(&disk, &path, 2, history(60), Some(id(1, 55)));
+    create_directory(&disk, &path, 2, history(60), Some(id(1, 55)));
     let opened = log(&disk, &path);
     take_snapshot(&disk, &path, &meta_at(&*opened, 40, &members(&[1, 2, 3], &[])));
     opened.purge(id(1, 40)).unwrap();
     drop(opened);
-    assert!(look(&disk, &path).is_sound());
+    assert!(survey_of(&disk, &path).is_usable());
     disk.remove_dir(&path.join("snapshots")).unwrap();
-    let problems = look(&disk, &path).problems;
+    let problems = survey_of(&disk, &path).problems;
     assert_eq!(problems.len(), 1, "{problems:?}");
     assert!(problems[0].contains("purged up to entry 1:40 and there is no snapshot"), "{problems:?}");
     disk.remove_dir(&path.join("log")).unwrap();
-    let problems = look(&disk, &path).problems;
+    let problems = survey_of(&disk, &path).problems;
     assert!(problems[0].contains("there is no log in /data/log, though there was one"), "{problems:?}");
 }
 
 #[test]
 fn damaged_snapshot_is_reported_as_a_problem() {
     let (memory, disk, path) = disk();
-    leave(&disk, &path, 2, history(60), Some(id(1, 55)));
+    create_directory(&disk, &path, 2, history(60), Some(id(1, 55)));
     take_snapshot(&disk, &path, &meta_at(&*log(&disk, &path), 40, &members(&[1, 2, 3], &[])));
     let snapshot = |path: &Path| path.extension().is_some_and(|extension| extension == "snapshot");
     memory.flip_bit(1000, snapshot).unwrap();
-    let problems = look(&disk, &path).problems;
+    let problems = survey_of(&disk, &path).problems;
     assert!(problems[0].contains("replace this replica"), "{problems:?}");
 }
 
 #[test]
 fn node_that_was_never_in_a_cluster_has_an_empty_log() {
     let (_, disk, path) = disk();
-    leave(&disk, &path, 2, Vec::new(), None);
-    let found = look(&disk, &path);
+    create_directory(&disk, &path, 2, Vec::new(), None);
+    let found = survey_of(&disk, &path);
     assert_eq!(found.problems, ["the log is empty: its node was never in a working cluster"]);
     assert_eq!((found.last, found.membership, found.address), (None, Membership::default(), None));
 }
@@ -171,7 +171,7 @@ fn node_that_was_never_in_a_cluster_has_an_empty_log() {
 #[test]
 fn further_groups_are_reported_as_a_problem() {
     let (_, disk, path) = disk();
-    leave(&disk, &path, 2, history(60), None);
+    create_directory(&disk, &path, 2, history(60), None);
     let vote = Vote { term: 1, node: raft_id(1), committed: true };
     let log = lovebird_storage::Log::open(
         disk.clone(),
@@ -179,7 +179,7 @@ fn further_groups_are_reported_as_a_problem() {
         &options(lovebird_storage::log::IfMissing::Refuse),
     );
     log.unwrap().group(4).save_vote(vote, durable()).unwrap();
-    let problems = look(&disk, &path).problems;
+    let problems = survey_of(&disk, &path).problems;
     assert!(problems[0].contains("holds group 4 too"), "{problems:?}");
 }
 
@@ -187,16 +187,16 @@ fn further_groups_are_reported_as_a_problem() {
 fn directory_that_is_no_data_directory_is_refused() {
     let (_, disk, path) = disk();
     let refused = survey(&*disk, &path).unwrap_err();
-    assert!(matches!(refused, RescueError::Unfit { .. }), "{refused}");
+    assert!(matches!(refused, RescueError::Unusable { .. }), "{refused}");
     assert!(refused.to_string().contains("name the directory of a survivor"), "{refused}");
 }
 
-fn picture(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn directory_contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(picture(&path));
+            found.extend(directory_contents(&path));
         } else {
             found.insert(path.clone(), std::fs::read(&path).unwrap());
         }
@@ -208,12 +208,12 @@ fn picture(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn survey_changes_nothing_and_needs_no_lock() {
     let temp = tempfile::tempdir().unwrap();
     let (path, real): (_, Arc<dyn Disk>) = (temp.path().join("data"), Arc::new(RealDisk));
-    leave(&real, &path, 2, history(60), Some(id(1, 55)));
+    create_directory(&real, &path, 2, history(60), Some(id(1, 55)));
     take_snapshot(&real, &path, &meta_at(&*log(&real, &path), 40, &members(&[1, 2, 3], &[])));
     let running = DataDirectory::open(real, &path, &expected(2), 1).unwrap();
-    let before = picture(&path);
+    let before = directory_contents(&path);
     let found = survey(&ReadOnlyDisk, &path).unwrap();
-    assert!(found.is_sound(), "{:?}", found.problems);
-    assert_eq!(picture(&path), before);
+    assert!(found.is_usable(), "{:?}", found.problems);
+    assert_eq!(directory_contents(&path), before);
     drop(running);
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use lovebird_storage::{Compression, MemoryDisk};
 
-use super::power_loss_disk::{FailingPower, Keep};
+use super::power_loss_disk::{Keep, PowerLossDisk};
 use super::support::{
     BOTH, Contents, files, latest, meta, name, noise, open, raw, read, receive, take, try_open,
 };
@@ -25,11 +25,15 @@ struct Progress {
 }
 
 impl Progress {
-    /// Runs `act`, which creates the snapshot `number`.
-    fn make(&self, number: u64, act: impl FnOnce() -> io::Result<Arc<dyn SnapshotFile>>) -> io::Result<()> {
-        self.begun.set(number);
+    /// Runs `act`, which creates the snapshot `raft_index`.
+    fn make(
+        &self,
+        raft_index: u64,
+        act: impl FnOnce() -> io::Result<Arc<dyn SnapshotFile>>,
+    ) -> io::Result<()> {
+        self.begun.set(raft_index);
         act()?;
-        self.finished.set(number);
+        self.finished.set(raft_index);
         Ok(())
     }
 }
@@ -45,7 +49,7 @@ fn keeps() -> Vec<fn() -> Keep> {
 
 /// Runs `work` many times. Each time, the power fails before a different call to the disk. After each power failure, the store must find
 /// the last finished snapshot or a newer one. Returns the number of interruptions.
-fn interrupted_anywhere(
+fn crash_at_every_call(
     compression: Compression,
     before: &[u64],
     contents: &Contents,
@@ -55,12 +59,12 @@ fn interrupted_anywhere(
     for keep in keeps() {
         for nth in 1.. {
             let disk = MemoryDisk::new();
-            for number in before {
-                take(&*open(&disk, compression), *number, &contents.of(*number)).unwrap();
+            for raft_index in before {
+                take(&*open(&disk, compression), *raft_index, &contents.of(*raft_index)).unwrap();
             }
             let old = before.last().copied().unwrap_or(0);
             let progress = Progress { begun: Cell::new(old), finished: Cell::new(old) };
-            let power = FailingPower::at(&disk, nth, keep());
+            let power = PowerLossDisk::at(&disk, nth, keep());
             let worked =
                 try_open(Arc::new(power.clone()), compression).and_then(|store| work(&*store, &progress));
             let ended = !power.is_off();
@@ -68,7 +72,7 @@ fn interrupted_anywhere(
                 worked.unwrap();
                 disk.crash_keeping(&mut *keep());
             }
-            found_whole(&disk, compression, contents, progress.finished.get()..=progress.begun.get());
+            check_complete(&disk, compression, contents, progress.finished.get()..=progress.begun.get());
             if ended {
                 break;
             }
@@ -78,7 +82,7 @@ fn interrupted_anywhere(
     interrupted
 }
 
-fn found_whole(
+fn check_complete(
     disk: &MemoryDisk,
     compression: Compression,
     contents: &Contents,
@@ -94,8 +98,8 @@ fn found_whole(
         assert!(path.to_str().unwrap().ends_with(".snapshot"), "{} was left", path.display());
     }
     // The store must still work. It must accept new snapshots and keep the newest two.
-    for number in [9, 10] {
-        take(&*store, number, &contents.of(number)).unwrap();
+    for raft_index in [9, 10] {
+        take(&*store, raft_index, &contents.of(raft_index)).unwrap();
     }
     let kept: Vec<_> = files(disk).iter().map(|path| path.file_name().unwrap().to_owned()).collect();
     assert_eq!(kept, [name(9), name(10)].map(OsString::from));
@@ -106,7 +110,7 @@ fn crash_while_a_snapshot_is_taken_leaves_the_old_or_the_new() {
     for compression in BOTH {
         let contents = Contents::new(3);
         for before in [&[][..], &[1, 2]] {
-            let interrupted = interrupted_anywhere(compression, before, &contents, &|store, progress| {
+            let interrupted = crash_at_every_call(compression, before, &contents, &|store, progress| {
                 progress.make(3, || take(store, 3, &contents.of(3)))
             });
             // In each run, the power fails before a different call. The calls are: create the directory, create the file, write the header,
@@ -123,7 +127,7 @@ fn crash_while_a_snapshot_is_received_leaves_the_old_or_the_new() {
         let sent = take(&*open(&MemoryDisk::new(), compression), 3, &contents.of(3)).unwrap();
         let bytes = raw(&*sent);
         for before in [&[][..], &[1, 2]] {
-            let interrupted = interrupted_anywhere(compression, before, &contents, &|store, progress| {
+            let interrupted = crash_at_every_call(compression, before, &contents, &|store, progress| {
                 progress.make(3, || {
                     // The first transfer is interrupted. The second transfer continues where the first one stopped.
                     store.receive(sent.id())?.write(&bytes[..400_000])?;
@@ -142,8 +146,10 @@ fn crash_while_a_snapshot_is_received_leaves_the_old_or_the_new() {
 fn crash_while_old_snapshots_are_removed_leaves_the_newest_finished_one() {
     for compression in BOTH {
         let contents = Contents::new(99);
-        let interrupted = interrupted_anywhere(compression, &[1, 2], &contents, &|store, progress| {
-            (3..6).try_for_each(|number| progress.make(number, || take(store, number, &contents.of(number))))
+        let interrupted = crash_at_every_call(compression, &[1, 2], &contents, &|store, progress| {
+            (3..6).try_for_each(|raft_index| {
+                progress.make(raft_index, || take(store, raft_index, &contents.of(raft_index)))
+            })
         });
         // Each snapshot also removes an old one.
         assert!(interrupted >= 3 * 9 * 3, "only {interrupted} interruptions");
@@ -159,16 +165,16 @@ fn crash_while_leftovers_are_removed_does_no_harm() {
             let disk = MemoryDisk::new();
             let store = open(&disk, Compression::Lz4);
             take(&*store, 1, &contents.of(1)).unwrap();
-            let writers = [2, 3].map(|number| store.create(&meta(number)).unwrap());
+            let writers = [2, 3].map(|raft_index| store.create(&meta(raft_index)).unwrap());
             disk.crash_keeping(&mut || true);
             drop(writers);
             assert_eq!(files(&disk).len(), 3);
-            let power = FailingPower::at(&disk, nth, keep());
+            let power = PowerLossDisk::at(&disk, nth, keep());
             let opened = try_open(Arc::new(power.clone()), Compression::Lz4);
             let ended = !power.is_off();
             assert_eq!(opened.is_ok(), ended);
             disk.crash_keeping(&mut *keep());
-            found_whole(&disk, Compression::Lz4, &contents, 1..=1);
+            check_complete(&disk, Compression::Lz4, &contents, 1..=1);
             if ended {
                 assert_eq!(nth, 5, "the directory, two files, the directory again");
                 break;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use lovebird_storage::snapshot::inspect::{Depth, State, look};
 use lovebird_storage::{Compression, Disk, MemoryDisk};
 
-use super::reference_encoder::{Forged, ForgedChunk, meta_of_group};
-use super::support::{BOTH, MIB, content, files, latest, name, open, place, read, take, try_open};
+use super::reference_encoder::{ReferenceChunk, ReferenceFile, meta_of_group};
+use super::support::{BOTH, MIB, content, disk_with_file, files, latest, name, open, read, take, try_open};
 
 const REPLACE: &str = "replace this replica";
 const HEADER: &str = "its header does not match its checksum";
@@ -17,18 +17,18 @@ const FOOTER: &str = "its footer does not match its checksum";
 const CHUNK: &str = "does not match its checksum";
 
 /// A small file with three chunks.
-fn small(compression: Compression) -> Forged {
-    Forged::in_chunks(compression, &content(1, 1500), 500)
+fn small(compression: Compression) -> ReferenceFile {
+    ReferenceFile::in_chunks(compression, &content(1, 1500), 500)
 }
 
 /// Opens a store with this file and reads it.
 fn try_read(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    read(&*try_open(Arc::new(place(&name(1), bytes)), Compression::default())?.latest()?.unwrap())
+    read(&*try_open(Arc::new(disk_with_file(&name(1), bytes)), Compression::default())?.latest()?.unwrap())
 }
 
 /// Returns the error for a file with these bytes. If opening the store fails, the error must also say what to do.
-fn complaint(bytes: &[u8]) -> String {
-    let opened = try_open(Arc::new(place(&name(1), bytes)), Compression::default());
+fn error_text(bytes: &[u8]) -> String {
+    let opened = try_open(Arc::new(disk_with_file(&name(1), bytes)), Compression::default());
     let error = match opened {
         Ok(store) => read(&*store.latest().unwrap().unwrap()).expect_err("a damaged file must be refused"),
         Err(error) => {
@@ -71,7 +71,7 @@ fn every_flipped_bit_is_found_and_reported_precisely() {
         let mut at = 0;
         for (length, words) in regions {
             for (at, bit) in (at..at + length).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
-                let text = complaint(&flipped(&bytes, at, bit));
+                let text = error_text(&flipped(&bytes, at, bit));
                 assert!(words.iter().any(|words| text.contains(words)), "{compression:?}, byte {at}: {text}");
             }
             at += length;
@@ -86,7 +86,7 @@ fn truncated_file_counts_as_unfinished() {
         let bytes = small(compression).encode();
         assert_eq!(try_read(&bytes).unwrap(), content(1, 1500));
         for length in 0..bytes.len() {
-            let text = complaint(&bytes[..length]);
+            let text = error_text(&bytes[..length]);
             assert!(text.contains(UNFINISHED), "{compression:?}, {length} bytes: {text}");
         }
     }
@@ -113,16 +113,16 @@ fn chunks_that_are_missing_or_misplaced_are_found() {
             (&[0, 1, 2, 2], CHUNK),
         ];
         for (chunks, words) in table {
-            let text = complaint(&with(chunks));
+            let text = error_text(&with(chunks));
             assert!(text.contains(words), "{compression:?}, {chunks:?}: {text}");
         }
 
         // Replace the footer by the footer of another valid file. Both files have the same length.
         let mut other = forged.clone();
         let noisy = content(2, 1500);
-        other.chunks = noisy.chunks(500).map(|part| ForgedChunk::of(other.version, part)).collect();
+        other.chunks = noisy.chunks(500).map(|part| ReferenceChunk::of(other.version, part)).collect();
         let other = other.encode();
-        let text = complaint(&[&bytes[..bytes.len() - 32], &other[other.len() - 32..]].concat());
+        let text = error_text(&[&bytes[..bytes.len() - 32], &other[other.len() - 32..]].concat());
         assert!(text.contains("its footer speaks of"), "{compression:?}: {text}");
     }
 }
@@ -148,8 +148,8 @@ fn damage_is_reported_when_the_damaged_part_is_read() {
 
 #[test]
 fn compressed_chunk_with_a_false_header_is_refused() {
-    type Lie = fn(&mut ForgedChunk);
-    let table: [(&str, Lie, &str); 11] = [
+    type Corruption = fn(&mut ReferenceChunk);
+    let table: [(&str, Corruption, &str); 11] = [
         ("inflates beyond a chunk", |chunk| chunk.content_bytes = MIB as u32 + 1, "says that it has 1048577"),
         ("inflates to 4 GiB", |chunk| chunk.content_bytes = u32::MAX, "says that it has 4294967295 bytes in"),
         ("has no content", |chunk| chunk.content_bytes = 0, "says that it has 0 bytes"),
@@ -166,14 +166,14 @@ fn compressed_chunk_with_a_false_header_is_refused() {
         for number in 0..3 {
             let mut forged = small(Compression::Lz4);
             tell(&mut forged.chunks[number]);
-            let text = complaint(&forged.encode());
+            let text = error_text(&forged.encode());
             assert!(text.contains(words), "{lie}, chunk {number}: {text}");
         }
     }
     // With this length, the stored bytes would overlap the footer.
     let mut forged = small(Compression::Lz4);
     forged.chunks[2].stored_bytes += 1;
-    let text = complaint(&forged.encode());
+    let text = error_text(&forged.encode());
     assert!(text.contains("says that it has"), "{text}");
 }
 
@@ -188,7 +188,7 @@ fn plain_chunk_with_a_false_header_is_refused() {
     ] {
         let mut forged = small(Compression::Off);
         forged.chunks[1].content_bytes = bytes;
-        let text = complaint(&forged.encode());
+        let text = error_text(&forged.encode());
         assert!(text.contains(words), "{bytes}: {text}");
     }
 }
@@ -225,7 +225,7 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
             ),
         ];
         for (name, forged, kind, words) in table {
-            let disk = place(&name, &forged.encode());
+            let disk = disk_with_file(&name, &forged.encode());
             let error = try_open(Arc::new(disk.mount()), compression).err().unwrap();
             let text = error.to_string();
             assert!(text.contains(words) && text.contains(&name), "{text}");
@@ -247,7 +247,7 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
 #[test]
 fn foreign_file_with_the_name_of_a_snapshot_is_refused() {
     for foreign in [b"PK\x03\x04".to_vec(), vec![0; 500], b"LBIRDSNAPSHOT".to_vec(), vec![0xff; 2 * MIB]] {
-        let text = complaint(&foreign);
+        let text = error_text(&foreign);
         assert!(text.contains("it is no snapshot file"), "{text}");
     }
 }

@@ -12,7 +12,7 @@ use super::support::{
 
 /// Runs `work` many times in a store with snapshots 1 and 2. Each time, a different call to the disk fails. `work` adds snapshot 3. After
 /// the failure, snapshot 3 must be complete or must not exist. This must also be true after a crash.
-fn failing_anywhere(
+fn fail_at_every_call(
     compression: Compression,
     contents: &Contents,
     work: &dyn Fn(&dyn SnapshotStore) -> std::io::Result<()>,
@@ -21,8 +21,8 @@ fn failing_anywhere(
         for nth in 1.. {
             let disk = MemoryDisk::new();
             let store = open(&disk, compression);
-            for number in [1, 2] {
-                take(&*store, number, &contents.of(number)).unwrap();
+            for raft_index in [1, 2] {
+                take(&*store, raft_index, &contents.of(raft_index)).unwrap();
             }
             disk.fail(Fault::Any, nth, ErrorKind::StorageFull);
             let worked = work(&*store);
@@ -51,7 +51,7 @@ fn failing_anywhere(
 fn any_error_while_taking_a_snapshot_leaves_the_old_or_the_new_one() {
     for compression in BOTH {
         let contents = Contents::new(3);
-        failing_anywhere(compression, &contents, &|store| take(store, 3, &contents.of(3)).map(drop));
+        fail_at_every_call(compression, &contents, &|store| take(store, 3, &contents.of(3)).map(drop));
     }
 }
 
@@ -61,7 +61,7 @@ fn any_error_while_receiving_a_snapshot_leaves_the_old_or_the_new_one() {
         let contents = Contents::new(3);
         let sent = take(&*open(&MemoryDisk::new(), compression), 3, &contents.of(3)).unwrap();
         let bytes = raw(&*sent);
-        failing_anywhere(compression, &contents, &|store| receive(store, sent.id(), &bytes).map(drop));
+        fail_at_every_call(compression, &contents, &|store| receive(store, sent.id(), &bytes).map(drop));
     }
 }
 

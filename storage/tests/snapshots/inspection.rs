@@ -9,10 +9,10 @@ use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{ClusterId, Membership};
 use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::snapshot_store::{SnapshotMeta, SnapshotStore};
-use lovebird_storage::snapshot::inspect::{Depth, State, look, look_at_file};
+use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory, inspect_file};
 use lovebird_storage::{Disk, MemoryDisk, SnapshotDirectory, SnapshotOptions};
 
-use crate::hooked_disk::{Meddled, Moment};
+use crate::hooked_disk::{HookPoint, HookedDisk};
 
 const DIR: &str = "/snapshots";
 
@@ -21,11 +21,11 @@ fn store(disk: &MemoryDisk, group: u32) -> Arc<dyn SnapshotStore> {
         .unwrap()
 }
 
-fn take(store: &dyn SnapshotStore, group: u32, number: u64) {
+fn take(store: &dyn SnapshotStore, group: u32, raft_index: u64) {
     let meta = SnapshotMeta {
         cluster: ClusterId(1),
         group,
-        last: (1, number),
+        last: (1, raft_index),
         numbering: FenceState::default(),
         membership_at: None,
         membership: Membership::default(),
@@ -39,12 +39,12 @@ fn take(store: &dyn SnapshotStore, group: u32, number: u64) {
 
 /// Returns the group and the last entry of each snapshot. Fails if a snapshot is not finished.
 fn finished(disk: &dyn Disk) -> Vec<(u32, u64)> {
-    let views = look(disk, Path::new(DIR), Depth::Everything).unwrap();
-    let told = views.iter().map(|view| match &view.state {
+    let views = inspect_directory(disk, Path::new(DIR), Depth::Everything).unwrap();
+    let ids = views.iter().map(|view| match &view.state {
         State::Finished { id, .. } => (view.group, id.last.raft_index),
         other => panic!("{}: {other:?}", view.path.display()),
     });
-    told.collect()
+    ids.collect()
 }
 
 #[test]
@@ -61,26 +61,26 @@ fn groups_come_in_order_and_the_oldest_first() {
 
 #[test]
 fn snapshots_replaced_during_an_inspection_are_not_reported_as_damage() {
-    let look_while = |turn: usize| {
+    let inspect_during = |turn: usize| {
         let disk = MemoryDisk::new();
         let store = store(&disk, 0);
-        (1..=2).for_each(|number| take(&*store, 0, number));
+        (1..=2).for_each(|raft_index| take(&*store, 0, raft_index));
         let moments = Arc::new(Mutex::new(0));
         let counted = moments.clone();
-        let meddler = move |_: Moment| {
+        let hook = move |_: HookPoint| {
             *counted.lock().unwrap() += 1;
             if *counted.lock().unwrap() == turn {
-                (3..=4).for_each(|number| take(&*store, 0, number));
+                (3..=4).for_each(|raft_index| take(&*store, 0, raft_index));
             }
         };
-        let found = finished(&Meddled { disk, meddler: Arc::new(Mutex::new(meddler)) });
+        let found = finished(&HookedDisk { disk, hook: Arc::new(Mutex::new(hook)) });
         assert!(found == [(0, 1), (0, 2)] || found == [(0, 3), (0, 4)], "at moment {turn}: {found:?}");
         *moments.lock().unwrap()
     };
-    let moments = look_while(0);
+    let moments = inspect_during(0);
     assert!(moments > 6, "{moments} moments");
     (1..=moments).for_each(|turn| {
-        look_while(turn);
+        inspect_during(turn);
     });
 }
 
@@ -94,7 +94,7 @@ fn exported_file_can_be_inspected() {
     let path = Path::new("/exported");
     disk.create(path).unwrap().write_at(0, &bytes).unwrap();
     for depth in [Depth::Ends, Depth::Everything] {
-        let view = look_at_file(&disk, path, depth).unwrap();
+        let view = inspect_file(&disk, path, depth).unwrap();
         assert_eq!((view.path.as_path(), view.bytes, view.content_bytes), (path, bytes.len() as u64, 10_000));
         assert_eq!((&view.meta, view.id), (snapshot.meta(), snapshot.id()));
     }
@@ -103,9 +103,9 @@ fn exported_file_can_be_inspected() {
     let at = bytes.len() - 40;
     bytes[at] ^= 1;
     disk.open(path).unwrap().write_at(0, &bytes).unwrap();
-    look_at_file(&disk, path, Depth::Ends).unwrap();
-    let error = look_at_file(&disk, path, Depth::Everything).unwrap_err();
+    inspect_file(&disk, path, Depth::Ends).unwrap();
+    let error = inspect_file(&disk, path, Depth::Everything).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidData);
     assert!(error.to_string().contains("the snapshot /exported: its chunk at byte"), "{error}");
-    assert_eq!(look_at_file(&disk, Path::new("/none"), Depth::Ends).unwrap_err().kind(), ErrorKind::NotFound);
+    assert_eq!(inspect_file(&disk, Path::new("/none"), Depth::Ends).unwrap_err().kind(), ErrorKind::NotFound);
 }

@@ -9,8 +9,8 @@ use lovebird_core::ports::snapshot_store::SnapshotFile;
 use lovebird_storage::{Compression, RealDisk};
 use tempfile::TempDir;
 
-use super::reference_encoder::Forged;
-use super::support::{BOTH, MIB, content, meta, name, noise, open, place, try_open_at};
+use super::reference_encoder::ReferenceFile;
+use super::support::{BOTH, MIB, content, disk_with_file, meta, name, noise, open, try_open_at};
 
 const CONTENT_MIB: usize = 256;
 const PEAK_BYTES_MAX: u64 = 16 * MIB as u64;
@@ -21,17 +21,20 @@ fn block() -> Vec<u8> {
 }
 
 fn write(file: &mut dyn Write, block: &[u8]) {
-    for number in 0..CONTENT_MIB as u64 {
-        file.write_all(&number.to_le_bytes()).unwrap();
+    for raft_index in 0..CONTENT_MIB as u64 {
+        file.write_all(&raft_index.to_le_bytes()).unwrap();
         file.write_all(&block[8..]).unwrap();
     }
 }
 
 fn check(file: &mut dyn Read, block: &[u8]) {
     let mut found = vec![0; block.len()];
-    for number in 0..CONTENT_MIB as u64 {
+    for raft_index in 0..CONTENT_MIB as u64 {
         file.read_exact(&mut found).unwrap();
-        assert!(found[..8] == number.to_le_bytes() && found[8..] == block[8..], "MiB {number} differs");
+        assert!(
+            found[..8] == raft_index.to_le_bytes() && found[8..] == block[8..],
+            "MiB {raft_index} differs"
+        );
     }
     assert_eq!(file.read(&mut found).unwrap(), 0);
 }
@@ -76,9 +79,9 @@ fn large_snapshot_needs_little_memory() {
 fn false_length_of_a_chunk_causes_no_large_allocation() {
     for compression in BOTH {
         for claimed in [MIB as u32 + 1, u32::MAX] {
-            let mut forged = Forged::in_chunks(compression, &content(1, 1500), 500);
+            let mut forged = ReferenceFile::in_chunks(compression, &content(1, 1500), 500);
             forged.chunks[0].content_bytes = claimed;
-            let disk = place(&name(1), &forged.encode());
+            let disk = disk_with_file(&name(1), &forged.encode());
             let file = open(&disk, compression).latest().unwrap().unwrap();
             let mut buffer = [0; 100];
             let peak = measure(|| {
@@ -93,9 +96,9 @@ fn false_length_of_a_chunk_causes_no_large_allocation() {
 /// long.
 #[test]
 fn false_length_in_a_header_causes_no_large_allocation() {
-    let mut bytes = Forged::of(Compression::Lz4, &content(1, 1500)).encode();
+    let mut bytes = ReferenceFile::of(Compression::Lz4, &content(1, 1500)).encode();
     bytes[12..16].copy_from_slice(&(15_u32 << 20).to_le_bytes());
-    let disk = Arc::new(place(&name(1), &bytes));
+    let disk = Arc::new(disk_with_file(&name(1), &bytes));
     let peak = measure(|| {
         let opened = try_open_at(disk, Path::new("/snapshots"), Compression::Lz4);
         let error = opened.err().unwrap().to_string();

@@ -13,17 +13,17 @@ pub type Keep = Box<dyn FnMut() -> bool + Send>;
 
 /// A disk whose machine loses power directly before a chosen change. After that, every call fails. So the store cannot clean up its files.
 #[derive(Clone)]
-pub struct FailingPower {
+pub struct PowerLossDisk {
     machine: MemoryDisk,
     disk: MemoryDisk,
     state: Arc<(AtomicU64, Mutex<Keep>)>,
 }
 
-impl FailingPower {
+impl PowerLossDisk {
     /// Makes the power of `disk` fail at a later change. `nth` selects the change: 1 is the next one.
-    pub fn at(disk: &MemoryDisk, nth: u64, keep: Keep) -> FailingPower {
+    pub fn at(disk: &MemoryDisk, nth: u64, keep: Keep) -> PowerLossDisk {
         let state = Arc::new((AtomicU64::new(nth), Mutex::new(keep)));
-        FailingPower { machine: disk.clone(), disk: disk.mount(), state }
+        PowerLossDisk { machine: disk.clone(), disk: disk.mount(), state }
     }
 
     /// Whether the power has failed.
@@ -39,11 +39,11 @@ impl FailingPower {
     }
 
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(PoweredFile { power: self.clone(), file })
+        Arc::new(PowerLossFile { power: self.clone(), file })
     }
 }
 
-impl Disk for FailingPower {
+impl Disk for PowerLossDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.change();
         self.disk.create(path).map(|file| self.file(file))
@@ -91,12 +91,12 @@ impl Disk for FailingPower {
     }
 }
 
-struct PoweredFile {
-    power: FailingPower,
+struct PowerLossFile {
+    power: PowerLossDisk,
     file: Arc<dyn DiskFile>,
 }
 
-impl DiskFile for PoweredFile {
+impl DiskFile for PowerLossFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.power.change();
         self.file.write_at(offset, bytes)

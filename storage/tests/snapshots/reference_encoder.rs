@@ -13,14 +13,14 @@ use super::support::{BOTH, MIB, content, meta, noise, open, raw, take};
 
 /// The fields of a file. The checksums are computed from these fields. So the checksums are right even if a field is wrong.
 #[derive(Clone)]
-pub struct Forged {
+pub struct ReferenceFile {
     pub version: u32,
     pub meta: SnapshotMeta,
-    pub chunks: Vec<ForgedChunk>,
+    pub chunks: Vec<ReferenceChunk>,
 }
 
 #[derive(Clone)]
-pub struct ForgedChunk {
+pub struct ReferenceChunk {
     pub content_bytes: u32,
     pub stored_bytes: u32,
     pub content_crc: u32,
@@ -31,17 +31,17 @@ pub fn meta_of_group(group: u32) -> SnapshotMeta {
     SnapshotMeta { group, ..meta(1) }
 }
 
-impl Forged {
+impl ReferenceFile {
     /// A file with full chunks, as the library writes it.
-    pub fn of(compression: Compression, content: &[u8]) -> Forged {
-        Forged::in_chunks(compression, content, MIB)
+    pub fn of(compression: Compression, content: &[u8]) -> ReferenceFile {
+        ReferenceFile::in_chunks(compression, content, MIB)
     }
 
     /// A file with chunks of `bytes` bytes of content each.
-    pub fn in_chunks(compression: Compression, content: &[u8], bytes: usize) -> Forged {
+    pub fn in_chunks(compression: Compression, content: &[u8], bytes: usize) -> ReferenceFile {
         let version = if compression == Compression::Off { 1 } else { 2 };
-        let chunks = content.chunks(bytes).map(|content| ForgedChunk::of(version, content)).collect();
-        Forged { version, meta: meta(1), chunks }
+        let chunks = content.chunks(bytes).map(|content| ReferenceChunk::of(version, content)).collect();
+        ReferenceFile { version, meta: meta(1), chunks }
     }
 
     pub fn last(&self) -> EntryId {
@@ -99,8 +99,8 @@ impl Forged {
     }
 }
 
-impl ForgedChunk {
-    pub fn of(version: u32, content: &[u8]) -> ForgedChunk {
+impl ReferenceChunk {
+    pub fn of(version: u32, content: &[u8]) -> ReferenceChunk {
         let mut stored = content.to_vec();
         if version > 1 {
             let mut compressed = vec![0; get_maximum_output_size(content.len())];
@@ -111,7 +111,7 @@ impl ForgedChunk {
             }
         }
         let (content_bytes, stored_bytes) = (content.len() as u32, stored.len() as u32);
-        ForgedChunk { content_bytes, stored_bytes, content_crc: crc32c::crc32c(content), stored }
+        ReferenceChunk { content_bytes, stored_bytes, content_crc: crc32c::crc32c(content), stored }
     }
 }
 
@@ -121,12 +121,12 @@ fn written_files_match_the_documented_format() {
         for content in [vec![], content(1, 1), content(1, 3 * MIB + 77), noise(1, MIB + 1)] {
             let file = take(&*open(&MemoryDisk::new(), compression), 1, &content).unwrap();
             assert!(
-                raw(&*file) == Forged::of(compression, &content).encode(),
+                raw(&*file) == ReferenceFile::of(compression, &content).encode(),
                 "{compression:?}, {} bytes",
                 content.len()
             );
         }
-        let mut with_sessions = Forged::of(compression, &content(1, 1000));
+        let mut with_sessions = ReferenceFile::of(compression, &content(1, 1000));
         with_sessions.meta.sessions_bytes = 300;
         let mut writer = open(&MemoryDisk::new(), compression).create(&with_sessions.meta).unwrap();
         writer.write_all(&content(1, 1000)).unwrap();

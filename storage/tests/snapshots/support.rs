@@ -41,11 +41,11 @@ pub fn files(disk: &MemoryDisk) -> Vec<PathBuf> {
     disk.list(dir).unwrap().into_iter().map(|name| dir.join(name)).collect()
 }
 
-pub fn meta(number: u64) -> SnapshotMeta {
+pub fn meta(raft_index: u64) -> SnapshotMeta {
     SnapshotMeta {
         cluster: ClusterId(1),
         group: 0,
-        last: (1, number),
+        last: (1, raft_index),
         numbering: FenceState::default(),
         membership_at: None,
         membership: Membership::default(),
@@ -54,14 +54,14 @@ pub fn meta(number: u64) -> SnapshotMeta {
     }
 }
 
-/// Returns content that can be compressed. The content is different for each `number`.
-pub fn content(number: u64, bytes: usize) -> Vec<u8> {
+/// Returns content that can be compressed. The content is different for each `raft_index`.
+pub fn content(raft_index: u64, bytes: usize) -> Vec<u8> {
     let mut content = Vec::with_capacity(bytes + 32);
     for at in 0.. {
         if content.len() >= bytes {
             break;
         }
-        writeln!(content, "{number}: variable {at} is {}", at * 7919 % 1000).unwrap();
+        writeln!(content, "{raft_index}: variable {at} is {}", at * 7919 % 1000).unwrap();
     }
     content.truncate(bytes);
     content
@@ -91,13 +91,17 @@ impl Contents {
         Contents { interrupted, large: noise(interrupted, 2 * MIB + 5000) }
     }
 
-    pub fn of(&self, number: u64) -> Cow<'_, [u8]> {
-        if number == self.interrupted { Cow::from(&self.large) } else { Cow::from(content(number, 3000)) }
+    pub fn of(&self, raft_index: u64) -> Cow<'_, [u8]> {
+        if raft_index == self.interrupted {
+            Cow::from(&self.large)
+        } else {
+            Cow::from(content(raft_index, 3000))
+        }
     }
 }
 
-pub fn take(store: &dyn SnapshotStore, number: u64, content: &[u8]) -> io::Result<Arc<dyn SnapshotFile>> {
-    let mut writer = store.create(&meta(number))?;
+pub fn take(store: &dyn SnapshotStore, raft_index: u64, content: &[u8]) -> io::Result<Arc<dyn SnapshotFile>> {
+    let mut writer = store.create(&meta(raft_index))?;
     for part in content.chunks(100_000) {
         writer.write_all(part)?;
     }
@@ -130,7 +134,7 @@ pub fn receive(store: &dyn SnapshotStore, id: SnapshotId, bytes: &[u8]) -> io::R
 }
 
 /// Creates a disk with this file in its snapshot directory.
-pub fn place(name: &str, bytes: &[u8]) -> MemoryDisk {
+pub fn disk_with_file(name: &str, bytes: &[u8]) -> MemoryDisk {
     let disk = MemoryDisk::new();
     disk.create_dir(Path::new(DIR)).unwrap();
     let file: Arc<dyn DiskFile> = disk.create(&Path::new(DIR).join(name)).unwrap();
@@ -139,6 +143,6 @@ pub fn place(name: &str, bytes: &[u8]) -> MemoryDisk {
 }
 
 /// Name of the file that [`take`] creates.
-pub fn name(number: u64) -> String {
-    format!("{number:020}-{:020}.snapshot", 1)
+pub fn name(raft_index: u64) -> String {
+    format!("{raft_index:020}-{:020}.snapshot", 1)
 }

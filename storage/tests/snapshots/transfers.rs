@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_storage::{Compression, MemoryDisk};
 
-use super::reference_encoder::{Forged, meta_of_group};
+use super::reference_encoder::{ReferenceFile, meta_of_group};
 use super::support::{BOTH, MIB, content, files, latest, open, raw, read, receive, take};
 
 #[test]
@@ -64,7 +64,7 @@ fn unfinished_transfer_is_removed_when_there_is_a_newer_snapshot() {
 #[test]
 fn invalid_file_from_a_peer_is_refused() {
     for compression in BOTH {
-        let whole = Forged::of(compression, &content(1, 1000));
+        let whole = ReferenceFile::of(compression, &content(1, 1000));
         let mut newer = whole.clone();
         newer.version = 3;
         let mut strange = whole.clone();
@@ -85,7 +85,7 @@ fn invalid_file_from_a_peer_is_refused() {
         for (bytes, kind, words) in table {
             let disk = MemoryDisk::new();
             let store = open(&disk, compression);
-            let checksum = Forged::checksum_of(&bytes);
+            let checksum = ReferenceFile::checksum_of(&bytes);
             let id = SnapshotId { last: whole.last(), length: bytes.len() as u64, checksum };
             let error = receive(&*store, id, &bytes).err().unwrap();
             assert_eq!(error.kind(), kind, "{error}");

@@ -39,8 +39,8 @@ fn large_file_is_synced_while_it_grows_and_renamed_only_when_durable() {
 fn newest_two_are_kept() {
     let disk = MemoryDisk::new();
     let store = open(&disk, Compression::default());
-    for number in 1..6 {
-        take(&*store, number, &[1; 10]).unwrap();
+    for raft_index in 1..6 {
+        take(&*store, raft_index, &[1; 10]).unwrap();
     }
     let names: Vec<_> = files(&disk).iter().map(|path| path.display().to_string()).collect();
     assert_eq!(names.len(), 2);
@@ -91,8 +91,8 @@ fn compressed_file_is_smaller_and_random_content_costs_only_a_few_more_bytes() {
 #[test]
 fn compressed_and_plain_files_can_both_be_read() {
     let disk = MemoryDisk::new();
-    for (number, compression) in [(1, Compression::Off), (2, Compression::Lz4)] {
-        take(&*open(&disk, compression), number, &content(number, 100_000)).unwrap();
+    for (raft_index, compression) in [(1, Compression::Off), (2, Compression::Lz4)] {
+        take(&*open(&disk, compression), raft_index, &content(raft_index, 100_000)).unwrap();
     }
     for compression in BOTH {
         let store = open(&disk, compression);

@@ -9,7 +9,7 @@ use lovebird_storage::{Disk, DiskFile, MemoryDisk};
 
 /// A moment during an inspection at which the test can change the log.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Moment {
+pub enum HookPoint {
     Listed,
     Opened(PathBuf),
     Measured(PathBuf),
@@ -18,32 +18,32 @@ pub enum Moment {
 }
 
 /// A function that is called at each moment. The inspection waits until the function returns.
-pub type Meddler = Arc<Mutex<dyn FnMut(Moment) + Send>>;
+pub type Hook = Arc<Mutex<dyn FnMut(HookPoint) + Send>>;
 
 /// A disk that calls a function at each moment.
-pub struct Meddled {
+pub struct HookedDisk {
     pub disk: MemoryDisk,
-    pub meddler: Meddler,
+    pub hook: Hook,
 }
 
-struct MeddledFile {
+struct HookedFile {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
-    meddler: Meddler,
+    hook: Hook,
 }
 
-impl Disk for Meddled {
+impl Disk for HookedDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.disk.open(path)?;
-        (self.meddler.lock().unwrap())(Moment::Opened(path.into()));
-        Ok(Arc::new(MeddledFile { path: path.into(), file, meddler: self.meddler.clone() }))
+        (self.hook.lock().unwrap())(HookPoint::Opened(path.into()));
+        Ok(Arc::new(HookedFile { path: path.into(), file, hook: self.hook.clone() }))
     }
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.disk.exists(path)
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let names = self.disk.list(dir)?;
-        (self.meddler.lock().unwrap())(Moment::Listed);
+        (self.hook.lock().unwrap())(HookPoint::Listed);
         Ok(names)
     }
     fn create(&self, _: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -69,7 +69,7 @@ impl Disk for Meddled {
     }
 }
 
-impl DiskFile for MeddledFile {
+impl DiskFile for HookedFile {
     /// Splits a large read into two parts. An operating system may do the same.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut read = 0;
@@ -77,13 +77,13 @@ impl DiskFile for MeddledFile {
             let used = whole(&*self.file)?.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
             let part = used.next_multiple_of(512).min(buffer.len());
             read = self.file.read_at(offset, &mut buffer[..part])?;
-            (self.meddler.lock().unwrap())(Moment::Reading(self.path.clone(), part));
+            (self.hook.lock().unwrap())(HookPoint::Reading(self.path.clone(), part));
         }
         Ok(read + self.file.read_at(offset + read as u64, &mut buffer[read..])?)
     }
     fn len(&self) -> io::Result<u64> {
         let len = self.file.len();
-        (self.meddler.lock().unwrap())(Moment::Measured(self.path.clone()));
+        (self.hook.lock().unwrap())(HookPoint::Measured(self.path.clone()));
         len
     }
     fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {

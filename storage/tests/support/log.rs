@@ -32,75 +32,79 @@ pub fn try_open(disk: &MemoryDisk) -> std::io::Result<Log> {
     Log::open(Arc::new(disk.mount()), Path::new(DIR), &options())
 }
 
-pub fn id(term: u64, number: u64) -> EntryId {
-    EntryId::new(term, number)
+pub fn id(term: u64, raft_index: u64) -> EntryId {
+    EntryId::new(term, raft_index)
 }
 
 pub fn token(term: u64) -> Token {
     Token { node: 1, incarnation: 7, counter: term }
 }
 
-fn placed(mut entry: Entry, term: u64, number: u64) -> Entry {
+fn with_id(mut entry: Entry, term: u64, raft_index: u64) -> Entry {
     entry.header.term = term;
-    entry.header.raft_index = number;
+    entry.header.raft_index = raft_index;
     entry
 }
 
-pub fn blank(term: u64, number: u64) -> Entry {
-    placed(Entry::new(EntryKind::Blank, Bytes::new()), term, number)
+pub fn blank(term: u64, raft_index: u64) -> Entry {
+    with_id(Entry::new(EntryKind::Blank, Bytes::new()), term, raft_index)
 }
 
-pub fn barrier(term: u64, number: u64) -> Entry {
-    let mut entry = placed(Entry::new(EntryKind::Barrier, Bytes::new()), term, number);
+pub fn barrier(term: u64, raft_index: u64) -> Entry {
+    let mut entry = with_id(Entry::new(EntryKind::Barrier, Bytes::new()), term, raft_index);
     entry.header.fence = Fence { token: token(term), position: 0 };
-    entry.header.time = number;
+    entry.header.time = raft_index;
     entry
 }
 
 /// Creates an entry with `count` records of `bytes` bytes each. `position` is the entry's position after the barrier of `term`.
-pub fn commands(term: u64, number: u64, position: u64, count: u32, bytes: usize) -> Entry {
+pub fn commands(term: u64, raft_index: u64, position: u64, count: u32, bytes: usize) -> Entry {
     let mut records = BytesMut::new();
     for record in 0..count {
-        push_record(&mut records, Number::NONE, &vec![(number as u8).wrapping_add(record as u8); bytes]);
+        push_record(&mut records, Number::NONE, &vec![(raft_index as u8).wrapping_add(record as u8); bytes]);
     }
-    batch(EntryKind::Commands, records, (term, number, position), count)
+    batch(EntryKind::Commands, records, (term, raft_index, position), count)
 }
 
 /// Like [`commands`], but for the primary-backup model and with a session. Each command says that the client may still ask for the previous
 /// reply.
-pub fn outcomes(term: u64, number: u64, position: u64, count: u32, bytes: usize) -> Entry {
+pub fn outcomes(term: u64, raft_index: u64, position: u64, count: u32, bytes: usize) -> Entry {
     let mut records = BytesMut::new();
     for record in 0..count {
-        let number = Number { session: 5, sequence: number * 100 + u64::from(record) + 2, window: 1 };
-        push_record(&mut records, number, &vec![(number.sequence as u8).wrapping_add(record as u8); bytes]);
+        let raft_index = Number { session: 5, sequence: raft_index * 100 + u64::from(record) + 2, window: 1 };
+        push_record(
+            &mut records,
+            raft_index,
+            &vec![(raft_index.sequence as u8).wrapping_add(record as u8); bytes],
+        );
     }
-    batch(EntryKind::Outcomes, records, (term, number, position), count)
+    batch(EntryKind::Outcomes, records, (term, raft_index, position), count)
 }
 
 /// An entry that opens two sessions, with `bytes` bytes for each.
-pub fn sessions(term: u64, number: u64, position: u64, bytes: usize) -> Entry {
+pub fn sessions(term: u64, raft_index: u64, position: u64, bytes: usize) -> Entry {
     let mut records = BytesMut::new();
     for _ in 0..2 {
-        push_record(&mut records, Number::NONE, &vec![number as u8; bytes]);
+        push_record(&mut records, Number::NONE, &vec![raft_index as u8; bytes]);
     }
-    batch(EntryKind::Sessions, records, (term, number, position), 0)
+    batch(EntryKind::Sessions, records, (term, raft_index, position), 0)
 }
 
 fn batch(kind: EntryKind, records: BytesMut, place: (u64, u64, u64), count: u32) -> Entry {
-    let (term, number, position) = place;
-    let mut entry = placed(Entry::new(kind, records.freeze()), term, number);
+    let (term, raft_index, position) = place;
+    let mut entry = with_id(Entry::new(kind, records.freeze()), term, raft_index);
     entry.header.record_count = count;
     entry.header.codec = 1;
     entry.header.fence = Fence { token: token(term), position };
-    entry.header.time = number;
+    entry.header.time = raft_index;
     entry
 }
 
 /// Appends a barrier with raft index 0, and then `entries` batches of one record.
-pub fn stretch(log: &dyn LogStore, entries: u64, bytes: usize) {
+pub fn append_batches(log: &dyn LogStore, entries: u64, bytes: usize) {
     log.append(vec![barrier(1, 0)], ignore()).unwrap();
-    for number in 1..=entries {
-        log.append(vec![commands(1, number, number, 1, bytes)], ignore()).unwrap();
+    for raft_index in 1..=entries {
+        log.append(vec![commands(1, raft_index, raft_index, 1, bytes)], ignore()).unwrap();
     }
 }
 
@@ -111,17 +115,17 @@ pub fn ignore() -> Completion {
 
 /// Collects the results of writes, in the order of their completion.
 #[derive(Clone, Default)]
-pub struct Ends(Arc<Mutex<Vec<End>>>);
+pub struct Completions(Arc<Mutex<Vec<CompletionResult>>>);
 
-type End = (u64, Result<(), String>);
+type CompletionResult = (u64, Result<(), String>);
 
-impl Ends {
+impl Completions {
     pub fn of(&self, write: u64) -> Completion {
         let ends = self.0.clone();
         Box::new(move |result| ends.lock().unwrap().push((write, result.map_err(|e| e.to_string()))))
     }
 
-    pub fn all(&self) -> Vec<End> {
+    pub fn all(&self) -> Vec<CompletionResult> {
         self.0.lock().unwrap().clone()
     }
 }

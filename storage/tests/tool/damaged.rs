@@ -12,11 +12,11 @@ use crate::support::*;
 
 /// Runs `verify` on a damaged directory. Returns the advice at the end of the output, and the kind of damage from the JSON output.
 fn refused(dir: &Path) -> (String, String) {
-    let said = tool(&["verify"], dir);
-    assert_eq!((said.code, said.errors.as_str()), (2, ""), "{said:?}");
+    let printed = tool(&["verify"], dir);
+    assert_eq!((printed.code, printed.errors.as_str()), (2, ""), "{printed:?}");
     let json = tool(&["verify", "--json"], dir);
     assert_eq!((json.code, &json.json()["verdict"]), (2, &json!("damaged")));
-    let advice = said.lines().last().unwrap().to_string();
+    let advice = printed.lines().last().unwrap().to_string();
     assert_eq!(json.json()["advice"], advice.as_str());
     (advice, json.json()["log"]["kind"].as_str().unwrap_or_default().to_owned())
 }
@@ -25,9 +25,9 @@ fn refused(dir: &Path) -> (String, String) {
 fn torn_tail_is_not_reported_as_damage_and_the_next_start_cuts_it() {
     let node = node();
     let (path, offset, bytes) = tear(node.path());
-    let said = tool(&["verify"], node.path());
-    assert_eq!((said.code, said.errors.as_str()), (1, ""), "{said:?}");
-    let advice = said.lines().last().unwrap().to_string();
+    let printed = tool(&["verify"], node.path());
+    assert_eq!((printed.code, printed.errors.as_str()), (1, ""), "{printed:?}");
+    let advice = printed.lines().last().unwrap().to_string();
     for words in [
         format!("{} has an unfinished write of {bytes} bytes at byte {offset}", path.display()),
         "If a node is running, this may be a write in progress".to_owned(),
@@ -35,7 +35,7 @@ fn torn_tail_is_not_reported_as_damage_and_the_next_start_cuts_it() {
     ] {
         assert!(advice.contains(&words), "{words} is not in {advice}");
     }
-    assert!(said.out.contains("log indexes 31-60"), "the rest is told as ever: {}", said.out);
+    assert!(printed.out.contains("log indexes 31-60"), "the rest is told as ever: {}", printed.out);
     let json = tool(&["verify", "--json"], node.path()).json();
     assert_eq!(json["verdict"], "torn");
     assert_eq!(json["log"]["torn"]["offset"], offset);
@@ -55,10 +55,10 @@ fn torn_tail_is_not_reported_as_damage_and_the_next_start_cuts_it() {
     assert_eq!(tool(&["verify"], node.path()).code, 0, "opening the log must have repaired it");
 }
 
-/// Whether the message `said` and the advice of `verify` describe the same damage. The advice also lists the affected log indexes, which
+/// Whether the message `printed` and the advice of `verify` describe the same damage. The advice also lists the affected log indexes, which
 /// only `verify` can find. So ignore this part.
-fn same_damage(said: &str, advice: &str) -> bool {
-    let (before, behind) = said.split_once(". Do not").unwrap();
+fn same_damage(printed: &str, advice: &str) -> bool {
+    let (before, behind) = printed.split_once(". Do not").unwrap();
     advice.starts_with(before) && advice.ends_with(behind)
 }
 
@@ -74,9 +74,9 @@ fn damage_is_reported_with_its_position_and_all_other_records_are_shown() {
     assert!(advice.contains("replace this replica"), "{advice}");
 
     for arguments in [&["dump"][..], &["dump", "--operations"], &["list"]] {
-        let said = tool(arguments, node.path());
-        assert_eq!(said.code, 2, "{arguments:?}");
-        assert!(same_damage(said.errors.trim_end(), &advice), "{arguments:?}: {}", said.errors);
+        let printed = tool(arguments, node.path());
+        assert_eq!(printed.code, 2, "{arguments:?}");
+        assert!(same_damage(printed.errors.trim_end(), &advice), "{arguments:?}: {}", printed.errors);
     }
     let indexes: Vec<u64> = tool(&["dump", "--json"], node.path())
         .json_lines()
@@ -123,8 +123,8 @@ fn invalid_footer_is_not_reported_as_damage() {
     let footer = frames(&first).last().unwrap() + 512;
     assert!(fs::read(&first).unwrap()[footer..].starts_with(b"LBIRDFTR"));
     flip(&first, footer + 70);
-    let said = tool(&["verify", "--json"], node.path());
-    assert_eq!((said.code, &said.json()["log"]["segments"][0]["end"]), (0, &json!("no footer")));
+    let printed = tool(&["verify", "--json"], node.path());
+    assert_eq!((printed.code, &printed.json()["log"]["segments"][0]["end"]), (0, &json!("no footer")));
 }
 
 #[test]
@@ -141,9 +141,12 @@ fn damaged_snapshots_are_reported() {
 
     let end = fs::metadata(&newest).unwrap().len() as usize - 20;
     flip(&newest, end);
-    let said = tool(&["list"], node.path());
-    assert_eq!(said.code, 2);
-    assert!(said.out.contains("refused") && said.errors.contains("its footer does not match"), "{said:?}");
+    let printed = tool(&["list"], node.path());
+    assert_eq!(printed.code, 2);
+    assert!(
+        printed.out.contains("refused") && printed.errors.contains("its footer does not match"),
+        "{printed:?}"
+    );
 
     let renamed = self::node();
     let oldest = snapshots(renamed.path()).remove(0);
@@ -160,9 +163,9 @@ fn damaged_or_missing_identity_is_reported() {
     assert!(refused(node.path()).0.contains("damaged identity file"));
     fs::remove_file(&identity).unwrap();
     assert!(refused(node.path()).0.contains("has no identity file"));
-    let said = tool(&["dump"], node.path());
-    assert_eq!(said.code, 2);
-    assert!(said.out.lines().count() > 30, "the log must be shown anyway");
+    let printed = tool(&["dump"], node.path());
+    assert_eq!(printed.code, 2);
+    assert!(printed.out.lines().count() > 30, "the log must be shown anyway");
 }
 
 #[test]
@@ -176,8 +179,8 @@ fn unfinished_rescue_or_import_is_reported() {
     ] {
         let node = node();
         fs::write(node.path().join("identity"), fixture).unwrap();
-        let (said, _) = refused(node.path());
-        assert!(said.contains(words), "{said}");
+        let (printed, _) = refused(node.path());
+        assert!(printed.contains(words), "{printed}");
     }
 }
 
@@ -187,10 +190,14 @@ fn all_problems_are_reported_and_the_worst_comes_last() {
     flip(&node.path().join("identity"), 60);
     flip(&snapshots(node.path())[0], 2 << 20);
     fs::remove_file(&segments(node.path())[1]).unwrap();
-    let said = tool(&["verify"], node.path());
-    assert_eq!(said.code, 2);
-    assert!(said.out.contains("damaged identity file") && said.out.contains("its checksum"), "{}", said.out);
-    assert!(said.lines().last().unwrap().contains("is missing from the log"), "{}", said.out);
+    let printed = tool(&["verify"], node.path());
+    assert_eq!(printed.code, 2);
+    assert!(
+        printed.out.contains("damaged identity file") && printed.out.contains("its checksum"),
+        "{}",
+        printed.out
+    );
+    assert!(printed.lines().last().unwrap().contains("is missing from the log"), "{}", printed.out);
 }
 
 #[test]
@@ -207,13 +214,13 @@ fn unreadable_directories_and_wrong_arguments_are_reported_on_standard_error() {
         (&["mend"], temp.path(), "unrecognized subcommand"),
         (&["dump", "--from", "x"], temp.path(), "invalid value"),
     ] {
-        let said = tool(arguments, dir);
-        assert_eq!((said.code, said.out.as_str()), (3, ""), "{arguments:?}: {said:?}");
-        assert!(said.errors.contains(words), "{arguments:?}: {}", said.errors);
+        let printed = tool(arguments, dir);
+        assert_eq!((printed.code, printed.out.as_str()), (3, ""), "{arguments:?}: {printed:?}");
+        assert!(printed.errors.contains(words), "{arguments:?}: {}", printed.errors);
     }
-    let bare = Said::of(Command::new(TOOL).output().unwrap());
+    let bare = ToolOutput::of(Command::new(TOOL).output().unwrap());
     assert_eq!(bare.code, 3);
-    let help = Said::of(Command::new(TOOL).arg("--help").output().unwrap());
+    let help = ToolOutput::of(Command::new(TOOL).arg("--help").output().unwrap());
     assert_eq!((help.code, help.errors.as_str()), (0, ""));
 }
 
@@ -256,11 +263,11 @@ fn directories_of_later_versions_are_not_reported_as_damaged() {
             if command == "dump" && words.starts_with("it has") {
                 continue; // `dump` does not read snapshots.
             }
-            let said = tool(&[command], newer.path());
-            assert_eq!(said.code, 3, "{command}: {said:?}");
+            let printed = tool(&[command], newer.path());
+            assert_eq!(printed.code, 3, "{command}: {printed:?}");
             assert!(
-                said.errors.contains(words) && said.errors.contains("upgrade this node"),
-                "{command}: {said:?}"
+                printed.errors.contains(words) && printed.errors.contains("upgrade this node"),
+                "{command}: {printed:?}"
             );
         }
     }

@@ -19,7 +19,7 @@ const NOBODY: u32 = 65534;
 
 /// Removes the write permission from everything in a directory.
 fn protect(dir: &Path) {
-    for path in picture(dir).keys() {
+    for path in directory_contents(dir).keys() {
         let mode = if path.is_dir() { 0o555 } else { 0o444 };
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
@@ -27,7 +27,7 @@ fn protect(dir: &Path) {
 
 /// Restores the permissions, so that the directory can be removed.
 fn release(dir: &Path) {
-    for path in picture(dir).keys() {
+    for path in directory_contents(dir).keys() {
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     }
 }
@@ -52,7 +52,7 @@ fn tool_needs_only_read_permission() {
         command.output().unwrap()
     };
     let dir = node.path().to_str().unwrap();
-    let before = picture(node.path());
+    let before = directory_contents(node.path());
     // Check the test itself: this user must not have write permission.
     let lock = format!("{dir}/identity");
     assert!(
@@ -60,11 +60,11 @@ fn tool_needs_only_read_permission() {
         "the file must not be writable"
     );
     for arguments in COMMANDS {
-        let said = Said::of(run(&copy, &[arguments, &[dir]].concat()));
-        assert_eq!(said.code, 1, "{arguments:?}: {said:?}");
-        assert!(!said.errors.contains("ermission"), "{arguments:?}: {said:?}");
+        let printed = ToolOutput::of(run(&copy, &[arguments, &[dir]].concat()));
+        assert_eq!(printed.code, 1, "{arguments:?}: {printed:?}");
+        assert!(!printed.errors.contains("ermission"), "{arguments:?}: {printed:?}");
     }
-    assert_eq!(picture(node.path()), before);
+    assert_eq!(directory_contents(node.path()), before);
     release(node.path());
 }
 
@@ -79,9 +79,9 @@ fn tool_does_not_remove_files_that_opening_the_log_would_remove() {
         assert_eq!(tool(arguments, node.path()).code, 1);
     }
     assert!(!node.path().join("lock").exists(), "the tool must not take a lock");
-    // Opening the log changes some files. Check that the function `picture` detects these changes, because all tests in this file depend on
-    // this function.
-    let before = picture(node.path());
+    // Opening the log changes some files. Check that the function `directory_contents` detects these changes, because all tests in this
+    // file depend on this function.
+    let before = directory_contents(node.path());
     drop(Log::open(Arc::new(RealDisk), &node.path().join("log"), &options()).unwrap());
-    assert_ne!(picture(node.path()), before);
+    assert_ne!(directory_contents(node.path()), before);
 }

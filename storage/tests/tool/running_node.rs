@@ -23,23 +23,23 @@ fn write(dir: &Path, ended: &AtomicBool, written: &AtomicU64) {
     let log = Log::open(disk.clone(), &dir.join("log"), &options).unwrap().group(0);
     directory.count_start().unwrap();
     log.append(vec![barrier()], durable()).unwrap();
-    let mut number = 0;
+    let mut raft_index = 0;
     while !ended.load(Ordering::Relaxed) {
-        number += 1;
+        raft_index += 1;
         let (sender, receiver) = std::sync::mpsc::channel();
         let acknowledged = Box::new(move |result: std::io::Result<()>| {
             result.unwrap();
             // Ignore an error. The test waits only for some entries, so the receiver may already be dropped.
             let _ = sender.send(());
         });
-        log.append(vec![command(number)], acknowledged).unwrap();
-        written.store(number, Ordering::Relaxed);
-        if number % 3 == 0 {
+        log.append(vec![command(raft_index)], acknowledged).unwrap();
+        written.store(raft_index, Ordering::Relaxed);
+        if raft_index % 3 == 0 {
             receiver.recv().unwrap();
         }
-        if number % 700 == 0 {
-            take_snapshot(&disk, dir, &*log, number - 600);
-            log.purge(EntryId::new(1, number - 600)).unwrap();
+        if raft_index % 700 == 0 {
+            take_snapshot(&disk, dir, &*log, raft_index - 600);
+            log.purge(EntryId::new(1, raft_index - 600)).unwrap();
         }
     }
 }
@@ -62,9 +62,9 @@ fn inspection_during_writes_never_reports_damage() {
             let begun = Instant::now();
             let few = || written.load(Ordering::Relaxed) < 3000 && begun.elapsed() < Duration::from_secs(60);
             while begun.elapsed() < Duration::from_secs(6) || few() {
-                look_through_the_tool(dir);
+                inspect_with_tool(dir);
                 for _ in 0..20 {
-                    torn += look_within(dir);
+                    torn += inspect_in_process(dir);
                     looks += 1;
                 }
             }
@@ -76,28 +76,28 @@ fn inspection_during_writes_never_reports_damage() {
     let written = written.into_inner();
     println!("{looks} looks, {torn} of them torn, while {written} entries were written");
     assert!(written >= 3000 && looks > 20, "{written} entries, {looks} looks");
-    let said = tool(&["verify"], dir);
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.out.contains(&format!("-{written}, ")), "{}", said.out);
+    let printed = tool(&["verify"], dir);
+    assert_eq!(printed.code, 0, "{printed:?}");
+    assert!(printed.out.contains(&format!("-{written}, ")), "{}", printed.out);
 }
 
-fn look_through_the_tool(dir: &Path) {
+fn inspect_with_tool(dir: &Path) {
     for arguments in
         [&["verify"][..], &["verify", "--json"], &["list"], &["dump", "--operations", "--payload", "none"]]
     {
-        let said = Said::of(Command::new(TOOL).args(arguments).arg(dir).output().unwrap());
+        let printed = ToolOutput::of(Command::new(TOOL).args(arguments).arg(dir).output().unwrap());
         assert!(
-            said.code <= 1,
+            printed.code <= 1,
             "{arguments:?} while a node writes: exit code {}, {}",
-            said.code,
-            said.errors
+            printed.code,
+            printed.errors
         );
     }
 }
 
 /// Inspects the directory in this process, because starting a process each time would be slow. Returns 1 if the log ended with an
 /// unfinished write, and 0 otherwise.
-fn look_within(dir: &Path) -> u64 {
+fn inspect_in_process(dir: &Path) -> u64 {
     let (log, snapshots) = (dir.join("log"), dir.join("snapshots"));
     let verdict = verify(&ReadOnlyDisk, &log).unwrap().verdict;
     assert!(!matches!(verdict, Verdict::Refused(_)), "{verdict}");

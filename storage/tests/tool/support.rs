@@ -52,56 +52,56 @@ pub fn barrier() -> Entry {
     entry
 }
 
-/// Creates entry `number`. Its only record has the log index `number`. All entries have the same term.
-pub fn command(number: u64) -> Entry {
+/// Creates entry `raft_index`. Its only record has the log index `raft_index`. All entries have the same term.
+pub fn command(raft_index: u64) -> Entry {
     let mut batch = BytesMut::new();
-    push_record(&mut batch, Number::NONE, format!("command {number}\t{}", "x".repeat(300)).as_bytes());
+    push_record(&mut batch, Number::NONE, format!("command {raft_index}\t{}", "x".repeat(300)).as_bytes());
     let mut entry = Entry::new(EntryKind::Commands, batch.freeze());
-    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (1, number, 1);
-    entry.header.time = 1_700_000_000_000_000_000 + number;
-    entry.header.fence = Fence { token: TOKEN, position: number };
+    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (1, raft_index, 1);
+    entry.header.time = 1_700_000_000_000_000_000 + raft_index;
+    entry.header.fence = Fence { token: TOKEN, position: raft_index };
     entry
 }
 
-/// Creates entry `number` of a log in the primary-backup model. It has two records of session 1. The first record has the sequence number
-/// `number * 10`.
-pub fn outcomes(number: u64, position: u64) -> Entry {
+/// Creates entry `raft_index` of a log in the primary-backup model. It has two records of session 1. The first record has the sequence
+/// number `raft_index * 10`.
+pub fn outcomes(raft_index: u64, position: u64) -> Entry {
     let mut batch = BytesMut::new();
-    push_record(&mut batch, Number { session: 1, sequence: number * 10, window: 0 }, b"x=5");
-    push_record(&mut batch, Number { session: 1, sequence: number * 10 + 1, window: 1 }, b"x=6");
+    push_record(&mut batch, Number { session: 1, sequence: raft_index * 10, window: 0 }, b"x=5");
+    push_record(&mut batch, Number { session: 1, sequence: raft_index * 10 + 1, window: 1 }, b"x=6");
     let mut entry = Entry::new(EntryKind::Outcomes, batch.freeze());
-    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (1, number, 2);
+    (entry.header.term, entry.header.raft_index, entry.header.record_count) = (1, raft_index, 2);
     entry.header.fence = Fence { token: TOKEN, position };
     entry
 }
 
-/// Creates entry `number`, which opens a session.
-pub fn sessions(number: u64, position: u64) -> Entry {
+/// Creates entry `raft_index`, which opens a session.
+pub fn sessions(raft_index: u64, position: u64) -> Entry {
     let mut batch = BytesMut::new();
     push_record(&mut batch, Number::NONE, b"an opening");
     let mut entry = Entry::new(EntryKind::Sessions, batch.freeze());
-    (entry.header.term, entry.header.raft_index) = (1, number);
+    (entry.header.term, entry.header.raft_index) = (1, raft_index);
     entry.header.fence = Fence { token: TOKEN, position };
     entry
 }
 
-/// Takes a snapshot of group 0 at entry `number`.
-pub fn take_snapshot(disk: &Arc<dyn Disk>, dir: &Path, log: &dyn LogStore, number: u64) {
+/// Takes a snapshot of group 0 at entry `raft_index`.
+pub fn take_snapshot(disk: &Arc<dyn Disk>, dir: &Path, log: &dyn LogStore, raft_index: u64) {
     // Do not compress the snapshot, so that a test can damage its content at a known offset.
     let plain = SnapshotOptions { compression: Compression::Off };
     let snapshots = SnapshotDirectory::open(disk.clone(), &dir.join("snapshots"), 0, plain).unwrap();
     let meta = SnapshotMeta {
         cluster: ClusterId(7),
         group: 0,
-        last: (1, number),
-        numbering: log.numbering_at(number).unwrap(),
+        last: (1, raft_index),
+        numbering: log.numbering_at(raft_index).unwrap(),
         membership_at: None,
         membership: Membership::default(),
         sessions_bytes: 0,
         version_entry: VersionEntry::default(),
     };
     let mut writer = snapshots.create(&meta).unwrap();
-    writer.write_all(&vec![number as u8; 3 << 20]).unwrap();
+    writer.write_all(&vec![raft_index as u8; 3 << 20]).unwrap();
     writer.finish().unwrap();
 }
 
@@ -116,14 +116,14 @@ pub fn node() -> TempDir {
     directory.count_start().unwrap();
     log.save_vote(Vote { term: 1, node: RaftId::new(1, 7), committed: true }, durable()).unwrap();
     log.append(vec![barrier()], durable()).unwrap();
-    for number in 1..=30 {
-        log.append(vec![command(number)], durable()).unwrap();
+    for raft_index in 1..=30 {
+        log.append(vec![command(raft_index)], durable()).unwrap();
     }
     take_snapshot(&disk, dir, &*log, 20);
     take_snapshot(&disk, dir, &*log, 30);
     log.purge(EntryId::new(1, 30)).unwrap();
-    for number in 31..=60 {
-        log.append(vec![command(number)], durable()).unwrap();
+    for raft_index in 31..=60 {
+        log.append(vec![command(raft_index)], durable()).unwrap();
     }
     log.save_committed(Some(EntryId::new(1, 55))).unwrap();
     temp
@@ -172,15 +172,15 @@ pub fn tear(dir: &Path) -> (PathBuf, u64, u64) {
 
 /// Output and exit code of the tool.
 #[derive(Debug)]
-pub struct Said {
+pub struct ToolOutput {
     pub code: i32,
     pub out: String,
     pub errors: String,
 }
 
-impl Said {
-    pub fn of(output: Output) -> Said {
-        Said {
+impl ToolOutput {
+    pub fn of(output: Output) -> ToolOutput {
+        ToolOutput {
             code: output.status.code().unwrap(),
             out: String::from_utf8(output.stdout).unwrap(),
             errors: String::from_utf8(output.stderr).unwrap(),
@@ -202,15 +202,15 @@ impl Said {
 
 /// Runs the tool on a directory. Checks that the tool does not change the directory. While the tool runs, no other process may write to the
 /// directory.
-pub fn tool(arguments: &[&str], dir: &Path) -> Said {
-    let before = picture(dir);
-    let said = Said::of(Command::new(TOOL).args(arguments).arg(dir).output().unwrap());
-    assert_eq!(picture(dir), before, "{arguments:?} has changed something in {}", dir.display());
-    said
+pub fn tool(arguments: &[&str], dir: &Path) -> ToolOutput {
+    let before = directory_contents(dir);
+    let printed = ToolOutput::of(Command::new(TOOL).args(arguments).arg(dir).output().unwrap());
+    assert_eq!(directory_contents(dir), before, "{arguments:?} has changed something in {}", dir.display());
+    printed
 }
 
 /// Returns the names, contents and modification times of all files in a directory.
-pub fn picture(dir: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
+pub fn directory_contents(dir: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
     let mut found = BTreeMap::new();
     let mut rest = vec![dir.to_path_buf()];
     while let Some(path) = rest.pop() {

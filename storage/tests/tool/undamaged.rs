@@ -19,31 +19,31 @@ fn fixtures() -> PathBuf {
 #[test]
 fn node_that_was_shut_down_is_good() {
     let node = node();
-    let said = tool(&["verify"], node.path());
-    assert_eq!((said.code, said.errors.as_str()), (0, ""), "{said:?}");
+    let printed = tool(&["verify"], node.path());
+    assert_eq!((printed.code, printed.errors.as_str()), (0, ""), "{printed:?}");
     let group = "group 0: log indexes 31-60, entries 31-60, term 1, purged up to entry 1:30, committed entry 1:55, \
                  vote in term 1 for 1#7, granted by a majority";
-    assert!(said.lines().contains(&group), "{}", said.out);
-    assert!(said.lines()[0].ends_with("node 2#beef, state-machine model, starts 1"), "{}", said.out);
-    assert_eq!(said.lines().last(), Some(&"everything verifies: there is nothing to do"));
+    assert!(printed.lines().contains(&group), "{}", printed.out);
+    assert!(printed.lines()[0].ends_with("node 2#beef, state-machine model, starts 1"), "{}", printed.out);
+    assert_eq!(printed.lines().last(), Some(&"everything verifies: there is nothing to do"));
 
-    let said = tool(&["verify", "--json"], node.path()).json();
-    assert_eq!((&said["verdict"], &said["log"]["verdict"]), (&json!("good"), &json!("good")));
-    assert_eq!(said["identity"]["node"], "2#beef");
-    assert_eq!(said["identity"]["model"], "state-machine");
-    let segments = said["log"]["segments"].as_array().unwrap();
+    let printed = tool(&["verify", "--json"], node.path()).json();
+    assert_eq!((&printed["verdict"], &printed["log"]["verdict"]), (&json!("good"), &json!("good")));
+    assert_eq!(printed["identity"]["node"], "2#beef");
+    assert_eq!(printed["identity"]["model"], "state-machine");
+    let segments = printed["log"]["segments"].as_array().unwrap();
     let ends: Vec<&Value> = segments.iter().map(|segment| &segment["end"]).collect();
     assert!(ends.len() > 2 && ends[0] == "footer" && *ends[ends.len() - 1] == "open", "{ends:?}");
-    assert_eq!(said["log"]["groups"][0]["last_log_index"], 60);
+    assert_eq!(printed["log"]["groups"][0]["last_log_index"], 60);
     let states: Vec<&Value> =
-        said["snapshots"].as_array().unwrap().iter().map(|view| &view["state"]).collect();
+        printed["snapshots"].as_array().unwrap().iter().map(|view| &view["state"]).collect();
     assert_eq!(states, ["finished", "finished"]);
 }
 
 #[test]
 fn fixtures_are_good_and_have_the_expected_contents() {
-    let said = tool(&["verify", "--json"], &fixtures());
-    assert_eq!(said.code, 0, "{said:?}");
+    let printed = tool(&["verify", "--json"], &fixtures());
+    assert_eq!(printed.code, 0, "{printed:?}");
     let groups = json!([
         {
             "group": 0, "first_log_index": 7, "last_log_index": 19, "first_entry_number": 5,
@@ -56,7 +56,7 @@ fn fixtures_are_good_and_have_the_expected_contents() {
             "vote": null, "committed": null,
         },
     ]);
-    assert_eq!(said.json()["log"]["groups"], groups);
+    assert_eq!(printed.json()["log"]["groups"], groups);
 
     let lines = tool(&["dump", "--payload", "none"], &fixtures()).out;
     let indexes = |group: &str| -> Vec<u64> {
@@ -84,22 +84,26 @@ fn fixtures_are_good_and_have_the_expected_contents() {
 fn list_has_a_line_for_each_segment_and_each_snapshot() {
     let node = node();
     fs::write(node.path().join("snapshots/group-0/00000007.partial"), b"not yet").unwrap();
-    let said = tool(&["list"], node.path());
-    assert_eq!((said.code, said.errors.as_str()), (0, ""), "{said:?}");
+    let printed = tool(&["list"], node.path());
+    assert_eq!((printed.code, printed.errors.as_str()), (0, ""), "{printed:?}");
     let names = segments(node.path()).len();
-    let begin = said.lines().iter().position(|line| line.starts_with("segment ")).unwrap();
-    let end = said.lines().iter().position(|line| line.starts_with("snapshots ")).unwrap();
-    assert_eq!(end - begin - 1, names, "{}", said.out);
-    assert!(said.lines()[end - 1].contains("open") && said.lines()[end - 1].ends_with("-60"), "{}", said.out);
+    let begin = printed.lines().iter().position(|line| line.starts_with("segment ")).unwrap();
+    let end = printed.lines().iter().position(|line| line.starts_with("snapshots ")).unwrap();
+    assert_eq!(end - begin - 1, names, "{}", printed.out);
+    assert!(
+        printed.lines()[end - 1].contains("open") && printed.lines()[end - 1].ends_with("-60"),
+        "{}",
+        printed.out
+    );
     let words: Vec<Vec<&str>> =
-        said.lines()[end + 2..].iter().map(|line| line.split_whitespace().collect()).collect();
+        printed.lines()[end + 2..].iter().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(words[0][..3], ["0", "20", "1:20"]);
     assert_eq!(words[0][4..6], ["2", "finished"]);
     assert_eq!(words[1][4..6], ["newest", "finished"]);
     assert_eq!(words[2], ["0", "-", "-", "7", "-", "unfinished", "00000007.partial"]);
 
-    let said = tool(&["list", "--json"], node.path()).json();
-    let listed = said["log"]["segments"].as_array().unwrap();
+    let printed = tool(&["list", "--json"], node.path()).json();
+    let listed = printed["log"]["segments"].as_array().unwrap();
     assert_eq!(listed.len(), names);
     assert_eq!(listed[names - 1]["groups"][0]["log_indexes"]["last"], 60);
     for (listed, path) in listed.iter().zip(segments(node.path())) {
@@ -107,7 +111,7 @@ fn list_has_a_line_for_each_segment_and_each_snapshot() {
         assert_eq!(listed["bytes_used"], frames(&path).last().unwrap() + 512);
         assert_eq!(listed["bytes"], fs::metadata(&path).unwrap().len());
     }
-    let views = said["snapshots"].as_array().unwrap();
+    let views = printed["snapshots"].as_array().unwrap();
     let told: Vec<_> =
         views.iter().map(|view| (&view["log_index"], &view["order"], &view["state"])).collect();
     assert_eq!(told[0], (&json!(20), &json!(2), &json!("finished")));
@@ -119,9 +123,9 @@ fn list_has_a_line_for_each_segment_and_each_snapshot() {
 fn dump_shows_only_the_selected_records() {
     let node = node();
     let dump = |more: &[&str]| {
-        let said = tool(&[&["dump", "--json"], more].concat(), node.path());
-        assert_eq!((said.code, said.errors.as_str()), (0, ""));
-        said.json_lines()
+        let printed = tool(&[&["dump", "--json"], more].concat(), node.path());
+        assert_eq!((printed.code, printed.errors.as_str()), (0, ""));
+        printed.json_lines()
     };
     let indexes = |lines: &[Value]| -> Vec<u64> {
         lines.iter().map(|line| line["log_index"].as_u64().unwrap()).collect()
@@ -166,10 +170,10 @@ fn sessions_and_the_primary_backup_model_are_shown_correctly() {
     log.append(vec![barrier(), sessions(1, 1), outcomes(2, 2), sessions(3, 9)], durable()).unwrap();
     drop((log, directory));
 
-    let said = tool(&["verify"], dir);
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.lines()[0].ends_with("node 2#7, primary-backup model, starts 1"), "{}", said.out);
-    assert!(said.out.contains("group 0: log indexes 1-2, entries 0-3, term 1"), "{}", said.out);
+    let printed = tool(&["verify"], dir);
+    assert_eq!(printed.code, 0, "{printed:?}");
+    assert!(printed.lines()[0].ends_with("node 2#7, primary-backup model, starts 1"), "{}", printed.out);
+    assert!(printed.out.contains("group 0: log indexes 1-2, entries 0-3, term 1"), "{}", printed.out);
     assert_eq!(tool(&["list", "--json"], dir).json()["identity"]["model"], "primary-backup");
 
     let dump = tool(&["dump", "--operations", "--payload", "text"], dir).out;
@@ -196,9 +200,9 @@ fn sessions_and_the_primary_backup_model_are_shown_correctly() {
 fn directory_with_only_a_log_can_be_inspected() {
     let node = node();
     let log = node.path().join("log");
-    let said = tool(&["verify"], &log);
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(!said.out.contains("snapshot"), "{}", said.out);
+    let printed = tool(&["verify"], &log);
+    assert_eq!(printed.code, 0, "{printed:?}");
+    assert!(!printed.out.contains("snapshot"), "{}", printed.out);
     assert_eq!(tool(&["dump"], &log).out, tool(&["dump"], node.path()).out);
     assert_eq!(tool(&["list", "--json"], &log).json()["snapshots"], json!([]));
 }
@@ -207,9 +211,9 @@ fn directory_with_only_a_log_can_be_inspected() {
 fn node_that_has_never_started_needs_no_log() {
     let temp = tempfile::tempdir().unwrap();
     drop(DataDirectory::open(Arc::new(RealDisk), temp.path(), &expected(), 1).unwrap());
-    let said = tool(&["verify"], temp.path());
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.out.contains("no node has started from here yet"), "{}", said.out);
+    let printed = tool(&["verify"], temp.path());
+    assert_eq!(printed.code, 0, "{printed:?}");
+    assert!(printed.out.contains("no node has started from here yet"), "{}", printed.out);
     assert_eq!(tool(&["verify", "--json"], temp.path()).json()["log"], Value::Null);
     for command in ["list", "dump"] {
         assert_eq!(tool(&[command], temp.path()).code, 0);
@@ -220,7 +224,7 @@ fn node_that_has_never_started_needs_no_log() {
 fn tool_ends_quietly_when_its_reader_closes_the_pipe() {
     let node = node();
     let log = Log::open(Arc::new(RealDisk), &node.path().join("log"), &options()).unwrap().group(0);
-    (61..=500).for_each(|number| log.append(vec![command(number)], durable()).unwrap());
+    (61..=500).for_each(|raft_index| log.append(vec![command(raft_index)], durable()).unwrap());
     let run = |arguments: &[&str]| {
         let mut child = Command::new(TOOL)
             .args(arguments)

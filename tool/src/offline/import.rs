@@ -6,7 +6,7 @@ use std::sync::Arc;
 use lovebird_core::format::identity::{ClusterId, NodeId};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::service::Model;
-use lovebird_storage::rescue::{Import, Imported, import};
+use lovebird_storage::rescue::{Import, ImportReport, import};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::json;
 
@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::output::Answer;
 
 /// Settings of the new cluster.
-pub(super) struct New {
+pub(super) struct NewCluster {
     pub(super) cluster: String,
     pub(super) id: NodeId,
     pub(super) address: String,
@@ -24,13 +24,13 @@ pub(super) struct New {
 }
 
 /// Creates the data directory.
-pub(super) fn run(file: &Path, data: &Path, new: New) -> Result<Answer, Failure> {
-    let New { cluster, id, address, model } = new;
+pub(super) fn run(file: &Path, data: &Path, new: NewCluster) -> Result<Answer, Failure> {
+    let NewCluster { cluster, id, address, model } = new;
     let model = match model {
         ServiceModel::StateMachine => Model::StateMachine,
         ServiceModel::PrimaryBackup => Model::PrimaryBackup,
     };
-    let import_of = Import {
+    let options = Import {
         cluster: ClusterId(random_u64()),
         cluster_name: cluster,
         node: id,
@@ -39,13 +39,13 @@ pub(super) fn run(file: &Path, data: &Path, new: New) -> Result<Answer, Failure>
         model,
     };
     let from = ReadOnlyDisk;
-    let imported = import(&from, file, Arc::new(RealDisk), data, &import_of)
+    let imported = import(&from, file, Arc::new(RealDisk), data, &options)
         .map_err(|error| offline("begin a cluster from the snapshot", error))?;
     Ok(done(&imported, file, data, &address))
 }
 
-fn done(imported: &Imported, file: &Path, data: &Path, address: &str) -> Answer {
-    let Imported { identity, last_index, was, .. } = imported;
+fn done(imported: &ImportReport, file: &Path, data: &Path, address: &str) -> Answer {
+    let ImportReport { identity, last_index, old_cluster, .. } = imported;
     let (file, data) = (file.display().to_string(), data.display().to_string());
     let (node, name) = (identity.id.node, &identity.cluster_name);
     let check = format!("lovebird status --node {address}");
@@ -59,7 +59,7 @@ fn done(imported: &Imported, file: &Path, data: &Path, address: &str) -> Answer 
             "node": node,
             "directory": data,
             "cluster": identity.cluster.to_string(),
-            "was": was.0.to_string(),
+            "was": old_cluster.0.to_string(),
             "last_index": last_index,
             "address": address,
             "check": check,

@@ -10,9 +10,11 @@ use crate::output::Output;
 /// Runs the command and prints the answer.
 pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
     let answer = match command {
-        Offline::Rescue { data, look, confirm } => rescue::run(&data, look, confirm.as_deref(), &mut output)?,
+        Offline::Rescue { data, dry_run, confirm } => {
+            rescue::run(&data, dry_run, confirm.as_deref(), &mut output)?
+        }
         Offline::Import { file, data, cluster, id, address, model } => {
-            import::run(&file, &data, import::New { cluster, id, address, model })?
+            import::run(&file, &data, import::NewCluster { cluster, id, address, model })?
         }
     };
     output.answer(&answer)

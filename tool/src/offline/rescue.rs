@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::runtime::random_u64;
-use lovebird_storage::rescue::{Comparison, Rescued, Survey, compare, rescue, survey};
+use lovebird_storage::rescue::{Comparison, RescueReport, Survey, compare, rescue, survey};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ use crate::output::{Answer, Output};
 /// Surveys all directories, and shows which data would be lost. After a confirmation, restores the cluster from the best directory.
 pub(super) fn run(
     directories: &[PathBuf],
-    look: bool,
+    dry_run: bool,
     confirm: Option<&str>,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
@@ -27,19 +27,19 @@ pub(super) fn run(
         .collect::<Result<_, _>>()?;
     // If an earlier rescue was interrupted, the user must finish that rescue first.
     let unfinished = surveys.iter().position(|survey| survey.unfinished.is_some());
-    let found = found(&surveys, unfinished)?;
-    if look {
-        return Ok(found.answer());
+    let assessment = assess(&surveys, unfinished)?;
+    if dry_run {
+        return Ok(assessment.answer());
     }
-    if found.is_needless {
-        return Err(Failure::Offline(format!("{}: nothing has been done", found.verdict)));
+    if assessment.has_quorum {
+        return Err(Failure::Offline(format!("{}: nothing has been done", assessment.verdict)));
     }
-    output.note(&found.answer())?;
-    let name = &surveys[found.chosen].identity.cluster_name;
+    output.note(&assessment.answer())?;
+    let name = &surveys[assessment.chosen].identity.cluster_name;
     check_confirmed(name, confirm)?;
-    let rescued = rescue(Arc::new(RealDisk), &directories[found.chosen], ClusterId(random_u64()))
+    let rescued = rescue(Arc::new(RealDisk), &directories[assessment.chosen], ClusterId(random_u64()))
         .map_err(|error| offline("rescue the cluster", error))?;
-    Ok(done(&rescued, &directories[found.chosen]))
+    Ok(done(&rescued, &directories[assessment.chosen]))
 }
 
 pub(super) fn offline(task: &str, error: impl std::fmt::Display) -> Failure {
@@ -47,31 +47,31 @@ pub(super) fn offline(task: &str, error: impl std::fmt::Display) -> Failure {
 }
 
 /// Result of the survey, which the user sees before anything changes.
-struct Found<'a> {
+struct Assessment<'a> {
     surveys: &'a [Survey],
     chosen: usize,
     verdict: String,
-    is_needless: bool,
+    has_quorum: bool,
     comparison: Option<Comparison>,
 }
 
-fn found(surveys: &[Survey], unfinished: Option<usize>) -> Result<Found<'_>, Failure> {
+fn assess(surveys: &[Survey], unfinished: Option<usize>) -> Result<Assessment<'_>, Failure> {
     if let Some(chosen) = unfinished {
         let directory = surveys[chosen].directory.display();
         let verdict = format!("an earlier rescue of {directory} was interrupted: this run finishes it");
-        return Ok(Found { surveys, chosen, verdict, is_needless: false, comparison: None });
+        return Ok(Assessment { surveys, chosen, verdict, has_quorum: false, comparison: None });
     }
     let comparison = compare(surveys).map_err(|error| offline("rescue the cluster", error))?;
-    Ok(Found {
+    Ok(Assessment {
         surveys,
         chosen: comparison.chosen,
         verdict: comparison.to_string(),
-        is_needless: comparison.is_majority,
+        has_quorum: comparison.is_majority,
         comparison: Some(comparison),
     })
 }
 
-impl Found<'_> {
+impl Assessment<'_> {
     fn answer(&self) -> Answer {
         let lines: String = self.surveys.iter().map(|survey| format!("{}\n", text_of(survey))).collect();
         let comparison = self.comparison.as_ref();
@@ -128,7 +128,7 @@ fn json_of(survey: &Survey) -> Value {
         "committed_index": survey.committed_index,
         "snapshot_index": survey.snapshot.as_ref().map(|snapshot| snapshot.last_index),
         "voters": voters,
-        "sound": survey.is_sound(),
+        "sound": survey.is_usable(),
         "problems": survey.problems,
     })
 }
@@ -138,9 +138,9 @@ fn check_confirmed(name: &str, confirm: Option<&str>) -> Result<(), Failure> {
     let given = match confirm {
         Some(given) => given.to_owned(),
         None if io::stdin().is_terminal() => {
-            let asked = write!(io::stderr(), "To confirm, type the name of the cluster: ")
+            let prompt = write!(io::stderr(), "To confirm, type the name of the cluster: ")
                 .and_then(|()| io::stderr().flush());
-            asked.map_err(Failure::Output)?;
+            prompt.map_err(Failure::Output)?;
             let mut line = String::new();
             io::stdin().lock().read_line(&mut line).map_err(Failure::Output)?;
             line.trim().to_owned()
@@ -159,8 +159,8 @@ fn check_confirmed(name: &str, confirm: Option<&str>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn done(rescued: &Rescued, directory: &std::path::Path) -> Answer {
-    let Rescued { identity, was, last_index, membership, .. } = rescued;
+fn done(rescued: &RescueReport, directory: &std::path::Path) -> Answer {
+    let RescueReport { identity, old_cluster, last_index, membership, .. } = rescued;
     let node = identity.id.node;
     let address = membership.members.values().next().cloned().unwrap_or_default();
     let check = format!("lovebird members --node {address}");
@@ -168,7 +168,7 @@ fn done(rescued: &Rescued, directory: &std::path::Path) -> Answer {
     Answer {
         text: format!(
             "Node {node} in {directory} is now a cluster of its own, with all records up to log index {last_index}. The cluster id \
-             is {cluster}; it was {was}.\nStart this node as before, while the others are stopped. The other directories belong to \
+             is {cluster}; it was {old_cluster}.\nStart this node as before, while the others are stopped. The other directories belong to \
              the old cluster: start those nodes with empty directories and --join {address}, then add them.\nCheck: {check}"
         ),
         json: json!({
@@ -176,7 +176,7 @@ fn done(rescued: &Rescued, directory: &std::path::Path) -> Answer {
             "node": node,
             "directory": directory.to_string(),
             "cluster": cluster.to_string(),
-            "was": was.to_string(),
+            "was": old_cluster.to_string(),
             "last_index": last_index,
             "address": address,
             "check": check,

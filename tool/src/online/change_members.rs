@@ -14,24 +14,26 @@ use crate::output::{Answer, Output};
 use crate::render;
 
 /// If a node is silent for longer than this, the node may be down. So the progress lines show how long the node has been silent.
-const SILENCE: Duration = Duration::from_secs(2);
+const SILENCE_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// Returns the change that a command asks for, and the membership version that the command expects.
 ///
 /// # Panics
 /// Panics if the command does not change the members.
-pub(super) fn asked(command: Online) -> (Change, Option<MembershipVersion>) {
+pub(super) fn requested_change(command: Online) -> (Change, Option<MembershipVersion>) {
     let (change, expect) = match command {
-        Online::Add { place, learner, expect } => {
+        Online::Add { member, learner, expect } => {
             let standing = if learner { Standing::Learner } else { Standing::Voter };
-            (Change::Add { node: place.node, address: place.address, standing }, expect)
+            (Change::Add { node: member.node, address: member.address, standing }, expect)
         }
         Online::Promote { node, expect } => (Change::Promote { node }, expect),
         Online::Remove { node, expect } => (Change::Remove { node }, expect),
-        Online::Replace { old, place, expect } => {
-            (Change::Replace { old, node: place.node, address: place.address }, expect)
+        Online::Replace { old, member, expect } => {
+            (Change::Replace { old, node: member.node, address: member.address }, expect)
         }
-        Online::Move { place, expect } => (Change::Move { node: place.node, address: place.address }, expect),
+        Online::Move { member, expect } => {
+            (Change::Move { node: member.node, address: member.address }, expect)
+        }
         Online::Voters { voters, expect } => (Change::Voters { nodes: voters.into_iter().collect() }, expect),
         other @ (Online::Status
         | Online::Members
@@ -55,7 +57,7 @@ pub(super) async fn run(
     }
     let on_progress = |catching_up: CatchingUp| output.progress(&progress(&catching_up));
     match cluster.operator.change(change.clone(), expected, on_progress).await {
-        Ok(version) => Ok(answer(&change, version, &cluster.line("members"))),
+        Ok(version) => Ok(answer(&change, version, &cluster.command_line("members"))),
         Err(error) => Err(failure(error)),
     }
 }
@@ -145,7 +147,7 @@ fn progress(catching_up: &CatchingUp) -> Answer {
     };
     let time = remaining.map_or_else(String::new, |time| format!(", about {} to go", render::duration(time)));
     let silent = match following.silent_ms.map(Duration::from_millis) {
-        Some(silent) if silent < SILENCE => String::new(),
+        Some(silent) if silent < SILENCE_THRESHOLD => String::new(),
         Some(silent) => format!(", no contact for {}", render::duration(silent)),
         None => ", no contact yet".to_owned(),
     };
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_says_what_it_has_done() {
+    fn every_change_has_a_text_answer() {
         let address = || "d:4".to_owned();
         let add = |standing| Change::Add { node: 4, address: address(), standing };
         let voters = |nodes: &[u64]| Change::Voters { nodes: nodes.iter().copied().collect() };
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_says_to_programs_what_was_asked_and_what_came_of_it() {
+    fn every_change_has_a_json_answer() {
         let json = |change| answer(&change, version(), "…").json.to_string();
         let address = || "d:4".to_owned();
         let end = r#""version":"3.17","check":"…"}"#;

@@ -6,14 +6,14 @@ use lovebird::{Export, Operator, OperatorError};
 use serde_json::json;
 
 use super::Cluster;
-use super::partial_file::{Existing, PartialFile};
-use super::snapshot::{none_did, reason};
+use super::partial_file::{IfExists, PartialFile};
+use super::snapshot::{all_failed, reason};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
 
 /// Result of the export.
-struct Written {
+struct ExportSummary {
     /// Log index that the snapshot covers.
     index: u64,
     bytes: u64,
@@ -25,10 +25,10 @@ const TASK: &str = "export the state";
 pub(super) async fn run(
     cluster: &Cluster,
     path: &Path,
-    existing: Existing,
+    if_exists: IfExists,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
-    let mut partial_file = PartialFile::new(path, existing)?;
+    let mut partial_file = PartialFile::new(path, if_exists)?;
     let whole = async {
         let (node, export) = begin(cluster).await?;
         let broken = |error| cluster.failure(TASK, error, "status");
@@ -50,14 +50,14 @@ pub(super) async fn run(
 /// Starts the export on the first node that answers. Returns the address of this node, and the export.
 async fn begin(cluster: &Cluster) -> Result<(String, Export), Failure> {
     let mut reasons = Vec::new();
-    let nodes: Vec<(&String, Operator)> = cluster.each().collect();
+    let nodes: Vec<(&String, Operator)> = cluster.node_operators().collect();
     for (node, operator) in nodes {
         match operator.export().await {
             Ok(export) => return Ok((node.clone(), export)),
             Err(error) => reasons.push(reason(error)),
         }
     }
-    Err(cluster.failure(TASK, none_did(&reasons), "status"))
+    Err(cluster.failure(TASK, all_failed(&reasons), "status"))
 }
 
 async fn receive(
@@ -65,14 +65,14 @@ async fn receive(
     partial_file: &mut PartialFile,
     output: &mut Output,
     broken: impl Fn(OperatorError) -> Failure,
-) -> Result<Written, Failure> {
+) -> Result<ExportSummary, Failure> {
     let mut written = None;
     let mut expected = 0;
     while let Some(piece) = export.next().await {
         let piece = piece.map_err(&broken)?;
         partial_file.write(&piece.bytes)?;
         expected = piece.length;
-        written = Some(Written { index: piece.index, bytes: piece.received });
+        written = Some(ExportSummary { index: piece.index, bytes: piece.received });
         if piece.received < piece.length {
             output.progress(&progress(piece.received, piece.length));
         }
@@ -99,8 +99,8 @@ fn progress(received: u64, length: u64) -> Answer {
     }
 }
 
-fn answer(node: &str, path: &Path, written: &Written) -> Answer {
-    let (path, Written { index, bytes }) = (path.display().to_string(), written);
+fn answer(node: &str, path: &Path, written: &ExportSummary) -> Answer {
+    let (path, ExportSummary { index, bytes }) = (path.display().to_string(), written);
     let check = format!("ls -l {path}");
     let size = render::count(*bytes, "byte");
     Answer {
@@ -123,8 +123,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_what_is_in_the_file() {
-        let answer = answer("a:1", Path::new("dir/state"), &Written { index: 17, bytes: 4711 });
+    fn answer_describes_the_file() {
+        let answer = answer("a:1", Path::new("dir/state"), &ExportSummary { index: 17, bytes: 4711 });
         assert_eq!(
             answer.text,
             "The state of the node at a:1 as of log index 17 is in dir/state (4711 bytes).\nCheck: ls -l dir/state"
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_how_far_it_is() {
+    fn progress_shows_the_received_bytes() {
         let progress = progress(3 << 20, 64 << 20);
         assert_eq!(progress.text, "3.0 MiB of 64.0 MiB (4 %)");
         assert_eq!(progress.json.to_string(), r#"{"received":3145728,"length":67108864}"#);

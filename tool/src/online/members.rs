@@ -143,7 +143,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn members_as_people_read_them() {
+    fn members_as_text() {
         let expected = "\
 node  incarnation  standing      address         behind  silent       snapshot
 1     a1           voter         127.0.0.1:7001  12      61 s         -
@@ -159,7 +159,7 @@ Membership 3.17. The voters are not changing.";
     }
 
     #[test]
-    fn members_as_programs_read_them() {
+    fn members_as_json() {
         let json = json(&leader());
         let expected = [
             r#"{"node":1,"incarnation":"a1","standing":"voter","leads":false,"address":"127.0.0.1:7001","held":990,"behind":12,"silent_ms":61500,"snapshot":null}"#,

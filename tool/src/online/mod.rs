@@ -14,7 +14,7 @@ use lovebird::{Operator, OperatorError, Status};
 use lovebird_transport::GrpcTransport;
 use tokio::runtime::Builder;
 
-use crate::args::{Args, Online, Reach};
+use crate::args::{Args, GlobalOptions, Online};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 
@@ -32,29 +32,29 @@ impl Cluster {
     }
 
     /// Returns one operator for each node. Some commands must run on one particular node, and need such an operator.
-    fn each(&self) -> impl Iterator<Item = (&String, Operator)> {
+    fn node_operators(&self) -> impl Iterator<Item = (&String, Operator)> {
         self.nodes.iter().map(|node| (node, Operator::over(&self.transport, [node.clone()])))
     }
 
     /// Returns a command line that the user can run to learn more about this cluster.
-    fn line(&self, command: &str) -> String {
-        line(command, &self.nodes)
+    fn command_line(&self, command: &str) -> String {
+        command_line(command, &self.nodes)
     }
 
     fn failure(&self, task: impl Into<String>, error: OperatorError, command: &str) -> Failure {
-        Failure::Cluster { task: task.into(), error, look: self.line(command) }
+        Failure::Cluster { task: task.into(), error, hint: self.command_line(command) }
     }
 }
 
 /// Returns a command line with the addresses of these nodes.
-fn line(command: &str, nodes: &[String]) -> String {
+fn command_line(command: &str, nodes: &[String]) -> String {
     let nodes: String = nodes.iter().map(|node| format!(" --node {node}")).collect();
     format!("lovebird {command}{nodes}")
 }
 
 /// Runs the command and prints the answer.
-pub(crate) fn run(reach: &Reach, command: Online, mut output: Output) -> Result<(), Failure> {
-    if reach.nodes.is_empty() {
+pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) -> Result<(), Failure> {
+    if options.nodes.is_empty() {
         let missing = "no node is given: name at least one with --node HOST:PORT";
         Args::command().error(ErrorKind::MissingRequiredArgument, missing).exit();
     }
@@ -63,26 +63,27 @@ pub(crate) fn run(reach: &Reach, command: Online, mut output: Output) -> Result<
     let runtime = runtime.map_err(|error| Failure::File(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(async {
         let transport = GrpcTransport::new();
-        let operator = Operator::over(&transport, reach.nodes.iter().cloned()).with_timeout(reach.patience());
-        let cluster = Cluster { transport, operator, nodes: reach.nodes.clone() };
-        let answer = ask(&cluster, command, &mut output).await?;
+        let operator =
+            Operator::over(&transport, options.nodes.iter().cloned()).with_timeout(options.timeout());
+        let cluster = Cluster { transport, operator, nodes: options.nodes.clone() };
+        let answer = dispatch(&cluster, command, &mut output).await?;
         output.answer(&answer)
     })
 }
 
-async fn ask(cluster: &Cluster, command: Online, output: &mut Output) -> Result<Answer, Failure> {
+async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Result<Answer, Failure> {
     match command {
         Online::Status => status::run(cluster, output).await,
         Online::Members => members::run(cluster).await,
         Online::Transfer { node } => transfer::run(cluster, node).await,
         Online::Snapshot => snapshot::run(cluster).await,
         Online::Export { file, force } => {
-            let existing =
-                if force { partial_file::Existing::Replace } else { partial_file::Existing::Refuse };
-            export::run(cluster, &file, existing, output).await
+            let if_exists =
+                if force { partial_file::IfExists::Replace } else { partial_file::IfExists::Refuse };
+            export::run(cluster, &file, if_exists, output).await
         }
         change => {
-            let (change, expected) = change_members::asked(change);
+            let (change, expected) = change_members::requested_change(change);
             change_members::run(cluster, change, expected, output).await
         }
     }

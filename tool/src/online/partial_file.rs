@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 /// Behavior if a file with this name exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Existing {
+pub(super) enum IfExists {
     /// The command fails.
     Refuse,
     /// The new file replaces the existing one when the new file is complete.
@@ -22,13 +22,13 @@ pub(super) struct PartialFile {
     file: File,
     partial: PathBuf,
     path: PathBuf,
-    existing: Existing,
-    is_whole: bool,
+    if_exists: IfExists,
+    is_complete: bool,
 }
 
 impl PartialFile {
-    pub(super) fn new(path: &Path, existing: Existing) -> Result<PartialFile, Failure> {
-        check(path, existing)?;
+    pub(super) fn new(path: &Path, if_exists: IfExists) -> Result<PartialFile, Failure> {
+        check(path, if_exists)?;
         let partial = partial(path);
         // Never opens an existing file, because another export may be writing it.
         let file = File::create_new(&partial).map_err(|error| match error.kind() {
@@ -38,7 +38,7 @@ impl PartialFile {
             )),
             _ => Failure::File(format!("cannot write {}: {error}", partial.display())),
         })?;
-        Ok(PartialFile { file, partial, path: path.to_owned(), existing, is_whole: false })
+        Ok(PartialFile { file, partial, path: path.to_owned(), if_exists, is_complete: false })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
@@ -49,10 +49,10 @@ impl PartialFile {
     /// Syncs the file, gives it its final name, and syncs the directory.
     pub(super) fn finish(mut self) -> Result<(), Failure> {
         // Another program may have created a file with this name in the meantime.
-        check(&self.path, self.existing)?;
+        check(&self.path, self.if_exists)?;
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let named = self.file.sync_all().and_then(|()| fs::rename(&self.partial, &self.path));
-        self.is_whole = named.is_ok();
+        self.is_complete = named.is_ok();
         named
             .and_then(|()| File::open(parent.unwrap_or(Path::new(".")))?.sync_all())
             .map_err(|error| Failure::File(format!("cannot write {}: {error}", self.path.display())))
@@ -61,19 +61,19 @@ impl PartialFile {
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        if !self.is_whole {
+        if !self.is_complete {
             // If the file cannot be deleted, the next export reports the file that was left behind.
             let _ = fs::remove_file(&self.partial);
         }
     }
 }
 
-fn check(path: &Path, existing: Existing) -> Result<(), Failure> {
+fn check(path: &Path, if_exists: IfExists) -> Result<(), Failure> {
     match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => {
             Err(Failure::File(format!("{} is a directory: give the name of a file", path.display())))
         }
-        Ok(_) if existing == Existing::Refuse => Err(Failure::File(format!(
+        Ok(_) if if_exists == IfExists::Refuse => Err(Failure::File(format!(
             "{} already exists: choose another name, or replace it with --force",
             path.display()
         ))),
@@ -100,54 +100,54 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_its_name_when_it_is_whole() {
+    fn file_is_renamed_when_complete() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
-        let mut begun = PartialFile::new(&path, Existing::Refuse).unwrap();
-        begun.write(b"one ").unwrap();
+        let mut file = PartialFile::new(&path, IfExists::Refuse).unwrap();
+        file.write(b"one ").unwrap();
         assert_eq!(names(directory.path()), ["file.partial"]);
-        begun.write(b"two").unwrap();
-        begun.finish().unwrap();
+        file.write(b"two").unwrap();
+        file.finish().unwrap();
         assert_eq!(names(directory.path()), ["file"]);
         assert_eq!(fs::read(&path).unwrap(), b"one two");
     }
 
     #[test]
-    fn a_file_that_is_given_up_leaves_nothing_and_takes_nothing() {
+    fn dropped_file_is_deleted_and_the_old_file_stays() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         fs::write(&path, "before").unwrap();
-        let mut begun = PartialFile::new(&path, Existing::Replace).unwrap();
-        begun.write(b"half").unwrap();
-        drop(begun);
+        let mut file = PartialFile::new(&path, IfExists::Replace).unwrap();
+        file.write(b"half").unwrap();
+        drop(file);
         assert_eq!(names(directory.path()), ["file"]);
         assert_eq!(fs::read(&path).unwrap(), b"before");
     }
 
     #[test]
-    fn what_is_there_is_replaced_only_if_that_is_wished() {
+    fn existing_file_is_replaced_only_on_request() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
-        let sentence = |refused: Result<PartialFile, Failure>| {
+        let message = |refused: Result<PartialFile, Failure>| {
             refused.unwrap_err().to_string().replace(directory.path().to_str().unwrap(), "D")
         };
         // Another program creates the file during the export.
-        let begun = PartialFile::new(&path, Existing::Refuse).unwrap();
+        let file = PartialFile::new(&path, IfExists::Refuse).unwrap();
         assert_eq!(
-            sentence(PartialFile::new(&path, Existing::Refuse)),
+            message(PartialFile::new(&path, IfExists::Refuse)),
             "error: D/file.partial already exists: another export is writing it or was interrupted; if none is running, delete it"
         );
         fs::write(&path, "before").unwrap();
-        begun.finish().unwrap_err();
+        file.finish().unwrap_err();
         assert_eq!(
-            sentence(PartialFile::new(&path, Existing::Refuse)),
+            message(PartialFile::new(&path, IfExists::Refuse)),
             "error: D/file already exists: choose another name, or replace it with --force"
         );
         assert_eq!(
-            sentence(PartialFile::new(directory.path(), Existing::Replace)),
+            message(PartialFile::new(directory.path(), IfExists::Replace)),
             "error: D is a directory: give the name of a file"
         );
-        PartialFile::new(&path, Existing::Replace).unwrap().finish().unwrap();
+        PartialFile::new(&path, IfExists::Replace).unwrap().finish().unwrap();
         assert_eq!((names(directory.path()), fs::read(&path).unwrap()), (vec!["file".to_owned()], vec![]));
     }
 }

@@ -3,19 +3,19 @@
 use lovebird::OperatorError;
 use serde_json::json;
 
-use super::{Cluster, line};
+use super::{Cluster, command_line};
 use crate::failure::Failure;
 use crate::output::Answer;
 
 pub(super) async fn run(cluster: &Cluster) -> Result<Answer, Failure> {
     let mut reasons = Vec::new();
-    for (node, operator) in cluster.each() {
+    for (node, operator) in cluster.node_operators() {
         match operator.take_snapshot().await {
             Ok(index) => return Ok(answer(node, index)),
             Err(error) => reasons.push(reason(error)),
         }
     }
-    Err(cluster.failure("take a snapshot", none_did(&reasons), "status"))
+    Err(cluster.failure("take a snapshot", all_failed(&reasons), "status"))
 }
 
 /// Returns only the reason of an error, without the usual note about retries. The note would be wrong, because the tool asked each node
@@ -27,12 +27,12 @@ pub(super) fn reason(error: OperatorError) -> String {
 }
 
 /// Combines the reasons of all nodes into one error.
-pub(super) fn none_did(reasons: &[String]) -> OperatorError {
+pub(super) fn all_failed(reasons: &[String]) -> OperatorError {
     OperatorError::Refused(reasons.join("; "))
 }
 
 fn answer(node: &str, index: u64) -> Answer {
-    let check = line("status", &[node.to_owned()]);
+    let check = command_line("status", &[node.to_owned()]);
     Answer {
         text: format!("The node at {node} has a snapshot of the log up to index {index}.\nCheck: {check}"),
         json: json!({ "done": "snapshot", "address": node, "index": index, "check": check }),
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_who_has_it_and_up_to_where() {
+    fn answer_names_the_node_and_the_index() {
         let answer = answer("a:1", 17);
         assert_eq!(
             answer.text,
@@ -60,7 +60,7 @@ mod tests {
     fn all_reasons_are_given() {
         let reasons = ["cannot reach a:1: it is off", "cannot reach b:1: it is off"].map(str::to_owned);
         assert_eq!(
-            none_did(&reasons).to_string(),
+            all_failed(&reasons).to_string(),
             "cannot reach a:1: it is off; cannot reach b:1: it is off"
         );
     }

@@ -11,13 +11,13 @@ use crate::output::{Answer, Output};
 use crate::render;
 
 /// The address of a node, and the answer: the node's status, or the reason why there is no status.
-type AskedNode = (String, Result<Status, String>);
+type NodeStatus = (String, Result<Status, String>);
 
 /// Asks the given nodes first, and then waits for a leader. The tool prints the statuses of the given nodes even if there is no leader,
 /// because the user needs them most in this case.
 pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer, Failure> {
     let statuses = cluster.operator.statuses().await;
-    let answers: Vec<AskedNode> = statuses
+    let answers: Vec<NodeStatus> = statuses
         .into_iter()
         .map(|(address, status)| (address, status.map_err(|error| error.to_string())))
         .collect();
@@ -41,14 +41,14 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
     }
 }
 
-fn answer(answers: &[AskedNode], leader: Option<&Status>) -> Answer {
+fn answer(answers: &[NodeStatus], leader: Option<&Status>) -> Answer {
     Answer { text: text(answers, leader), json: json(answers, leader) }
 }
 
 const HEADING: [&str; 10] =
     ["address", "node", "role", "term", "leader", "committed", "applied", "snapshot", "first", "last"];
 
-fn text(answers: &[AskedNode], leader: Option<&Status>) -> String {
+fn text(answers: &[NodeStatus], leader: Option<&Status>) -> String {
     let mut rows: Vec<Vec<String>> = answers.iter().map(row).collect();
     // Adds a row for the leader, if the leader is not one of the given nodes.
     let was_asked = |leader: &Status| {
@@ -71,7 +71,7 @@ fn text(answers: &[AskedNode], leader: Option<&Status>) -> String {
     lines.join("\n")
 }
 
-fn row((address, status): &AskedNode) -> Vec<String> {
+fn row((address, status): &NodeStatus) -> Vec<String> {
     match status {
         Ok(status) => vec![
             address.clone(),
@@ -97,7 +97,7 @@ fn address(leader: &Status) -> String {
 
 /// Returns a line for each cluster that the nodes belong to. There is more than one line only if the user has mixed up the addresses of
 /// several clusters.
-fn clusters(answers: &[AskedNode], leader: Option<&Status>) -> Vec<String> {
+fn clusters(answers: &[NodeStatus], leader: Option<&Status>) -> Vec<String> {
     let answered = answers.iter().filter_map(|(_, status)| status.as_ref().ok()).chain(leader);
     let mut clusters = BTreeMap::<String, Vec<NodeId>>::new();
     for status in answered {
@@ -119,7 +119,7 @@ fn clusters(answers: &[AskedNode], leader: Option<&Status>) -> Vec<String> {
 }
 
 /// Returns a line for each node whose clock differs from log time by a second or more.
-fn wrong_clocks(answers: &[AskedNode]) -> Vec<String> {
+fn wrong_clocks(answers: &[NodeStatus]) -> Vec<String> {
     let line = |status: &Status| {
         let ahead_ms = status.clock?.ahead_ms()?;
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
@@ -145,8 +145,8 @@ fn standings(leader: &Status) -> String {
     }
 }
 
-fn json(answers: &[AskedNode], leader: Option<&Status>) -> Value {
-    let node = |(address, status): &AskedNode| match status {
+fn json(answers: &[NodeStatus], leader: Option<&Status>) -> Value {
+    let node = |(address, status): &NodeStatus| match status {
         Ok(status) => json!({ "asked": address, "status": status_json(status) }),
         Err(reason) => json!({ "asked": address, "error": reason }),
     };
@@ -195,20 +195,20 @@ mod tests {
     }
 
     #[test]
-    fn wrong_clock_is_told() {
+    fn wrong_clock_is_reported() {
         let mut status = follower();
         status.clock = Some(ClockReading { wall_ns: 0, log_time_ns: Some(3_600_000_000_000) });
         let told = wrong_clocks(&[silent(), (String::new(), Ok(leader())), (String::new(), Ok(status))]);
         assert_eq!(told, ["The clock of node 3 is 3600 s behind log time."]);
     }
 
-    fn silent() -> AskedNode {
+    fn silent() -> NodeStatus {
         let reason = "cannot reach 127.0.0.1:7001: it is off";
         ("127.0.0.1:7001".to_owned(), Err(reason.to_owned()))
     }
 
     #[test]
-    fn status_as_people_read_it() {
+    fn status_as_text() {
         let answers = [silent(), ("127.0.0.1:7003".to_owned(), Ok(follower()))];
         let expected = "\
 address         node  role      term  leader  committed  applied  snapshot  first  last
@@ -249,7 +249,7 @@ No leader is known.";
     }
 
     #[test]
-    fn status_as_programs_read_it() {
+    fn status_as_json() {
         assert_eq!(
             json(&[("127.0.0.1:7002".to_owned(), Ok(leader()))], None)["nodes"][0].to_string(),
             r#"{"asked":"127.0.0.1:7002","status":{"node":2,"role":"leader","term":3,"leader":2,"committed":1000,"applied":1000,"snapshot":900,"first":801,"last":1002,"cluster":{"id":"0123456789abcdef","name":"test","initial_members":[1,2,3],"model":"state-machine"},"version":"3.17","voters":[1,2,3],"learners":[4],"changing":false,"clock_ahead_ms":-2}}"#

@@ -9,7 +9,7 @@ use crate::output::Answer;
 
 pub(super) async fn run(cluster: &Cluster, to: Option<NodeId>) -> Result<Answer, Failure> {
     match cluster.operator.hand_over(to).await {
-        Ok(leader) => Ok(answer(leader, &cluster.line("status"))),
+        Ok(leader) => Ok(answer(leader, &cluster.command_line("status"))),
         Err(error) => Err(cluster.failure(task(to), error, "status")),
     }
 }
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_who_leads() {
+    fn answer_names_the_new_leader() {
         let answer = answer(2, "lovebird status --node a:1");
         assert_eq!(answer.text, "Node 2 leads now.\nCheck: lovebird status --node a:1");
         assert_eq!(

@@ -4,16 +4,16 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::support::{address, at, files, json, newcomer, run, standing, start};
+use crate::support::{address, at, files, json, run, standing, start, start_new_node};
 use lovebird_tests::harness::{Cluster, until};
 
 /// The cluster, and the sum of the numbers that were added to `x`.
-struct Walk {
+struct Scenario {
     cluster: Cluster,
     sum: i64,
 }
 
-impl Walk {
+impl Scenario {
     /// Runs `members` with the addresses of the nodes `ids`, and returns the JSON output.
     #[track_caller]
     fn members(&self, ids: &[u64]) -> Value {
@@ -38,7 +38,7 @@ impl Walk {
     /// Runs a command with the addresses of the nodes `ids`. The command must print the text `says`, then the new membership version, and
     /// then a command that checks the result.
     #[track_caller]
-    fn does(&self, command: &str, ids: &[u64], says: &str) {
+    fn run_command(&self, command: &str, ids: &[u64], says: &str) {
         let nodes = at(&self.cluster, ids);
         let out = run(&format!("{command} {nodes}")).done();
         let version = self.members(ids)["version"].as_str().unwrap().to_owned();
@@ -47,9 +47,9 @@ impl Walk {
 
     #[track_caller]
     fn add(&mut self, ids: &[u64]) {
-        let id = newcomer(&mut self.cluster);
+        let id = start_new_node(&mut self.cluster);
         let address = address(&self.cluster, id).to_owned();
-        self.does(&format!("add {id}={address}"), ids, &format!("Node {id} votes now"));
+        self.run_command(&format!("add {id}={address}"), ids, &format!("Node {id} votes now"));
         self.check(&(1..=id).collect::<Vec<u64>>());
     }
 
@@ -63,60 +63,64 @@ impl Walk {
 
 #[test]
 fn from_one_node_to_five_and_back() {
-    let mut walk = Walk { cluster: start(), sum: 0 };
-    walk.check(&[1]);
-    walk.add(&[1]);
-    walk.add(&[1]);
-    loses_a_disk(&mut walk);
-    walk.add(&[2, 3]);
-    walk.add(&[4]);
-    hands_over(&mut walk);
-    takes_the_state_along(&mut walk);
+    let mut scenario = Scenario { cluster: start(), sum: 0 };
+    scenario.check(&[1]);
+    scenario.add(&[1]);
+    scenario.add(&[1]);
+    replace_disk(&mut scenario);
+    scenario.add(&[2, 3]);
+    scenario.add(&[4]);
+    transfer_leadership(&mut scenario);
+    export_state(&mut scenario);
 
     // Removes the leader, which hands its leadership over first. The tool knows only the leader and one other node.
-    let leader = walk.cluster.leader();
+    let leader = scenario.cluster.leader();
     let stay: Vec<u64> = (1..=5).filter(|id| *id != leader).collect();
-    walk.does(
+    scenario.run_command(
         &format!("remove {leader}"),
         &[leader, stay[0]],
         &format!("Node {leader} was removed; its process stops by itself"),
     );
-    walk.has_ended(leader);
-    walk.check(&stay);
+    scenario.has_ended(leader);
+    scenario.check(&stay);
 
     let three = [stay[0], stay[2], stay[3]];
     let [a, b, c] = three;
-    walk.does(&format!("voters {a},{b},{c}"), &stay, &format!("Only nodes {a}, {b} and {c} vote now"));
-    walk.has_ended(stay[1]);
-    walk.check(&three);
+    scenario.run_command(
+        &format!("voters {a},{b},{c}"),
+        &stay,
+        &format!("Only nodes {a}, {b} and {c} vote now"),
+    );
+    scenario.has_ended(stay[1]);
+    scenario.check(&three);
 
-    another_takes_its_place(&mut walk, three);
+    replace_node(&mut scenario, three);
 }
 
 /// Kills node 2, deletes its directory, and replaces the disk.
-fn loses_a_disk(walk: &mut Walk) {
-    let life = |walk: &Walk| walk.members(&[1, 3])["members"][1]["incarnation"].clone();
-    let before = life(walk);
-    let node = walk.cluster.node(2);
+fn replace_disk(scenario: &mut Scenario) {
+    let life = |scenario: &Scenario| scenario.members(&[1, 3])["members"][1]["incarnation"].clone();
+    let before = life(scenario);
+    let node = scenario.cluster.node(2);
     node.kill();
     fs::remove_dir_all(&node.data).unwrap();
     node.flags.push("--replace".to_owned());
     node.start();
     until("node 2 is a voter again", || {
-        let members = walk.members(&[1, 3]);
+        let members = scenario.members(&[1, 3]);
         (standing(&members, "voter") == [1, 2, 3] && members["members"].as_array()?.len() == 3)
             .then_some(())
             .filter(|()| members["members"][1]["incarnation"] != before)
     });
-    walk.cluster.agree(&["x".to_owned()]);
-    walk.check(&[1, 2, 3]);
+    scenario.cluster.agree(&["x".to_owned()]);
+    scenario.check(&[1, 2, 3]);
 }
 
-fn hands_over(walk: &mut Walk) {
+fn transfer_leadership(scenario: &mut Scenario) {
     let all = [1, 2, 3, 4, 5];
-    let leader = walk.cluster.leader();
-    let heir = walk.cluster.others(leader)[2];
-    let nodes = at(&walk.cluster, &all);
+    let leader = scenario.cluster.leader();
+    let heir = scenario.cluster.others(leader)[2];
+    let nodes = at(&scenario.cluster, &all);
     for _ in 0..2 {
         // In the second round, this node is already the leader, but the output must be the same.
         let out = run(&format!("transfer {heir} {nodes}")).done();
@@ -125,13 +129,13 @@ fn hands_over(walk: &mut Walk) {
     }
     let next = json(&format!("transfer {nodes}"))["leader"].as_u64().unwrap();
     assert_ne!(next, heir);
-    walk.check(&all);
+    scenario.check(&all);
 }
 
-fn takes_the_state_along(walk: &mut Walk) {
-    let node = at(&walk.cluster, &[5]);
-    let address = address(&walk.cluster, 5).to_owned();
-    let applied = walk.cluster.agree(&["x".to_owned()]).0;
+fn export_state(scenario: &mut Scenario) {
+    let node = at(&scenario.cluster, &[5]);
+    let address = address(&scenario.cluster, 5).to_owned();
+    let applied = scenario.cluster.agree(&["x".to_owned()]).0;
     let out = run(&format!("snapshot {node}")).done();
     assert_eq!(
         out,
@@ -140,7 +144,7 @@ fn takes_the_state_along(walk: &mut Walk) {
         )
     );
     assert_eq!(json(&format!("status {node}"))["nodes"][0]["status"]["snapshot"], applied);
-    let path = walk.cluster.directory().join("state");
+    let path = scenario.cluster.directory().join("state");
     let file = path.display();
     let out = run(&format!("export {file} {node}")).done();
     let size = fs::metadata(&path).unwrap().len();
@@ -152,37 +156,41 @@ fn takes_the_state_along(walk: &mut Walk) {
         )
     );
     // Compares the export with the node's own snapshot file. Each group of a node has its own directory.
-    let snapshots = walk.cluster.node(5).data.join("snapshots");
+    let snapshots = scenario.cluster.node(5).data.join("snapshots");
     let groups = fs::read_dir(snapshots).unwrap().map(|group| group.unwrap().path());
     let mut files_of = groups.flat_map(|group| fs::read_dir(group).unwrap()).map(|file| file.unwrap().path());
     let exported = fs::read(&path).unwrap();
     assert!(files_of.any(|snapshot| fs::read(snapshot).unwrap() == exported));
-    assert_eq!(files(walk.cluster.directory()), ["state"]);
-    walk.check(&[1, 2, 3, 4, 5]);
+    assert_eq!(files(scenario.cluster.directory()), ["state"]);
+    scenario.check(&[1, 2, 3, 4, 5]);
 }
 
 /// A sixth node joins as a learner, is promoted, is removed, and then replaces another node.
-fn another_takes_its_place(walk: &mut Walk, [a, b, c]: [u64; 3]) {
-    let id = newcomer(&mut walk.cluster);
-    let place = format!("{id}={}", address(&walk.cluster, id));
-    walk.does(
+fn replace_node(scenario: &mut Scenario, [a, b, c]: [u64; 3]) {
+    let id = start_new_node(&mut scenario.cluster);
+    let place = format!("{id}={}", address(&scenario.cluster, id));
+    scenario.run_command(
         &format!("add {place} --learner"),
         &[a],
         &format!("Node {id} is a learner now, and holds the log"),
     );
-    assert_eq!(standing(&walk.members(&[id]), "learner"), [id]);
-    assert_eq!(walk.cluster.read(id, "x").1, walk.sum);
-    walk.does(&format!("promote {id}"), &[id], &format!("Node {id} votes now"));
-    walk.check(&[a, b, c, id]);
-    walk.does(&format!("move {place}"), &[a], &format!("Node {id} is at {} now", address(&walk.cluster, id)));
+    assert_eq!(standing(&scenario.members(&[id]), "learner"), [id]);
+    assert_eq!(scenario.cluster.read(id, "x").1, scenario.sum);
+    scenario.run_command(&format!("promote {id}"), &[id], &format!("Node {id} votes now"));
+    scenario.check(&[a, b, c, id]);
+    scenario.run_command(
+        &format!("move {place}"),
+        &[a],
+        &format!("Node {id} is at {} now", address(&scenario.cluster, id)),
+    );
 
-    let next = newcomer(&mut walk.cluster);
-    let place = format!("{next}={}", address(&walk.cluster, next));
-    walk.does(
+    let next = start_new_node(&mut scenario.cluster);
+    let place = format!("{next}={}", address(&scenario.cluster, next));
+    scenario.run_command(
         &format!("replace {id} {place}"),
         &[a, b],
         &format!("Node {next} has replaced node {id}, which was removed"),
     );
-    walk.has_ended(id);
-    walk.check(&[a, b, c, next]);
+    scenario.has_ended(id);
+    scenario.check(&[a, b, c, next]);
 }

@@ -1,13 +1,13 @@
 //! The tool's answers as JSON and as text.
 
-use crate::support::{address, at, json, json_lines, newcomer, run, start};
+use crate::support::{address, at, json, json_lines, run, start, start_new_node};
 use lovebird_tests::harness::ports;
 
 #[test]
 fn every_answer_is_json_on_request() {
     let mut cluster = start();
     cluster.propose(1, "x+=1");
-    newcomer(&mut cluster);
+    start_new_node(&mut cluster);
     let (own, other, node) = (address(&cluster, 1), address(&cluster, 2), at(&cluster, &[1, 2]));
     let file = cluster.directory().join("state");
     let file = file.display();

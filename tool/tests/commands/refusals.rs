@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::{address, at, command, files, json, json_lines, newcomer, run, standing, start};
+use crate::support::{address, at, command, files, json, json_lines, run, standing, start, start_new_node};
 use lovebird_tests::harness::{ports, until};
 
 #[test]
@@ -55,7 +55,7 @@ fn refused_changes_are_reported_with_the_reason() {
 
     // The change names the current membership version, so the cluster accepts the change. The change creates a new version. After that, the
     // old version is refused.
-    newcomer(&mut cluster);
+    start_new_node(&mut cluster);
     let add = format!("add 2={} --learner --expect {version} {node}", address(&cluster, 2));
     assert_ne!(json(&add)["version"], version.as_str());
     assert!(
@@ -66,7 +66,7 @@ fn refused_changes_are_reported_with_the_reason() {
 #[test]
 fn a_second_change_is_refused_while_the_first_one_reports_its_progress() {
     let mut cluster = start();
-    let id = newcomer(&mut cluster);
+    let id = start_new_node(&mut cluster);
     let node = at(&cluster, &[1]);
     let at_second = address(&cluster, 2).to_owned();
     run(&format!("add 2={at_second} --learner {node}")).done();

@@ -17,8 +17,8 @@ pub(crate) fn start() -> Cluster {
 }
 
 /// Starts another node, which waits to be added.
-pub(crate) fn newcomer(cluster: &mut Cluster) -> u64 {
-    let id = cluster.newcomer(&FLAGS);
+pub(crate) fn start_new_node(cluster: &mut Cluster) -> u64 {
+    let id = cluster.start_new_node(&FLAGS);
     cluster.node(id).start();
     until("the new node listens", || cluster.nodes[id as usize - 1].status());
     id
@@ -26,13 +26,13 @@ pub(crate) fn newcomer(cluster: &mut Cluster) -> u64 {
 
 /// Output and exit code of a command.
 #[derive(Debug)]
-pub(crate) struct Printed {
+pub(crate) struct ToolOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Printed {
+impl ToolOutput {
     /// Checks that the command has succeeded, and returns its standard output.
     #[track_caller]
     pub(crate) fn done(self) -> String {
@@ -49,10 +49,10 @@ impl Printed {
 }
 
 /// Runs the tool with these arguments, separated by spaces.
-pub(crate) fn run(arguments: &str) -> Printed {
+pub(crate) fn run(arguments: &str) -> ToolOutput {
     let output = command(arguments).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    Printed { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+    ToolOutput { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
 }
 
 pub(crate) fn command(arguments: &str) -> Command {

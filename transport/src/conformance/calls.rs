@@ -8,7 +8,7 @@ use lovebird_core::ports::transport::{
 use lovebird_core::service::Model;
 
 use super::script_replies::{CLUSTER_NAME, status};
-use super::{Behavior, Fixture, node, route, soon, vote, vote_request, votes};
+use super::{Behavior, Fixture, assert_calls_work, in_time, node, route, vote, vote_request};
 use crate::limits::{MESSAGE_BYTES_MAX, TEXT_BYTES_MAX};
 
 /// Creates a request of more than `bytes` bytes.
@@ -24,37 +24,37 @@ pub async fn every_call_arrives_and_its_reply_comes_back(fixture: &mut impl Fixt
     let request = vote_request(5);
     let reply =
         VoteReply { vote: request.vote, granted: true, last: request.last, runs: request.runs.clone() };
-    assert_eq!(soon("a vote", proxy.vote(route(), request.clone())).await, Ok(reply));
-    events.asked("vote", &(route(), request)).await;
+    assert_eq!(in_time("a vote", proxy.vote(route(), request.clone())).await, Ok(reply));
+    events.expect_request("vote", &(route(), request)).await;
 
     let request = vote_request(5);
     let reply = VoteReply { vote: request.vote, granted: false, last: None, runs: Vec::new() };
-    assert_eq!(soon("a pre-vote", proxy.pre_vote(route(), request.clone())).await, Ok(reply));
-    events.asked("pre_vote", &(route(), request)).await;
+    assert_eq!(in_time("a pre-vote", proxy.pre_vote(route(), request.clone())).await, Ok(reply));
+    events.expect_request("pre_vote", &(route(), request)).await;
 
     let request =
         TransferRequest { from_leader: vote(6), to: RaftId::new(3, 33), last: Some(EntryId::new(6, 60)) };
-    assert_eq!(soon("a transfer", proxy.transfer(route(), request)).await, Ok(()));
-    events.asked("transfer", &(route(), request)).await;
+    assert_eq!(in_time("a transfer", proxy.transfer(route(), request)).await, Ok(()));
+    events.expect_request("transfer", &(route(), request)).await;
 
     for members_at in [None, Some(EntryId::new(6, 60))] {
         let (cluster, from) = (ClusterId(77), RaftId::new(1, u64::MAX));
         let hello = Hello { cluster, from, model: Model::PrimaryBackup, members_at, ..Hello::default() };
-        let reply = soon("a hello", proxy.hello(hello.clone())).await.expect("the node answers");
-        events.asked("hello", &hello).await;
+        let reply = in_time("a hello", proxy.hello(hello.clone())).await.expect("the node answers");
+        events.expect_request("hello", &hello).await;
         assert_eq!((reply.cluster, reply.known_as, reply.formed), (cluster, Some(from), true));
         assert_eq!((reply.cluster_name.as_str(), reply.model), (CLUSTER_NAME, hello.model));
         assert_eq!((reply.removed, reply.leads), (members_at.is_some(), members_at.is_some()));
     }
 
     for confirm in [Confirm::Quorum, Confirm::Lease] {
-        let reply = soon("a read index", proxy.read_index(route(), confirm)).await;
+        let reply = in_time("a read index", proxy.read_index(route(), confirm)).await;
         assert_eq!(reply, Ok(ReadIndex { raft_index: 7 }));
-        events.asked("read_index", &(route(), confirm)).await;
+        events.expect_request("read_index", &(route(), confirm)).await;
     }
 
-    assert_eq!(soon("a status", proxy.status(8)).await, Ok(status(8)));
-    events.asked("status", &8).await;
+    assert_eq!(in_time("a status", proxy.status(8)).await, Ok(status(8)));
+    events.expect_request("status", &8).await;
 }
 
 /// The caller gets `Refused` and `Malformed` errors with the node's own text.
@@ -65,15 +65,15 @@ pub async fn a_refusal_arrives_with_its_text(fixture: &mut impl Fixture) {
         TransportError::Refused(String::new()),
     ] {
         let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
-        assert_eq!(soon("a refusal", proxy.vote(route(), vote_request(1))).await, Err(error.clone()));
-        assert_eq!(soon("a refusal", proxy.status(1)).await.expect_err("it refuses"), error);
+        assert_eq!(in_time("a refusal", proxy.vote(route(), vote_request(1))).await, Err(error.clone()));
+        assert_eq!(in_time("a refusal", proxy.status(1)).await.expect_err("it refuses"), error);
     }
 }
 
 /// A long error text is shortened. The connection stays open.
 pub async fn a_long_refusal_is_cut(fixture: &mut impl Fixture) {
     let (proxy, _events) = node(fixture, Behavior::Fail(TransportError::Refused("ä".repeat(1 << 20)))).await;
-    match soon("a refusal", proxy.read_index(route(), Confirm::Quorum)).await {
+    match in_time("a refusal", proxy.read_index(route(), Confirm::Quorum)).await {
         Err(TransportError::Refused(text)) => {
             assert!(text.len() <= TEXT_BYTES_MAX && text.starts_with("äää"), "{} bytes arrived", text.len());
         }
@@ -82,11 +82,11 @@ pub async fn a_long_refusal_is_cut(fixture: &mut impl Fixture) {
 }
 
 /// The called node cannot reach a third node. The caller's own request has arrived, so the caller must not get `Unreachable`.
-pub async fn what_the_node_itself_cannot_reach_is_not_unreachable(fixture: &mut impl Fixture) {
+pub async fn an_unreachable_third_node_is_reported_as_broken(fixture: &mut impl Fixture) {
     let error =
         TransportError::Unreachable { address: "third:7000".to_owned(), reason: "it is off".to_owned() };
     let (proxy, _events) = node(fixture, Behavior::Fail(error)).await;
-    match soon("an error", proxy.status(1)).await {
+    match in_time("an error", proxy.status(1)).await {
         Err(TransportError::Broken { reason, .. }) => assert!(reason.contains("third:7000"), "{reason}"),
         other => panic!("the connection counts as broken, not {other:?}"),
     }
@@ -95,28 +95,28 @@ pub async fn what_the_node_itself_cannot_reach_is_not_unreachable(fixture: &mut 
 /// A request over the size limit is refused and not sent. The connection stays open.
 pub async fn a_request_over_the_limit_is_refused(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
-    votes(&*proxy).await;
-    events.asked("vote", &(route(), vote_request(3))).await;
-    match soon("a refusal", proxy.change(large(MESSAGE_BYTES_MAX))).await {
+    assert_calls_work(&*proxy).await;
+    events.expect_request("vote", &(route(), vote_request(3))).await;
+    match in_time("a refusal", proxy.change(large(MESSAGE_BYTES_MAX))).await {
         Err(TransportError::Refused(text)) => {
             assert!(text.contains(&MESSAGE_BYTES_MAX.to_string()), "{text}")
         }
         Err(error) => panic!("a refusal was due, not: {error}"),
         Ok(_) => panic!("a request over the limit was answered"),
     }
-    votes(&*proxy).await;
-    events.asked("vote", &(route(), vote_request(3))).await;
+    assert_calls_work(&*proxy).await;
+    events.expect_request("vote", &(route(), vote_request(3))).await;
 }
 
 /// A reply is larger than the limit. The node has already handled the request, so the caller must not get a refusal.
 pub async fn a_reply_over_the_limit_is_not_a_refusal(fixture: &mut impl Fixture) {
     let (proxy, _events) = node(fixture, Behavior::Large(MESSAGE_BYTES_MAX)).await;
-    match soon("an error", proxy.status(1)).await {
+    match in_time("an error", proxy.status(1)).await {
         Err(TransportError::Broken { reason, .. }) => {
             assert!(reason.contains(&MESSAGE_BYTES_MAX.to_string()), "{reason}");
         }
         Err(error) => panic!("the connection counts as broken, not: {error}"),
         Ok(_) => panic!("a reply over the limit arrived"),
     }
-    votes(&*proxy).await;
+    assert_calls_work(&*proxy).await;
 }

@@ -1,8 +1,8 @@
 //! Test suite for transports (feature `testing`).
 //!
 //! To test a transport, implement [`Fixture`] for it. Then [`transport_conformance!`](crate::transport_conformance) creates a test for each
-//! scenario. The scenarios talk to a [`Script`]. This is a node that behaves as the test prescribes, and reports every message that it
-//! receives.
+//! scenario. The scenarios talk to a [`ScriptedNode`]. This is a node that behaves as the test prescribes, and reports every message that
+//! it receives.
 
 mod calls;
 mod failures;
@@ -31,12 +31,12 @@ pub use calls::*;
 pub use failures::*;
 pub use operators::*;
 pub use queries::*;
-pub use script::{Behavior, Event, Events, Script};
+pub use script::{Behavior, Event, Events, ScriptedNode};
 pub use streams::*;
 pub use subscriptions::*;
 
 /// Timeout for every expected event. The timeout is long, because the machine may be busy.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts and stops nodes for the suite, on the transport under test.
 #[async_trait]
@@ -64,13 +64,13 @@ macro_rules! transport_conformance {
             every_call_arrives_and_its_reply_comes_back
             a_refusal_arrives_with_its_text
             a_long_refusal_is_cut
-            what_the_node_itself_cannot_reach_is_not_unreachable
+            an_unreachable_third_node_is_reported_as_broken
             a_request_over_the_limit_is_refused
             a_reply_over_the_limit_is_not_a_refusal
             appends_are_answered_in_order
-            many_appends_are_under_way_before_the_first_reply
+            appends_are_pipelined
             an_append_of_20_mib_arrives
-            a_snapshot_is_sent_from_where_its_receiver_says
+            a_snapshot_resumes_at_the_receivers_offset
             outcomes_come_in_any_order
             outcomes_come_in_parts
             a_stream_ends_when_its_requests_do
@@ -79,34 +79,34 @@ macro_rules! transport_conformance {
             a_stream_ends_before_a_request_over_the_limit
             a_stream_that_is_not_read_does_not_hold_up_calls
             queries_are_answered_part_by_part
-            many_queries_are_under_way_before_the_first_answer
+            queries_are_pipelined
             queries_may_be_refused_at_once_or_later
             answers_over_the_limit_end_their_stream
-            dropped_queries_are_dropped_by_their_handler
-            a_node_stops_under_queries
-            a_subscriber_is_sent_all_in_order
+            dropping_queries_cancels_their_handler
+            a_node_stops_with_queries_in_flight
+            a_subscriber_gets_all_replies_in_order
             a_subscription_may_be_refused
             an_error_is_the_last_reply_to_a_subscription
             a_reply_over_the_limit_ends_its_subscription
             a_subscriber_that_reads_nothing_does_not_hold_up_calls
-            a_dropped_subscription_is_dropped_by_its_handler
-            a_subscription_dropped_before_it_was_taken_is_dropped_by_its_handler
+            dropping_a_subscription_cancels_its_handler
+            dropping_an_unaccepted_subscription_cancels_its_handler
             a_node_stops_in_the_middle_of_a_subscription
-            a_change_is_told_how_it_goes
-            a_change_that_waits_is_told_so
+            every_change_and_its_replies_arrive
+            a_pending_change_reports_progress
             a_leader_is_asked_to_hand_over
             a_snapshot_is_taken_when_it_is_asked_for
             an_export_arrives_whole
-            what_an_operator_asks_may_be_refused
+            operator_requests_may_be_refused
             an_error_is_the_last_reply_to_an_operator
-            a_dropped_change_is_dropped_by_its_handler
-            a_change_dropped_before_it_was_taken_is_dropped_by_its_handler
+            dropping_a_change_cancels_its_handler
+            dropping_an_unaccepted_change_cancels_its_handler
             a_node_stops_in_the_middle_of_a_change
             an_export_that_is_not_read_does_not_hold_up_calls
-            a_dropped_call_is_dropped_by_its_handler
-            a_dropped_stream_is_dropped_by_its_handler
-            a_stream_dropped_before_it_was_taken_is_dropped_by_its_handler
-            nobody_listens
+            dropping_a_call_cancels_its_handler
+            dropping_a_stream_cancels_its_handler
+            dropping_an_unaccepted_stream_cancels_its_handler
+            a_stopped_node_is_unreachable
             a_node_stops_in_the_middle_of_a_call_and_comes_back
             a_node_stops_in_the_middle_of_a_stream_and_comes_back
         }
@@ -122,24 +122,24 @@ macro_rules! transport_conformance {
 }
 
 /// Starts a scripted node. Returns a proxy for the node, and the node's events.
-async fn node(fixture: &mut impl Fixture, act: Behavior) -> (Arc<dyn Endpoint>, Events) {
-    let (script, events) = Script::new(act);
+async fn node(fixture: &mut impl Fixture, behavior: Behavior) -> (Arc<dyn Endpoint>, Events) {
+    let (script, events) = ScriptedNode::new(behavior);
     let address = fixture.start(script).await;
     (fixture.transport().endpoint(&address), events)
 }
 
 /// Waits for an expected event. `what` names the event in the panic message.
-async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    match runtime::timeout(PATIENCE, future).await {
+async fn in_time<F: Future>(what: &str, future: F) -> F::Output {
+    match runtime::timeout(TIMEOUT, future).await {
         Ok(output) => output,
-        Err(_) => panic!("{what} did not happen within {PATIENCE:?}"),
+        Err(_) => panic!("{what} did not happen within {TIMEOUT:?}"),
     }
 }
 
 /// Sends a vote request, to check that calls work.
-async fn votes(endpoint: &dyn Endpoint) {
+async fn assert_calls_work(endpoint: &dyn Endpoint) {
     let request = vote_request(3);
-    let reply = soon("a vote", endpoint.vote(route(), request.clone())).await.expect("the node answers");
+    let reply = in_time("a vote", endpoint.vote(route(), request.clone())).await.expect("the node answers");
     assert_eq!(reply.vote, request.vote);
 }
 
@@ -167,10 +167,10 @@ fn vote_request(term: u64) -> VoteRequest {
 }
 
 /// Creates an append request with one entry.
-fn append(number: u64, body: Bytes) -> AppendRequest {
+fn append(raft_index: u64, body: Bytes) -> AppendRequest {
     let mut entry = Entry::new(EntryKind::Commands, body);
     entry.header.term = 3;
-    entry.header.raft_index = number;
+    entry.header.raft_index = raft_index;
     AppendRequest {
         vote: vote(3),
         previous: None,

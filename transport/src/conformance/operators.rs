@@ -10,20 +10,20 @@ use lovebird_core::ports::transport::{
     MembershipVersion, Replies, Standing, TransportError,
 };
 
-use super::script_replies::{EXPORTED_BYTES, NOT_LEADER, changing, exported, pattern};
+use super::script_replies::{EXPORTED_BYTES, NOT_LEADER, change_replies, export_pieces, pattern};
 use super::streams::{end, next};
-use super::{Behavior, Event, Fixture, Script, node, soon, votes};
+use super::{Behavior, Event, Fixture, ScriptedNode, assert_calls_work, in_time, node};
 
 const MIB: usize = 1 << 20;
 
 /// Creates a change request with an expected membership. The scripted node finishes every change that has an expected membership.
-fn ending(change: Change) -> ChangeRequest {
+fn finite_change(change: Change) -> ChangeRequest {
     let expected = Some(MembershipVersion { term: 3, raft_index: u64::MAX });
     ChangeRequest { group: 7, change, expected, forwarded: true, incarnation: 0 }
 }
 
 /// Creates a change that waits until the caller cancels it.
-fn waiting() -> ChangeRequest {
+fn endless_change() -> ChangeRequest {
     ChangeRequest {
         group: 7,
         change: Change::Promote { node: 4 },
@@ -34,15 +34,15 @@ fn waiting() -> ChangeRequest {
 }
 
 async fn change(proxy: &dyn Endpoint, request: &ChangeRequest) -> Replies<ChangeReply> {
-    soon("a change", proxy.change(request.clone())).await.expect("the node takes it")
+    in_time("a change", proxy.change(request.clone())).await.expect("the node takes it")
 }
 
 async fn export(proxy: &dyn Endpoint) -> Replies<ExportPiece> {
-    soon("an export", proxy.export(7)).await.expect("the node takes it")
+    in_time("an export", proxy.export(7)).await.expect("the node takes it")
 }
 
 /// The node gets every kind of change request as the operator sent it. The operator gets all replies as the node sent them.
-pub async fn a_change_is_told_how_it_goes(fixture: &mut impl Fixture) {
+pub async fn every_change_and_its_replies_arrive(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
     let address = "Täubchen:7000".to_owned();
     let changes = [
@@ -54,23 +54,23 @@ pub async fn a_change_is_told_how_it_goes(fixture: &mut impl Fixture) {
         Change::Move { node: 3, address },
         Change::Voters { nodes: BTreeSet::from([1, 4, u64::MAX]) },
     ];
-    for request in changes.map(ending) {
+    for request in changes.map(finite_change) {
         let mut replies = change(&*proxy, &request).await;
-        events.asked("change", &request).await;
-        for expected in changing(request).collect::<Vec<_>>().await {
+        events.expect_request("change", &request).await;
+        for expected in change_replies(request).collect::<Vec<_>>().await {
             assert_eq!(next(&mut replies).await, Ok(expected));
         }
         end(&mut replies).await;
-        events.dropped().await;
+        events.expect_drop().await;
     }
 }
 
 /// Progress replies arrive while the change is still in progress.
-pub async fn a_change_that_waits_is_told_so(fixture: &mut impl Fixture) {
+pub async fn a_pending_change_reports_progress(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
-    let mut replies = change(&*proxy, &waiting()).await;
-    events.asked("change", &waiting()).await;
-    let mut expected_replies = changing(waiting());
+    let mut replies = change(&*proxy, &endless_change()).await;
+    events.expect_request("change", &endless_change()).await;
+    let mut expected_replies = change_replies(endless_change());
     while let Some(Some(expected)) = expected_replies.next().now_or_never() {
         assert_eq!(next(&mut replies).await, Ok(expected));
     }
@@ -82,50 +82,50 @@ pub async fn a_leader_is_asked_to_hand_over(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
     let request = HandOverRequest { group: 7, to: Some(u64::MAX), forwarded: true, incarnation: 0 };
     let reply = HandOverReply::Done { leader: u64::MAX };
-    assert_eq!(soon("a hand-over", proxy.hand_over(request)).await, Ok(reply));
-    events.asked("hand_over", &request).await;
+    assert_eq!(in_time("a hand-over", proxy.hand_over(request)).await, Ok(reply));
+    events.expect_request("hand_over", &request).await;
 
     for forwarded in [false, true] {
         let request = HandOverRequest { group: 7, to: None, forwarded, incarnation: 0 };
         let reply = HandOverReply::Refused { reason: NOT_LEADER.to_owned(), retry: forwarded };
-        assert_eq!(soon("a hand-over", proxy.hand_over(request)).await, Ok(reply));
-        events.asked("hand_over", &request).await;
+        assert_eq!(in_time("a hand-over", proxy.hand_over(request)).await, Ok(reply));
+        events.expect_request("hand_over", &request).await;
     }
 }
 
 /// The node gets the right group, and the caller gets the log index of the snapshot.
 pub async fn a_snapshot_is_taken_when_it_is_asked_for(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
-    assert_eq!(soon("a snapshot", proxy.take_snapshot(7)).await, Ok(u64::MAX - 7));
-    events.asked("take_snapshot", &7).await;
+    assert_eq!(in_time("a snapshot", proxy.take_snapshot(7)).await, Ok(u64::MAX - 7));
+    events.expect_request("take_snapshot", &7).await;
 }
 
 /// All bytes of the file arrive once and in order.
 pub async fn an_export_arrives_whole(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
     let mut pieces = export(&*proxy).await;
-    events.asked("export", &7).await;
+    events.expect_request("export", &7).await;
     let mut whole = Vec::new();
-    for expected in exported() {
+    for expected in export_pieces() {
         let piece = next(&mut pieces).await.expect("the node answers");
         assert_eq!((piece.index, piece.length), (expected.index, expected.length));
         whole.extend(piece.bytes);
     }
     end(&mut pieces).await;
     assert!(whole == pattern(EXPORTED_BYTES), "the exported bytes differ from those sent");
-    events.dropped().await;
+    events.expect_drop().await;
 }
 
 /// If the node refuses a request, the call returns the refusal with the node's own text.
-pub async fn what_an_operator_asks_may_be_refused(fixture: &mut impl Fixture) {
+pub async fn operator_requests_may_be_refused(fixture: &mut impl Fixture) {
     let error = TransportError::Refused("this node has no group 7".to_owned());
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
-    let refused = soon("a refusal", proxy.change(waiting())).await.map(drop);
+    let refused = in_time("a refusal", proxy.change(endless_change())).await.map(drop);
     assert_eq!(refused, Err(error.clone()));
     let request = HandOverRequest { group: 7, to: None, forwarded: false, incarnation: 0 };
-    assert_eq!(soon("a refusal", proxy.hand_over(request)).await, Err(error.clone()));
-    assert_eq!(soon("a refusal", proxy.take_snapshot(7)).await, Err(error.clone()));
-    let refused = soon("a refusal", proxy.export(7)).await.map(drop);
+    assert_eq!(in_time("a refusal", proxy.hand_over(request)).await, Err(error.clone()));
+    assert_eq!(in_time("a refusal", proxy.take_snapshot(7)).await, Err(error.clone()));
+    let refused = in_time("a refusal", proxy.export(7)).await.map(drop);
     assert_eq!(refused, Err(error));
 }
 
@@ -133,45 +133,45 @@ pub async fn what_an_operator_asks_may_be_refused(fixture: &mut impl Fixture) {
 pub async fn an_error_is_the_last_reply_to_an_operator(fixture: &mut impl Fixture) {
     let error = TransportError::Refused("this node is shutting down".to_owned());
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
-    let mut replies = change(&*proxy, &waiting()).await;
+    let mut replies = change(&*proxy, &endless_change()).await;
     assert!(next(&mut replies).await.is_ok(), "the node answers once");
     assert_eq!(next(&mut replies).await, Err(error.clone()));
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 
     let mut pieces = export(&*proxy).await;
     assert!(next(&mut pieces).await.is_ok(), "the node answers once");
     assert_eq!(next(&mut pieces).await, Err(error));
     end(&mut pieces).await;
-    events.dropped().await;
+    events.expect_drop().await;
 }
 
 /// An operator cancels a change by dropping the stream of replies. This works before and after the first reply.
-pub async fn a_dropped_change_is_dropped_by_its_handler(fixture: &mut impl Fixture) {
+pub async fn dropping_a_change_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
-    let mut replies = change(&*proxy, &waiting()).await;
+    let mut replies = change(&*proxy, &endless_change()).await;
     assert!(next(&mut replies).await.is_ok(), "the node answers");
-    events.asked("change", &waiting()).await;
+    events.expect_request("change", &endless_change()).await;
     assert_eq!(events.next().now_or_never(), None, "the change still goes on");
     drop(replies);
     assert_eq!(events.next().await, Event::Dropped);
-    votes(&*proxy).await;
+    assert_calls_work(&*proxy).await;
 
     let (proxy, mut events) = node(fixture, Behavior::Ignore).await;
-    let replies = change(&*proxy, &waiting()).await;
-    events.asked("change", &waiting()).await;
+    let replies = change(&*proxy, &endless_change()).await;
+    events.expect_request("change", &endless_change()).await;
     drop(replies);
     assert_eq!(events.next().await, Event::Dropped);
-    votes(&*proxy).await;
+    assert_calls_work(&*proxy).await;
 }
 
 /// An operator drops a change before the node has accepted it. The node drops the handler.
-pub async fn a_change_dropped_before_it_was_taken_is_dropped_by_its_handler(fixture: &mut impl Fixture) {
+pub async fn dropping_an_unaccepted_change_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Hang).await;
-    let call = proxy.change(waiting());
+    let call = proxy.change(endless_change());
     {
-        let asked = std::pin::pin!(async { events.asked("change", &waiting()).await });
-        match select(call, asked).await {
+        let arrival = std::pin::pin!(async { events.expect_request("change", &endless_change()).await });
+        match select(call, arrival).await {
             Either::Left(_) => panic!("a change that hangs was taken"),
             Either::Right(((), call)) => drop(call),
         }
@@ -181,17 +181,17 @@ pub async fn a_change_dropped_before_it_was_taken_is_dropped_by_its_handler(fixt
 
 /// A node stops during a change. The operator gets an error. Without an error, the operator would think that the change is complete.
 pub async fn a_node_stops_in_the_middle_of_a_change(fixture: &mut impl Fixture) {
-    let (script, mut events) = Script::new(Behavior::Ignore);
+    let (script, mut events) = ScriptedNode::new(Behavior::Ignore);
     let address = fixture.start(script).await;
     let proxy = fixture.transport().endpoint(&address);
-    let mut replies = change(&*proxy, &waiting()).await;
-    soon("the stop", fixture.stop(&address)).await;
-    match soon("the end of a change", replies.next()).await {
+    let mut replies = change(&*proxy, &endless_change()).await;
+    in_time("the stop", fixture.stop(&address)).await;
+    match in_time("the end of a change", replies.next()).await {
         Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
         other => panic!("the connection broke, yet the change gave {other:?}"),
     }
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 }
 
 /// A slow reader of an export does not block other calls. The transport buffers only a limited amount of data. The reader can cancel the
@@ -199,20 +199,20 @@ pub async fn a_node_stops_in_the_middle_of_a_change(fixture: &mut impl Fixture) 
 pub async fn an_export_that_is_not_read_does_not_hold_up_calls(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MIB)).await;
     let mut pieces = export(&*proxy).await;
-    events.asked("export", &7).await;
+    events.expect_request("export", &7).await;
     // Three pieces were sent, but not read. The calls below must succeed although this data is still unread.
     for _ in 0..3 {
-        assert_eq!(events.next().await, Event::Gave);
+        assert_eq!(events.next().await, Event::ReplySent);
     }
     for _ in 0..10 {
-        votes(&*proxy).await;
+        assert_calls_work(&*proxy).await;
     }
     let mut given = 3;
     while let Some(event) = events.next().now_or_never() {
-        given += usize::from(event == Event::Gave);
+        given += usize::from(event == Event::ReplySent);
     }
     assert!(given < 200, "{given} MiB were sent to a caller that reads nothing");
     assert!(next(&mut pieces).await.is_ok(), "the caller can still read what was sent");
     drop(pieces);
-    events.dropped().await;
+    events.expect_drop().await;
 }

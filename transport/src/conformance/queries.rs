@@ -5,9 +5,9 @@ use futures_util::stream::{self, StreamExt};
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{Freshness, QueryOpen, QueryPart, QueryRequest, TransportError};
 
-use super::script_replies::queried;
+use super::script_replies::query_replies;
 use super::streams::{end, next};
-use super::{Behavior, Event, Fixture, Script, node, soon, votes};
+use super::{Behavior, Event, Fixture, ScriptedNode, assert_calls_work, in_time, node};
 use crate::limits::MESSAGE_BYTES_MAX;
 
 const OPEN: QueryOpen = QueryOpen { cluster: ClusterName(3), group: 7 };
@@ -28,30 +28,30 @@ fn request(id: u64) -> QueryRequest {
 pub async fn queries_are_answered_part_by_part(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Gather(3)).await;
     let requests = stream::iter((0..6).map(request)).boxed();
-    let mut replies = soon("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
     for id in [2, 1, 0, 5, 4, 3] {
-        let expected = queried(request(id), None);
+        let expected = query_replies(request(id), None);
         assert!(expected.len() == 5 && expected[0].answers.is_empty(), "a sign of life, and each part");
         for reply in expected {
             assert_eq!(next(&mut replies).await, Ok(reply));
         }
     }
     end(&mut replies).await;
-    events.asked("query", &OPEN).await;
+    events.expect_request("query", &OPEN).await;
     for id in 0..6 {
-        events.asked("query", &request(id)).await;
+        events.expect_request("query", &request(id)).await;
     }
-    assert_eq!(events.next().await, Event::Ended);
+    assert_eq!(events.next().await, Event::EndOfRequests);
 }
 
 /// The client can send many requests before it gets any answer.
-pub async fn many_queries_are_under_way_before_the_first_answer(fixture: &mut impl Fixture) {
+pub async fn queries_are_pipelined(fixture: &mut impl Fixture) {
     const COUNT: u64 = 300;
     let (proxy, _events) = node(fixture, Behavior::Gather(COUNT as usize)).await;
     let requests = stream::iter((0..COUNT).map(request)).chain(stream::pending()).boxed();
-    let mut replies = soon("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
     for id in (0..COUNT).rev() {
-        for reply in queried(request(id), None) {
+        for reply in query_replies(request(id), None) {
             assert_eq!(next(&mut replies).await, Ok(reply));
         }
     }
@@ -62,26 +62,26 @@ pub async fn many_queries_are_under_way_before_the_first_answer(fixture: &mut im
 pub async fn queries_may_be_refused_at_once_or_later(fixture: &mut impl Fixture) {
     let error = TransportError::Refused("this node has no group 7".to_owned());
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
-    let refused = soon("a refusal", proxy.query(OPEN, stream::pending().boxed())).await.map(drop);
+    let refused = in_time("a refusal", proxy.query(OPEN, stream::pending().boxed())).await.map(drop);
     assert_eq!(refused, Err(error));
 
     let error = TransportError::Refused("this node is shutting down".to_owned());
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let requests = stream::iter([request(1), request(2)]).chain(stream::pending()).boxed();
-    let mut replies = soon("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
-    for reply in queried(request(1), None) {
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    for reply in query_replies(request(1), None) {
         assert_eq!(next(&mut replies).await, Ok(reply));
     }
     assert_eq!(next(&mut replies).await, Err(error));
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 }
 
 /// The answers are over the size limit, so the client could not decode them. The stream fails, but the connection stays open.
 pub async fn answers_over_the_limit_end_their_stream(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MESSAGE_BYTES_MAX)).await;
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
-    let mut replies = soon("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
     assert!(next(&mut replies).await.is_ok(), "the sign of life fits");
     match next(&mut replies).await {
         Err(TransportError::Broken { reason, .. }) => {
@@ -91,32 +91,32 @@ pub async fn answers_over_the_limit_end_their_stream(fixture: &mut impl Fixture)
         Ok(_) => panic!("answers over the limit arrived"),
     }
     end(&mut replies).await;
-    events.dropped().await;
-    votes(&*proxy).await;
+    events.expect_drop().await;
+    assert_calls_work(&*proxy).await;
 }
 
 /// A client cancels its queries by dropping the replies.
-pub async fn dropped_queries_are_dropped_by_their_handler(fixture: &mut impl Fixture) {
+pub async fn dropping_queries_cancels_their_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Ignore).await;
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
-    let replies = soon("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
     drop(replies);
-    events.dropped().await;
-    votes(&*proxy).await;
+    events.expect_drop().await;
+    assert_calls_work(&*proxy).await;
 }
 
 /// A node stops while queries are open. The client gets an error, and can ask another node.
-pub async fn a_node_stops_under_queries(fixture: &mut impl Fixture) {
-    let (script, mut events) = Script::new(Behavior::Ignore);
+pub async fn a_node_stops_with_queries_in_flight(fixture: &mut impl Fixture) {
+    let (script, mut events) = ScriptedNode::new(Behavior::Ignore);
     let address = fixture.start(script).await;
     let proxy = fixture.transport().endpoint(&address);
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
-    let mut replies = soon("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
-    soon("the stop", fixture.stop(&address)).await;
-    match soon("the end of a stream", replies.next()).await {
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    in_time("the stop", fixture.stop(&address)).await;
+    match in_time("the end of a stream", replies.next()).await {
         Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
         other => panic!("the connection broke, yet the stream gave {other:?}"),
     }
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 }

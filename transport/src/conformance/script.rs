@@ -17,11 +17,12 @@ use lovebird_core::ports::transport::{
 use tokio::sync::mpsc;
 
 use super::script_replies::{
-    CLUSTER_NAME, NOT_LEADER, changing, exported, followed, outcome, queried, status,
+    CLUSTER_NAME, NOT_LEADER, change_replies, export_pieces, outcome, query_replies, status,
+    subscription_replies,
 };
-use super::{soon, text};
+use super::{in_time, text};
 
-/// Behavior of a [`Script`].
+/// Behavior of a [`ScriptedNode`].
 #[derive(Clone, Debug)]
 pub enum Behavior {
     /// Answers each request. The answer repeats values from the request.
@@ -41,21 +42,21 @@ pub enum Behavior {
     Ignore,
 }
 
-/// An event that a [`Script`] reports.
+/// An event that a [`ScriptedNode`] reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The node received a call, the opening of a stream, or a request on a stream. The text contains the name and the content of the
     /// message.
-    Asked(String),
+    Request(String),
     /// The requests of a stream have ended.
-    Ended,
+    EndOfRequests,
     /// The transport has taken a message from the node: a reply to a subscription, or a piece of an export.
-    Gave,
+    ReplySent,
     /// The transport dropped a handler that never answers, or the replies of a stream.
     Dropped,
 }
 
-/// Events of a [`Script`], in order.
+/// Events of a [`ScriptedNode`], in order.
 #[derive(Debug)]
 pub struct Events(mpsc::UnboundedReceiver<Event>);
 
@@ -65,75 +66,75 @@ impl Events {
     /// # Panics
     /// Panics if no event comes in time.
     pub async fn next(&mut self) -> Event {
-        soon("an event at the node", self.0.recv()).await.expect("the script is alive")
+        in_time("an event at the node", self.0.recv()).await.expect("the script is alive")
     }
 
     /// Waits for the next event, which must be the arrival of this request.
     ///
     /// # Panics
     /// Panics if the event is a different one.
-    pub async fn asked(&mut self, name: &str, what: &impl Debug) {
-        assert_eq!(self.next().await, Event::Asked(format!("{name} {}", text(what))));
+    pub async fn expect_request(&mut self, name: &str, what: &impl Debug) {
+        assert_eq!(self.next().await, Event::Request(format!("{name} {}", text(what))));
     }
 
     /// Waits until the replies of a stream are dropped. Skips all other events.
     ///
     /// # Panics
     /// Panics if the replies are not dropped in time.
-    pub async fn dropped(&mut self) {
+    pub async fn expect_drop(&mut self) {
         while self.next().await != Event::Dropped {}
     }
 }
 
 /// A node for tests. Its [`Behavior`] decides how it answers.
 #[derive(Debug)]
-pub struct Script {
-    act: Mutex<Behavior>,
+pub struct ScriptedNode {
+    behavior: Mutex<Behavior>,
     events: mpsc::UnboundedSender<Event>,
 }
 
 /// Sends [`Event::Dropped`] when this value is dropped.
-struct Held(mpsc::UnboundedSender<Event>);
+struct DropGuard(mpsc::UnboundedSender<Event>);
 
-impl Drop for Held {
+impl Drop for DropGuard {
     fn drop(&mut self) {
         // Sending fails only if the test has stopped reading events.
         let _ = self.0.send(Event::Dropped);
     }
 }
 
-impl Script {
+impl ScriptedNode {
     /// Creates a node with this behavior. Returns the node and its events.
-    pub fn new(act: Behavior) -> (Arc<Script>, Events) {
-        let (events, happened) = mpsc::unbounded_channel();
-        (Arc::new(Script { act: Mutex::new(act), events }), Events(happened))
+    pub fn new(behavior: Behavior) -> (Arc<ScriptedNode>, Events) {
+        let (events, receiver) = mpsc::unbounded_channel();
+        (Arc::new(ScriptedNode { behavior: Mutex::new(behavior), events }), Events(receiver))
     }
 
     /// Changes the behavior from now on.
-    pub fn act(&self, act: Behavior) {
-        *self.act.lock().unwrap_or_else(PoisonError::into_inner) = act;
+    pub fn set_behavior(&self, behavior: Behavior) {
+        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
     }
 
-    fn now(&self) -> Behavior {
-        self.act.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn behavior(&self) -> Behavior {
+        self.behavior.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn happened(&self, event: Event) {
+    fn report(&self, event: Event) {
         // Sending fails only if the test has stopped reading events.
         let _ = self.events.send(event);
     }
 
     /// Reports a call or the opening of a stream. If the behavior is [`Behavior::Fail`], the function then fails. If it is
     /// [`Behavior::Hang`], the function never returns.
-    async fn ask(&self, name: &str, what: &impl Debug) -> TransportResult<Behavior> {
-        self.happened(Event::Asked(format!("{name} {}", text(what))));
-        match self.now() {
+    async fn receive(&self, name: &str, what: &impl Debug) -> TransportResult<Behavior> {
+        self.report(Event::Request(format!("{name} {}", text(what))));
+        match self.behavior() {
             Behavior::Fail(error) => Err(error),
             Behavior::Hang => {
-                let _held = Held(self.events.clone());
+                let _guard = DropGuard(self.events.clone());
                 std::future::pending().await
             }
-            act => Ok(act),
+            behavior => Ok(behavior),
         }
     }
 
@@ -141,7 +142,7 @@ impl Script {
     fn replies<Q, R>(
         &self,
         name: &'static str,
-        act: Behavior,
+        behavior: Behavior,
         first: Option<R>,
         requests: BoxStream<'static, Q>,
         reply: impl Fn(Q) -> R + Send + 'static,
@@ -156,39 +157,39 @@ impl Script {
             .chain(stream::iter([None]))
             .filter_map(move |request| {
                 let event = match &request {
-                    Some(request) => Event::Asked(format!("{name} {}", text(request))),
-                    None => Event::Ended,
+                    Some(request) => Event::Request(format!("{name} {}", text(request))),
+                    None => Event::EndOfRequests,
                 };
                 let _ = events.send(event);
                 std::future::ready(request)
             })
             .map(reply);
-        self.perform(act, first, answers)
+        self.perform(behavior, first, answers)
     }
 
     /// Reports each reply that the transport takes.
-    fn counted<R: Send + 'static>(
+    fn report_each<R: Send + 'static>(
         &self,
         answers: impl Stream<Item = R> + Send + 'static,
     ) -> impl Stream<Item = R> + Send + 'static {
         let events = self.events.clone();
         answers.inspect(move |_| {
             // Sending fails only if the test has stopped reading events.
-            let _ = events.send(Event::Gave);
+            let _ = events.send(Event::ReplySent);
         })
     }
 
-    /// Returns a stream that begins with `first`. The behavior `act` decides which `answers` follow, and in which order. The node reports
-    /// when the stream is dropped.
+    /// Returns a stream that begins with `first`. The behavior `behavior` decides which `answers` follow, and in which order. The node
+    /// reports when the stream is dropped.
     fn perform<R: Send + 'static>(
         &self,
-        act: Behavior,
+        behavior: Behavior,
         first: Option<R>,
         answers: impl Stream<Item = R> + Send + 'static,
     ) -> Replies<R> {
-        let held = Held(self.events.clone());
+        let guard = DropGuard(self.events.clone());
         let answers = answers.map(Ok);
-        let (replies, unread) = match act {
+        let (replies, unread) = match behavior {
             Behavior::Ignore => (stream::pending().boxed(), Some(answers)),
             Behavior::Gather(count) => {
                 (answers.chunks(count).flat_map(|chunk| stream::iter(chunk.into_iter().rev())).boxed(), None)
@@ -198,14 +199,14 @@ impl Script {
             }
             _ => (answers.boxed(), None),
         };
-        // The closure owns `held` and the unread requests, so they are dropped together with the replies.
+        // The closure owns `guard` and the unread requests, so they are dropped together with the replies.
         let first = stream::iter(first.map(Ok));
-        first.chain(replies).map(move |reply| (&held, &unread, reply).2).boxed()
+        first.chain(replies).map(move |reply| (&guard, &unread, reply).2).boxed()
     }
 }
 
 /// Splits a list of replies into separate items. An error becomes a single item.
-fn one_by_one<R>(replies: TransportResult<Vec<R>>) -> Vec<TransportResult<R>> {
+fn flatten<R>(replies: TransportResult<Vec<R>>) -> Vec<TransportResult<R>> {
     match replies {
         Ok(replies) => replies.into_iter().map(Ok).collect(),
         Err(error) => vec![Err(error)],
@@ -213,25 +214,25 @@ fn one_by_one<R>(replies: TransportResult<Vec<R>>) -> Vec<TransportResult<R>> {
 }
 
 #[async_trait]
-impl Endpoint for Script {
+impl Endpoint for ScriptedNode {
     async fn append(
         &self,
         route: Route,
         requests: BoxStream<'static, AppendRequest>,
     ) -> TransportResult<Replies<AppendReply>> {
-        let act = self.ask("append", &route).await?;
-        Ok(self.replies("append", act, None, requests, |request| {
+        let behavior = self.receive("append", &route).await?;
+        Ok(self.replies("append", behavior, None, requests, |request| {
             AppendReply::Accepted(request.entries.last().map(|entry| entry.id()).or(request.previous))
         }))
     }
 
     async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.ask("vote", &(route, request.clone())).await?;
+        self.receive("vote", &(route, request.clone())).await?;
         Ok(VoteReply { vote: request.vote, granted: true, last: request.last, runs: request.runs })
     }
 
     async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.ask("pre_vote", &(route, request.clone())).await?;
+        self.receive("pre_vote", &(route, request.clone())).await?;
         Ok(VoteReply { vote: request.vote, granted: false, last: None, runs: Vec::new() })
     }
 
@@ -241,9 +242,9 @@ impl Endpoint for Script {
         offer: SnapshotOffer,
         chunks: BoxStream<'static, SnapshotChunk>,
     ) -> TransportResult<Replies<SnapshotReply>> {
-        let act = self.ask("snapshot", &(route, offer)).await?;
+        let behavior = self.receive("snapshot", &(route, offer)).await?;
         let first = Some(SnapshotReply::Received(offer.id.length / 2));
-        Ok(self.replies("snapshot", act, first, chunks, move |chunk| {
+        Ok(self.replies("snapshot", behavior, first, chunks, move |chunk| {
             match chunk.offset + chunk.bytes.len() as u64 {
                 end if end == offer.id.length => SnapshotReply::Done(offer.vote),
                 end => SnapshotReply::Received(end),
@@ -252,11 +253,11 @@ impl Endpoint for Script {
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {
-        self.ask("transfer", &(route, request)).await.map(drop)
+        self.receive("transfer", &(route, request)).await.map(drop)
     }
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
-        self.ask("hello", &hello).await?;
+        self.receive("hello", &hello).await?;
         Ok(HelloReply {
             cluster: hello.cluster,
             cluster_name: CLUSTER_NAME.to_owned(),
@@ -272,7 +273,7 @@ impl Endpoint for Script {
     }
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
-        self.ask("read_index", &(route, confirm)).await?;
+        self.receive("read_index", &(route, confirm)).await?;
         Ok(ReadIndex { raft_index: route.group.into() })
     }
 
@@ -281,8 +282,8 @@ impl Endpoint for Script {
         open: ProposeOpen,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
-        let act = self.ask("propose", &open).await?;
-        Ok(self.replies("propose", act, None, requests, |request| ProposeReply {
+        let behavior = self.receive("propose", &open).await?;
+        Ok(self.replies("propose", behavior, None, requests, |request| ProposeReply {
             id: request.id,
             outcome: outcome(request),
         }))
@@ -293,44 +294,45 @@ impl Endpoint for Script {
         open: QueryOpen,
         requests: BoxStream<'static, QueryRequest>,
     ) -> TransportResult<Replies<QueryReply>> {
-        let act = self.ask("query", &open).await?;
-        let large = match act {
+        let behavior = self.receive("query", &open).await?;
+        let large = match behavior {
             Behavior::Large(bytes) => Some(bytes),
             _ => None,
         };
-        let replies = self.replies("query", act, None, requests, move |request| queried(request, large));
+        let replies =
+            self.replies("query", behavior, None, requests, move |request| query_replies(request, large));
         // One request gets several replies.
-        Ok(replies.flat_map(|reply| stream::iter(one_by_one(reply))).boxed())
+        Ok(replies.flat_map(|reply| stream::iter(flatten(reply))).boxed())
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
-        let act = self.ask("subscribe", &request).await?;
-        let answers = match act {
+        let behavior = self.receive("subscribe", &request).await?;
+        let answers = match behavior {
             Behavior::Large(bytes) => {
                 let piece = SubscribeReply::State { index: 1, bytes: vec![0; bytes].into(), last: false };
                 stream::repeat(piece).boxed()
             }
-            _ => followed(request).boxed(),
+            _ => subscription_replies(request).boxed(),
         };
-        Ok(self.perform(act, None, self.counted(answers)))
+        Ok(self.perform(behavior, None, self.report_each(answers)))
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {
-        let act = self.ask("status", &group).await?;
+        let behavior = self.receive("status", &group).await?;
         let mut status = status(group);
-        if let Behavior::Large(bytes) = act {
+        if let Behavior::Large(bytes) = behavior {
             status.cluster.name = "x".repeat(bytes);
         }
         Ok(status)
     }
 
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
-        let act = self.ask("change", &request).await?;
-        Ok(self.perform(act, None, changing(request)))
+        let behavior = self.receive("change", &request).await?;
+        Ok(self.perform(behavior, None, change_replies(request)))
     }
 
     async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
-        self.ask("hand_over", &request).await?;
+        self.receive("hand_over", &request).await?;
         Ok(match request.to {
             Some(leader) => HandOverReply::Done { leader },
             None => HandOverReply::Refused { reason: NOT_LEADER.to_owned(), retry: request.forwarded },
@@ -338,19 +340,19 @@ impl Endpoint for Script {
     }
 
     async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {
-        self.ask("take_snapshot", &group).await?;
+        self.receive("take_snapshot", &group).await?;
         Ok(u64::MAX - u64::from(group))
     }
 
     async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
-        let act = self.ask("export", &group).await?;
-        let answers = match act {
+        let behavior = self.receive("export", &group).await?;
+        let answers = match behavior {
             Behavior::Large(bytes) => {
                 let piece = ExportPiece { index: 1, length: u64::MAX, bytes: vec![0; bytes].into() };
                 stream::repeat(piece).boxed()
             }
-            _ => stream::iter(exported()).boxed(),
+            _ => stream::iter(export_pieces()).boxed(),
         };
-        Ok(self.perform(act, None, self.counted(answers)))
+        Ok(self.perform(behavior, None, self.report_each(answers)))
     }
 }

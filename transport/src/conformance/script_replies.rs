@@ -14,7 +14,7 @@ use lovebird_core::service::Model;
 use super::append;
 
 /// Number of messages with log entries that a subscriber receives. The number is so high that no transport can buffer all these messages.
-const FOLLOWED_MESSAGES: u64 = 300;
+const SUBSCRIPTION_MESSAGES: u64 = 300;
 
 /// Cluster name of the scripted node.
 pub(super) const CLUSTER_NAME: &str = "Turteltauben – 鴛鴦";
@@ -48,8 +48,8 @@ pub(super) fn outcome(request: ProposeRequest) -> Outcome {
 
 /// Answers a query request with several replies. The first reply has no answers. Then each part of the request gets its own reply, in
 /// reverse order. If the `at_least` of a part is `u64::MAX`, this part fails.
-pub(super) fn queried(request: QueryRequest, large: Option<usize>) -> Vec<QueryReply> {
-    let QueryRequest { id, parts, batch: run } = request;
+pub(super) fn query_replies(request: QueryRequest, large: Option<usize>) -> Vec<QueryReply> {
+    let QueryRequest { id, parts, batch } = request;
     let reply = |answers| QueryReply { id, answers };
     let mut first = 0;
     let mut replies = vec![reply(Vec::new())];
@@ -58,7 +58,7 @@ pub(super) fn queried(request: QueryRequest, large: Option<usize>) -> Vec<QueryR
             (u64::MAX, _) => {
                 QueryOutcome::Failed { reason: NOT_LEADER.to_owned(), applied: timeout_ms, retry: true }
             }
-            (index, None) => QueryOutcome::Answered { index, answers: run.clone() },
+            (index, None) => QueryOutcome::Answered { index, answers: batch.clone() },
             (index, Some(bytes)) => QueryOutcome::Answered { index, answers: vec![0; bytes].into() },
         };
         replies.insert(1, reply(vec![Answers { first, count, outcome }]));
@@ -69,14 +69,16 @@ pub(super) fn queried(request: QueryRequest, large: Option<usize>) -> Vec<QueryR
 
 /// Returns the messages for a subscriber. With [`IfPurged::Tell`], the messages with entries come first, and `Purged` ends the stream. With
 /// [`IfPurged::SendState`], the state comes first, and the stream never ends.
-pub(super) fn followed(request: SubscribeRequest) -> impl Stream<Item = SubscribeReply> + Send + 'static {
+pub(super) fn subscription_replies(
+    request: SubscribeRequest,
+) -> impl Stream<Item = SubscribeReply> + Send + 'static {
     let SubscribeRequest { from, if_purged, .. } = request;
     let piece = |last| SubscribeReply::State { index: from - 1, bytes: pattern(99), last };
-    let entries = move |number: u64| {
-        let request = append(number, pattern(number as usize));
-        SubscribeReply::Entries([request.entries, append(number + 1, Bytes::new()).entries].concat())
+    let entries = move |raft_index: u64| {
+        let request = append(raft_index, pattern(raft_index as usize));
+        SubscribeReply::Entries([request.entries, append(raft_index + 1, Bytes::new()).entries].concat())
     };
-    let log = (from..from + FOLLOWED_MESSAGES).map(entries).chain([SubscribeReply::Idle]);
+    let log = (from..from + SUBSCRIPTION_MESSAGES).map(entries).chain([SubscribeReply::Idle]);
     match if_purged {
         IfPurged::Tell => {
             let end = SubscribeReply::Purged { first: u64::MAX };
@@ -134,15 +136,15 @@ fn members() -> Vec<Member> {
 /// Replication progress of a member. An even `held` stands for a member that has replied to the leader and is receiving a snapshot. An odd
 /// `held` stands for a member that has never replied.
 fn following(held: u64) -> Following {
-    let heard = held.is_multiple_of(2);
-    let snapshot = heard.then_some(Sending { sent: held, length: u64::MAX });
-    Following { held, silent_ms: heard.then_some(0), snapshot }
+    let has_replied = held.is_multiple_of(2);
+    let snapshot = has_replied.then_some(Sending { sent: held, length: u64::MAX });
+    Following { held, silent_ms: has_replied.then_some(0), snapshot }
 }
 
 /// Returns the replies to a change. If the request has an `expected` membership, the change finishes. For a removal, the last reply is then
 /// a refusal. For every other change, the last reply is a confirmation. Without an `expected` membership, the change waits for a node and
 /// never finishes.
-pub(super) fn changing(request: ChangeRequest) -> impl Stream<Item = ChangeReply> + Send + 'static {
+pub(super) fn change_replies(request: ChangeRequest) -> impl Stream<Item = ChangeReply> + Send + 'static {
     let waits = |held| ChangeReply::CatchingUp {
         node: 4,
         following: following(held),
@@ -163,7 +165,7 @@ pub(super) fn changing(request: ChangeRequest) -> impl Stream<Item = ChangeReply
 }
 
 /// Pieces of the exported snapshot.
-pub(super) fn exported() -> Vec<ExportPiece> {
+pub(super) fn export_pieces() -> Vec<ExportPiece> {
     let whole = pattern(EXPORTED_BYTES);
     let piece =
         |bytes: &[u8]| ExportPiece { index: 7, length: EXPORTED_BYTES as u64, bytes: whole.slice_ref(bytes) };

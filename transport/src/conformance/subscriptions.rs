@@ -8,9 +8,9 @@ use lovebird_core::ports::transport::{
     Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
 };
 
-use super::script_replies::followed;
+use super::script_replies::subscription_replies;
 use super::streams::{end, next};
-use super::{Behavior, Event, Fixture, Script, node, soon, votes};
+use super::{Behavior, Event, Fixture, ScriptedNode, assert_calls_work, in_time, node};
 use crate::limits::MESSAGE_BYTES_MAX;
 
 const MIB: usize = 1 << 20;
@@ -20,24 +20,24 @@ fn request(if_purged: IfPurged) -> SubscribeRequest {
 }
 
 async fn subscribe(proxy: &dyn Endpoint, if_purged: IfPurged) -> Replies<SubscribeReply> {
-    soon("a subscription", proxy.subscribe(request(if_purged))).await.expect("the node takes it")
+    in_time("a subscription", proxy.subscribe(request(if_purged))).await.expect("the node takes it")
 }
 
 /// All kinds of replies arrive unchanged and in order. One stream ends by itself; the other stays open without new replies.
-pub async fn a_subscriber_is_sent_all_in_order(fixture: &mut impl Fixture) {
+pub async fn a_subscriber_gets_all_replies_in_order(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
 
     let mut replies = subscribe(&*proxy, IfPurged::Tell).await;
-    events.asked("subscribe", &request(IfPurged::Tell)).await;
-    for expected in followed(request(IfPurged::Tell)).collect::<Vec<_>>().await {
+    events.expect_request("subscribe", &request(IfPurged::Tell)).await;
+    for expected in subscription_replies(request(IfPurged::Tell)).collect::<Vec<_>>().await {
         assert_eq!(next(&mut replies).await, Ok(expected));
     }
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 
     let mut replies = subscribe(&*proxy, IfPurged::SendState).await;
-    events.asked("subscribe", &request(IfPurged::SendState)).await;
-    let mut expected_replies = followed(request(IfPurged::SendState));
+    events.expect_request("subscribe", &request(IfPurged::SendState)).await;
+    let mut expected_replies = subscription_replies(request(IfPurged::SendState));
     while let Some(Some(expected)) = expected_replies.next().now_or_never() {
         assert_eq!(next(&mut replies).await, Ok(expected));
     }
@@ -48,7 +48,7 @@ pub async fn a_subscriber_is_sent_all_in_order(fixture: &mut impl Fixture) {
 pub async fn a_subscription_may_be_refused(fixture: &mut impl Fixture) {
     let error = TransportError::Refused("this node has no group 7".to_owned());
     let (proxy, _events) = node(fixture, Behavior::Fail(error.clone())).await;
-    let refused = soon("a refusal", proxy.subscribe(request(IfPurged::Tell))).await.map(drop);
+    let refused = in_time("a refusal", proxy.subscribe(request(IfPurged::Tell))).await.map(drop);
     assert_eq!(refused, Err(error));
 }
 
@@ -60,7 +60,7 @@ pub async fn an_error_is_the_last_reply_to_a_subscription(fixture: &mut impl Fix
     assert!(next(&mut replies).await.is_ok(), "the node answers once");
     assert_eq!(next(&mut replies).await, Err(error));
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 }
 
 /// The reply is over the size limit, so the client could not decode it. The subscription fails, but the connection stays open.
@@ -75,52 +75,51 @@ pub async fn a_reply_over_the_limit_ends_its_subscription(fixture: &mut impl Fix
         Ok(_) => panic!("a reply over the limit arrived"),
     }
     end(&mut replies).await;
-    events.dropped().await;
-    votes(&*proxy).await;
+    events.expect_drop().await;
+    assert_calls_work(&*proxy).await;
 }
 
 /// A slow subscriber does not block other calls. The transport buffers only a limited amount of data.
 pub async fn a_subscriber_that_reads_nothing_does_not_hold_up_calls(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MIB)).await;
     let mut replies = subscribe(&*proxy, IfPurged::Tell).await;
-    events.asked("subscribe", &request(IfPurged::Tell)).await;
+    events.expect_request("subscribe", &request(IfPurged::Tell)).await;
     // Three replies were sent, but not read. The calls below must succeed although this data is still unread.
     for _ in 0..3 {
-        assert_eq!(events.next().await, Event::Gave);
+        assert_eq!(events.next().await, Event::ReplySent);
     }
     for _ in 0..10 {
-        votes(&*proxy).await;
+        assert_calls_work(&*proxy).await;
     }
     let mut given = 3;
     while let Some(event) = events.next().now_or_never() {
-        given += usize::from(event == Event::Gave);
+        given += usize::from(event == Event::ReplySent);
     }
     assert!(given < 200, "{given} MiB were sent to a subscriber that reads nothing");
     assert!(next(&mut replies).await.is_ok(), "the subscriber can still read what was sent");
     drop(replies);
-    events.dropped().await;
+    events.expect_drop().await;
 }
 
 /// A client cancels its subscription by dropping the replies. This works with and without replies in flight.
-pub async fn a_dropped_subscription_is_dropped_by_its_handler(fixture: &mut impl Fixture) {
-    for act in [Behavior::Answer, Behavior::Ignore] {
-        let (proxy, mut events) = node(fixture, act).await;
+pub async fn dropping_a_subscription_cancels_its_handler(fixture: &mut impl Fixture) {
+    for behavior in [Behavior::Answer, Behavior::Ignore] {
+        let (proxy, mut events) = node(fixture, behavior).await;
         let replies = subscribe(&*proxy, IfPurged::SendState).await;
         drop(replies);
-        events.dropped().await;
-        votes(&*proxy).await;
+        events.expect_drop().await;
+        assert_calls_work(&*proxy).await;
     }
 }
 
 /// A client drops a subscription before the node has accepted it. The node drops the handler.
-pub async fn a_subscription_dropped_before_it_was_taken_is_dropped_by_its_handler(
-    fixture: &mut impl Fixture,
-) {
+pub async fn dropping_an_unaccepted_subscription_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Hang).await;
     let call = proxy.subscribe(request(IfPurged::Tell));
     {
-        let asked = std::pin::pin!(async { events.asked("subscribe", &request(IfPurged::Tell)).await });
-        match select(call, asked).await {
+        let arrival =
+            std::pin::pin!(async { events.expect_request("subscribe", &request(IfPurged::Tell)).await });
+        match select(call, arrival).await {
             Either::Left(_) => panic!("a subscription that hangs was taken"),
             Either::Right(((), call)) => drop(call),
         }
@@ -130,15 +129,15 @@ pub async fn a_subscription_dropped_before_it_was_taken_is_dropped_by_its_handle
 
 /// A node stops during a subscription. The subscriber gets an error, even if no replies were in flight.
 pub async fn a_node_stops_in_the_middle_of_a_subscription(fixture: &mut impl Fixture) {
-    let (script, mut events) = Script::new(Behavior::Ignore);
+    let (script, mut events) = ScriptedNode::new(Behavior::Ignore);
     let address = fixture.start(script).await;
     let proxy = fixture.transport().endpoint(&address);
     let mut replies = subscribe(&*proxy, IfPurged::SendState).await;
-    soon("the stop", fixture.stop(&address)).await;
-    match soon("the end of a subscription", replies.next()).await {
+    in_time("the stop", fixture.stop(&address)).await;
+    match in_time("the end of a subscription", replies.next()).await {
         Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
         other => panic!("the connection broke, yet the subscription gave {other:?}"),
     }
     end(&mut replies).await;
-    events.dropped().await;
+    events.expect_drop().await;
 }

@@ -27,7 +27,7 @@ use crate::limits::{
 use crate::proto::clients_client::ClientsClient;
 use crate::proto::operators_client::OperatorsClient;
 use crate::proto::peers_client::PeersClient;
-use crate::stream::{Fault, Frames, ending_with, outgoing, read_reply};
+use crate::stream::{ErrorSlot, Frames, end_with_error, outgoing, read_reply};
 use crate::wire::{
     ExportRequest, Frame, ReadIndexRequest, StatusRequest, TakeSnapshotReply, TakeSnapshotRequest, Wire,
 };
@@ -83,7 +83,7 @@ impl Transport for GrpcTransport {
 }
 
 /// Future that sends a request. The future is boxed, because otherwise the compiler cannot prove in generic callers that it is `Send`.
-type Sent<T> = BoxFuture<'static, Result<Response<T>, Status>>;
+type ResponseFuture<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 
 /// Proxy for one node.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Proxy {
     async fn call<Q: Wire, R: Wire>(
         &self,
         request: Q,
-        send: impl FnOnce(Channel, Q::Proto) -> Sent<R::Proto> + Send,
+        send: impl FnOnce(Channel, Q::Proto) -> ResponseFuture<R::Proto> + Send,
     ) -> TransportResult<R> {
         let request = request.into_proto();
         check_size(&request)?;
@@ -126,16 +126,16 @@ impl Proxy {
     /// Sends one message and waits until the node accepts it. Returns the stream of replies.
     ///
     /// If the caller drops this future or the replies, the HTTP/2 stream is reset. The reset cancels the handler on the node.
-    async fn follow<Q: Wire, R: Wire>(
+    async fn server_stream<Q: Wire, R: Wire>(
         &self,
         request: Q,
-        send: impl FnOnce(Channel, Q::Proto) -> Sent<Streaming<R::Proto>> + Send,
+        send: impl FnOnce(Channel, Q::Proto) -> ResponseFuture<Streaming<R::Proto>> + Send,
     ) -> TransportResult<Replies<R>> {
         let request = request.into_proto();
         check_size(&request)?;
         let replies = send(self.channel()?, request).await.map_err(|status| self.broken(&status))?;
         // The caller sends a single request, not a stream. So there is no stream error to report.
-        Ok(self.replies(Fault::default(), (), replies))
+        Ok(self.replies(ErrorSlot::default(), (), replies))
     }
 
     /// Opens a stream of requests and waits until the node accepts it.
@@ -147,7 +147,7 @@ impl Proxy {
         &self,
         open: O,
         requests: BoxStream<'static, M>,
-        send: impl FnOnce(Channel, Frames<P>) -> Sent<Streaming<R::Proto>> + Send,
+        send: impl FnOnce(Channel, Frames<P>) -> ResponseFuture<Streaming<R::Proto>> + Send,
     ) -> TransportResult<Replies<R>>
     where
         O: Send + 'static,
@@ -158,15 +158,15 @@ impl Proxy {
     {
         let (frames, out) = outgoing(open, requests);
         let replies = send(self.channel()?, frames).await.map_err(|status| self.broken(&status))?;
-        Ok(self.replies(out.fault, out.cancel, replies))
+        Ok(self.replies(out.error_slot, out.cancel, replies))
     }
 
-    /// Passes the replies on as they arrive. If the requests ended with an error, this error becomes the last reply. Keeps the value `held`
-    /// until the replies end or are dropped.
+    /// Passes the replies on as they arrive. If the requests ended with an error, this error becomes the last reply. Keeps the value
+    /// `guard` until the replies end or are dropped.
     fn replies<R: Wire>(
         &self,
-        fault: Fault,
-        held: impl Send + 'static,
+        error_slot: ErrorSlot,
+        guard: impl Send + 'static,
         replies: Response<Streaming<R::Proto>>,
     ) -> Replies<R> {
         let address = self.address.clone();
@@ -174,7 +174,7 @@ impl Proxy {
             Ok(reply) => read_reply(&address, reply),
             Err(status) => Err(from_status(&address, &status)),
         });
-        ending_with(fault, held, replies)
+        end_with_error(error_slot, guard, replies)
     }
 }
 
@@ -230,20 +230,21 @@ impl Endpoint for Proxy {
         route: Route,
         requests: BoxStream<'static, AppendRequest>,
     ) -> TransportResult<Replies<AppendReply>> {
-        let send =
-            |channel, frames| -> Sent<_> { Box::pin(async move { peers(channel).append(frames).await }) };
+        let send = |channel, frames| -> ResponseFuture<_> {
+            Box::pin(async move { peers(channel).append(frames).await })
+        };
         self.open(route, requests, send).await
     }
 
     async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.call((route, request), |channel, request| -> Sent<_> {
+        self.call((route, request), |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { peers(channel).vote(request).await })
         })
         .await
     }
 
     async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.call((route, request), |channel, request| -> Sent<_> {
+        self.call((route, request), |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { peers(channel).pre_vote(request).await })
         })
         .await
@@ -255,27 +256,28 @@ impl Endpoint for Proxy {
         offer: SnapshotOffer,
         chunks: BoxStream<'static, SnapshotChunk>,
     ) -> TransportResult<Replies<SnapshotReply>> {
-        let send =
-            |channel, frames| -> Sent<_> { Box::pin(async move { peers(channel).snapshot(frames).await }) };
+        let send = |channel, frames| -> ResponseFuture<_> {
+            Box::pin(async move { peers(channel).snapshot(frames).await })
+        };
         self.open((route, offer), chunks, send).await
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {
-        self.call((route, request), |channel, request| -> Sent<_> {
+        self.call((route, request), |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { peers(channel).transfer(request).await })
         })
         .await
     }
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
-        self.call(hello, |channel, request| -> Sent<_> {
+        self.call(hello, |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { peers(channel).hello(request).await })
         })
         .await
     }
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
-        let send = |channel, request| -> Sent<_> {
+        let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { peers(channel).read_index(request).await })
         };
         self.call(ReadIndexRequest(route, confirm), send).await
@@ -286,8 +288,9 @@ impl Endpoint for Proxy {
         open: ProposeOpen,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
-        let send =
-            |channel, frames| -> Sent<_> { Box::pin(async move { clients(channel).propose(frames).await }) };
+        let send = |channel, frames| -> ResponseFuture<_> {
+            Box::pin(async move { clients(channel).propose(frames).await })
+        };
         self.open(open, requests, send).await
     }
 
@@ -296,40 +299,42 @@ impl Endpoint for Proxy {
         open: QueryOpen,
         requests: BoxStream<'static, QueryRequest>,
     ) -> TransportResult<Replies<QueryReply>> {
-        let send =
-            |channel, frames| -> Sent<_> { Box::pin(async move { clients(channel).queries(frames).await }) };
+        let send = |channel, frames| -> ResponseFuture<_> {
+            Box::pin(async move { clients(channel).queries(frames).await })
+        };
         self.open(open, requests, send).await
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
-        let send = |channel, request| -> Sent<_> {
+        let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { clients(channel).subscribe(request).await })
         };
-        self.follow(request, send).await
+        self.server_stream(request, send).await
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<NodeStatus> {
-        let send =
-            |channel, request| -> Sent<_> { Box::pin(async move { clients(channel).status(request).await }) };
+        let send = |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { clients(channel).status(request).await })
+        };
         self.call(StatusRequest(group), send).await
     }
 
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
-        let send = |channel, request| -> Sent<_> {
+        let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { operators(channel).change(request).await })
         };
-        self.follow(request, send).await
+        self.server_stream(request, send).await
     }
 
     async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
-        self.call(request, |channel, request| -> Sent<_> {
+        self.call(request, |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { operators(channel).hand_over(request).await })
         })
         .await
     }
 
     async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {
-        let send = |channel, request| -> Sent<_> {
+        let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { operators(channel).take_snapshot(request).await })
         };
         let TakeSnapshotReply(index) = self.call(TakeSnapshotRequest(group), send).await?;
@@ -337,9 +342,9 @@ impl Endpoint for Proxy {
     }
 
     async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
-        let send = |channel, request| -> Sent<_> {
+        let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { operators(channel).export(request).await })
         };
-        self.follow(ExportRequest(group), send).await
+        self.server_stream(ExportRequest(group), send).await
     }
 }

@@ -16,30 +16,34 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tonic::transport::server::Connected;
 
-use super::connection_limit::{Caller, Place};
+use super::connection_limit::{Caller, Registration};
 
 /// Resolves when all connections must close. To close them, the server drops the matching `oneshot` sender.
-pub(super) type Cut = Shared<Map<oneshot::Receiver<()>, fn(Result<(), oneshot::error::RecvError>)>>;
+pub(super) type CloseSignal = Shared<Map<oneshot::Receiver<()>, fn(Result<(), oneshot::error::RecvError>)>>;
 
 /// A TCP connection that the server can close.
 pub(super) struct Connection {
     stream: TcpStream,
-    place: Place,
+    registration: Registration,
     /// Resolves when this connection must close. After that, the field is `None`.
-    cut: Option<BoxFuture<'static, ()>>,
+    close_signal: Option<BoxFuture<'static, ()>>,
 }
 
 impl Connection {
-    pub(super) fn new(stream: TcpStream, place: Place, cut: Cut) -> Self {
-        let closed = place.caller.clone().closed().boxed();
-        Connection { stream, place, cut: Some(select(cut, closed).map(drop).boxed()) }
+    pub(super) fn new(stream: TcpStream, registration: Registration, close_signal: CloseSignal) -> Self {
+        let closed = registration.caller.clone().closed().boxed();
+        Connection {
+            stream,
+            registration,
+            close_signal: Some(select(close_signal, closed).map(drop).boxed()),
+        }
     }
 
     /// Returns an error if the connection must close. Otherwise returns the TCP stream, and wakes the current task as soon as the
     /// connection must close.
-    fn uncut(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
-        if self.cut.as_mut().is_none_or(|cut| cut.poll_unpin(cx).is_ready()) {
-            self.cut = None;
+    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
+        if self.close_signal.as_mut().is_none_or(|close_signal| close_signal.poll_unpin(cx).is_ready()) {
+            self.close_signal = None;
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "this node has closed the connection",
@@ -55,21 +59,21 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.uncut(cx)?.poll_read(cx, into)
+        self.open_stream(cx)?.poll_read(cx, into)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.uncut(cx)?.poll_write(cx, bytes)
+        self.open_stream(cx)?.poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.uncut(cx)?.poll_flush(cx)
+        self.open_stream(cx)?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.uncut(cx)?.poll_shutdown(cx)
+        self.open_stream(cx)?.poll_shutdown(cx)
     }
 
     fn poll_write_vectored(
@@ -77,7 +81,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.uncut(cx)?.poll_write_vectored(cx, slices)
+        self.open_stream(cx)?.poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -89,6 +93,6 @@ impl Connected for Connection {
     type ConnectInfo = Arc<Caller>;
 
     fn connect_info(&self) -> Arc<Caller> {
-        self.place.caller.clone()
+        self.registration.caller.clone()
     }
 }

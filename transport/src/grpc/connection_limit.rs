@@ -1,8 +1,8 @@
 //! Limits the connections of a server.
 //!
 //! Connections from other nodes do not count towards the limit. If the limit is reached, the server still accepts a new connection, but
-//! closes the connection that has been idle longest. If no connection is idle, the server still accepts up to [`NODE_PLACES`] new
-//! connections, because the callers may be other nodes. If such a caller is not a node, the server closes its connection after
+//! closes the connection that has been idle longest. If no connection is idle, the server still accepts up to [`RESERVED_PEER_CONNECTIONS`]
+//! new connections, because the callers may be other nodes. If such a caller is not a node, the server closes its connection after
 //! [`FIRST_CALL_TIMEOUT`].
 //!
 //! Every new connection must make a call within [`FIRST_CALL_TIMEOUT`].
@@ -16,17 +16,17 @@ use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Endpoint;
 use tokio::sync::Notify;
 
-use super::router::Ports;
-use crate::limits::{CALL_BYTES, FIRST_CALL_TIMEOUT, NODE_PLACES};
+use super::router::Services;
+use crate::limits::{CALL_BYTES, FIRST_CALL_TIMEOUT, RESERVED_PEER_CONNECTIONS};
 
 /// The open connections of a server.
 pub(super) struct Registry {
     connections_max: usize,
-    open: Mutex<Open>,
+    open: Mutex<Connections>,
 }
 
 #[derive(Default)]
-struct Open {
+struct Connections {
     connections: BTreeMap<u64, Arc<Caller>>,
     next: u64,
     /// True if the server has reached its limit before. The server logs a warning only when it reaches the limit for the first time.
@@ -35,12 +35,12 @@ struct Open {
 
 /// The remote side of a connection.
 pub(super) struct Caller {
-    pub(super) ports: Ports,
+    pub(super) services: Services,
     /// Memory that the node holds for this connection.
     pub(super) account: Account,
     calls: Mutex<Calls>,
     /// True if the server was full when it accepted the connection. Such a connection may stay only if the caller is another node.
-    is_beyond: bool,
+    is_over_limit: bool,
     is_closing: AtomicBool,
     close: Notify,
 }
@@ -54,9 +54,9 @@ struct Calls {
 }
 
 /// Entry of a connection in the registry. Dropping this value removes the entry.
-pub(super) struct Place {
+pub(super) struct Registration {
     registry: Arc<Registry>,
-    number: u64,
+    id: u64,
     pub(super) caller: Arc<Caller>,
 }
 
@@ -77,17 +77,17 @@ impl Registry {
     }
 
     /// Registers a new connection, whose calls go to `endpoint`. Returns `None` if there are too many connections.
-    pub(super) fn enter(self: &Arc<Self>, endpoint: &Arc<dyn Endpoint>) -> Option<Place> {
+    pub(super) fn register(self: &Arc<Self>, endpoint: &Arc<dyn Endpoint>) -> Option<Registration> {
         let mut open = lock(&self.open);
         let others = || open.connections.values().filter(|caller| caller.counts());
         let count = others().count();
-        let mut is_beyond = false;
+        let mut is_over_limit = false;
         if count >= self.connections_max {
             let idle = others().filter_map(|caller| Some((caller.idle_since()?, caller)));
             match idle.min_by_key(|(since, _)| *since) {
                 Some((_, caller)) => caller.close(),
-                None if count >= self.connections_max + NODE_PLACES => return None,
-                None => is_beyond = true,
+                None if count >= self.connections_max + RESERVED_PEER_CONNECTIONS => return None,
+                None => is_over_limit = true,
             }
             if !std::mem::replace(&mut open.was_full, true) {
                 tracing::warn!(
@@ -99,23 +99,23 @@ impl Registry {
         let (endpoint, account) =
             endpoint.connected().unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
         let caller = Arc::new(Caller {
-            ports: Ports::new(endpoint),
+            services: Services::new(endpoint),
             account,
             calls: Mutex::new(Calls { open: 0, any: false, ended: Instant::now() }),
-            is_beyond,
+            is_over_limit,
             is_closing: AtomicBool::new(false),
             close: Notify::new(),
         });
-        let number = open.next;
+        let id = open.next;
         open.next += 1;
-        open.connections.insert(number, caller.clone());
-        Some(Place { registry: self.clone(), number, caller })
+        open.connections.insert(id, caller.clone());
+        Some(Registration { registry: self.clone(), id, caller })
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
-        lock(&self.registry.open).connections.remove(&self.number);
+        lock(&self.registry.open).connections.remove(&self.id);
     }
 }
 
@@ -148,7 +148,7 @@ impl Caller {
     /// Resolves when the connection must close.
     pub(super) async fn closed(self: Arc<Self>) {
         if runtime::timeout(FIRST_CALL_TIMEOUT, self.close.notified()).await.is_err() {
-            let may_stay = lock(&self.calls).any && (!self.is_beyond || self.account.is_trusted());
+            let may_stay = lock(&self.calls).any && (!self.is_over_limit || self.account.is_trusted());
             if may_stay {
                 self.close.notified().await;
             }

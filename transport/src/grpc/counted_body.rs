@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_followed_however_their_bytes_are_cut() {
+    fn messages_are_counted_for_any_chunk_size() {
         let mut stream = Vec::new();
         for length in [0_u32, 1, 7, 300] {
             stream.push(0);
@@ -122,7 +122,7 @@ mod tests {
         }
     }
     #[test]
-    fn the_beginning_of_a_large_message_takes_no_more_than_there_is_room_for() {
+    fn incomplete_messages_stay_within_the_budget() {
         let account = Budget::new(0).account();
         // The prefix announces 131,072 bytes; only some of them follow.
         let begun = |bytes| Body::new(format!("\0\0\u{2}\0\0{}", "a".repeat(bytes)));

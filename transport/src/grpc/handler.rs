@@ -19,15 +19,15 @@ use crate::proto::{
     SubscribeReply, SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest, TransferReply, TransferRequest,
     VoteReply, VoteRequest,
 };
-use crate::stream::{Fault, check_reply, ending_with, incoming};
+use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming};
 use crate::wire::{self, Frame, Wire};
 
 /// The endpoint of a node, which all gRPC services share.
 #[derive(Clone)]
 pub(super) struct Handler(Arc<dyn Endpoint>);
 
-type Answer<T> = Result<Response<T>, Status>;
-type Answers<T> = BoxStream<'static, Result<T, Status>>;
+type GrpcResult<T> = Result<Response<T>, Status>;
+type ReplyStream<T> = BoxStream<'static, Result<T, Status>>;
 
 impl Handler {
     pub(super) fn new(endpoint: Arc<dyn Endpoint>) -> Self {
@@ -36,38 +36,38 @@ impl Handler {
 }
 
 /// Takes the call's handle out of the request. The call counts as open until the handle is dropped.
-fn held<T>(request: &mut Request<T>) -> Option<Arc<Call>> {
+fn take_call<T>(request: &mut Request<T>) -> Option<Arc<Call>> {
     request.extensions_mut().remove()
 }
 
 /// Handles a single request. If the caller gives up, the future of this function is dropped, and the node stops handling the request.
-async fn call<Q, R, F>(mut request: Request<Q::Proto>, handle: impl FnOnce(Q) -> F) -> Answer<R::Proto>
+async fn call<Q, R, F>(mut request: Request<Q::Proto>, handle: impl FnOnce(Q) -> F) -> GrpcResult<R::Proto>
 where
     Q: Wire,
     R: Wire,
     F: Future<Output = TransportResult<R>>,
 {
-    let _call = held(&mut request);
+    let _call = take_call(&mut request);
     let request = Q::from_proto(request.into_inner()).map_err(to_status)?;
     let reply = handle(request).await.map_err(to_status)?;
-    sendable(reply).map(Response::new)
+    check_and_convert(reply).map(Response::new)
 }
 
 /// Handles a single request with a stream of replies. If the caller gives up, the future or the replies are dropped.
-async fn follow<Q, R, F>(
+async fn server_stream<Q, R, F>(
     mut request: Request<Q::Proto>,
     handle: impl FnOnce(Q) -> F,
-) -> Answer<Answers<R::Proto>>
+) -> GrpcResult<ReplyStream<R::Proto>>
 where
     Q: Wire,
     R: Wire,
     F: Future<Output = TransportResult<Replies<R>>>,
 {
-    let call = held(&mut request);
+    let call = take_call(&mut request);
     let request = Q::from_proto(request.into_inner()).map_err(to_status)?;
     let replies = handle(request).await.map_err(to_status)?;
     // The caller sends a single request, not a stream. So there is no stream error to report.
-    Ok(Response::new(answers(Fault::default(), call, replies)))
+    Ok(Response::new(encode_replies(ErrorSlot::default(), call, replies)))
 }
 
 /// Handles a stream of requests. If the caller gives up, the replies are dropped and the requests end.
@@ -76,7 +76,7 @@ where
 async fn serve<O, M, P, R, F>(
     mut requests: Request<Streaming<P>>,
     handle: impl FnOnce(O, BoxStream<'static, M>) -> F,
-) -> Answer<Answers<R::Proto>>
+) -> GrpcResult<ReplyStream<R::Proto>>
 where
     O: Send + 'static,
     M: Send + 'static,
@@ -85,21 +85,27 @@ where
     R: Wire,
     F: Future<Output = TransportResult<Replies<R>>>,
 {
-    let call = held(&mut requests);
+    let call = take_call(&mut requests);
     let frames = requests.into_inner().map(|frame| frame.map_err(|status| from_request_status(&status)));
-    let (open, messages, fault) = incoming(frames).await.map_err(to_status)?;
+    let (open, messages, error_slot) = incoming(frames).await.map_err(to_status)?;
     let replies = handle(open, messages).await.map_err(to_status)?;
-    Ok(Response::new(answers(fault, call, replies)))
+    Ok(Response::new(encode_replies(error_slot, call, replies)))
 }
 
 /// Encodes the replies. If the requests ended with an error, this error becomes the last reply. The call counts as open until the replies
 /// end.
-fn answers<R: Wire>(fault: Fault, call: Option<Arc<Call>>, replies: Replies<R>) -> Answers<R::Proto> {
-    ending_with(fault, call, replies).map(|reply| reply.map_err(to_status).and_then(sendable)).boxed()
+fn encode_replies<R: Wire>(
+    error_slot: ErrorSlot,
+    call: Option<Arc<Call>>,
+    replies: Replies<R>,
+) -> ReplyStream<R::Proto> {
+    end_with_error(error_slot, call, replies)
+        .map(|reply| reply.map_err(to_status).and_then(check_and_convert))
+        .boxed()
 }
 
 /// Checks the size of a reply. The node has already handled the request. So if the reply is too large, the error must not be a refusal.
-fn sendable<R: Wire>(reply: R) -> Result<R::Proto, Status> {
+fn check_and_convert<R: Wire>(reply: R) -> Result<R::Proto, Status> {
     let reply = reply.into_proto();
     check_reply(&reply).map_err(Status::unavailable)?;
     Ok(reply)
@@ -107,82 +113,85 @@ fn sendable<R: Wire>(reply: R) -> Result<R::Proto, Status> {
 
 #[tonic::async_trait]
 impl Peers for Handler {
-    type AppendStream = Answers<AppendReply>;
-    type SnapshotStream = Answers<SnapshotReply>;
+    type AppendStream = ReplyStream<AppendReply>;
+    type SnapshotStream = ReplyStream<SnapshotReply>;
 
-    async fn append(&self, requests: Request<Streaming<AppendMessage>>) -> Answer<Self::AppendStream> {
+    async fn append(&self, requests: Request<Streaming<AppendMessage>>) -> GrpcResult<Self::AppendStream> {
         serve(requests, |route, requests| self.0.append(route, requests)).await
     }
 
-    async fn vote(&self, request: Request<VoteRequest>) -> Answer<VoteReply> {
+    async fn vote(&self, request: Request<VoteRequest>) -> GrpcResult<VoteReply> {
         call(request, |(route, request)| self.0.vote(route, request)).await
     }
 
-    async fn pre_vote(&self, request: Request<VoteRequest>) -> Answer<VoteReply> {
+    async fn pre_vote(&self, request: Request<VoteRequest>) -> GrpcResult<VoteReply> {
         call(request, |(route, request)| self.0.pre_vote(route, request)).await
     }
 
-    async fn snapshot(&self, requests: Request<Streaming<SnapshotMessage>>) -> Answer<Self::SnapshotStream> {
+    async fn snapshot(
+        &self,
+        requests: Request<Streaming<SnapshotMessage>>,
+    ) -> GrpcResult<Self::SnapshotStream> {
         serve(requests, |(route, offer), chunks| self.0.snapshot(route, offer, chunks)).await
     }
 
-    async fn transfer(&self, request: Request<TransferRequest>) -> Answer<TransferReply> {
+    async fn transfer(&self, request: Request<TransferRequest>) -> GrpcResult<TransferReply> {
         call(request, |(route, request)| self.0.transfer(route, request)).await
     }
 
-    async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
+    async fn hello(&self, request: Request<HelloRequest>) -> GrpcResult<HelloReply> {
         call(request, |hello| self.0.hello(hello)).await
     }
 
-    async fn read_index(&self, request: Request<ReadIndexRequest>) -> Answer<ReadIndexReply> {
+    async fn read_index(&self, request: Request<ReadIndexRequest>) -> GrpcResult<ReadIndexReply> {
         call(request, |wire::ReadIndexRequest(route, confirm)| self.0.read_index(route, confirm)).await
     }
 }
 
 #[tonic::async_trait]
 impl Clients for Handler {
-    type ProposeStream = Answers<ProposeReply>;
-    type QueriesStream = Answers<QueryReply>;
-    type SubscribeStream = Answers<SubscribeReply>;
+    type ProposeStream = ReplyStream<ProposeReply>;
+    type QueriesStream = ReplyStream<QueryReply>;
+    type SubscribeStream = ReplyStream<SubscribeReply>;
 
-    async fn propose(&self, requests: Request<Streaming<ProposeMessage>>) -> Answer<Self::ProposeStream> {
+    async fn propose(&self, requests: Request<Streaming<ProposeMessage>>) -> GrpcResult<Self::ProposeStream> {
         serve(requests, |open, requests| self.0.propose(open, requests)).await
     }
 
-    async fn queries(&self, requests: Request<Streaming<QueryMessage>>) -> Answer<Self::QueriesStream> {
+    async fn queries(&self, requests: Request<Streaming<QueryMessage>>) -> GrpcResult<Self::QueriesStream> {
         serve(requests, |open, requests| self.0.query(open, requests)).await
     }
 
-    async fn subscribe(&self, request: Request<SubscribeRequest>) -> Answer<Self::SubscribeStream> {
-        follow(request, |request| self.0.subscribe(request)).await
+    async fn subscribe(&self, request: Request<SubscribeRequest>) -> GrpcResult<Self::SubscribeStream> {
+        server_stream(request, |request| self.0.subscribe(request)).await
     }
 
-    async fn status(&self, request: Request<StatusRequest>) -> Answer<StatusReply> {
+    async fn status(&self, request: Request<StatusRequest>) -> GrpcResult<StatusReply> {
         call(request, |wire::StatusRequest(group)| self.0.status(group)).await
     }
 }
 
 #[tonic::async_trait]
 impl Operators for Handler {
-    type ChangeStream = Answers<ChangeReply>;
-    type ExportStream = Answers<ExportPiece>;
+    type ChangeStream = ReplyStream<ChangeReply>;
+    type ExportStream = ReplyStream<ExportPiece>;
 
-    async fn change(&self, request: Request<ChangeRequest>) -> Answer<Self::ChangeStream> {
-        follow(request, |request| self.0.change(request)).await
+    async fn change(&self, request: Request<ChangeRequest>) -> GrpcResult<Self::ChangeStream> {
+        server_stream(request, |request| self.0.change(request)).await
     }
 
-    async fn hand_over(&self, request: Request<HandOverRequest>) -> Answer<HandOverReply> {
+    async fn hand_over(&self, request: Request<HandOverRequest>) -> GrpcResult<HandOverReply> {
         call(request, |request| self.0.hand_over(request)).await
     }
 
-    async fn take_snapshot(&self, request: Request<TakeSnapshotRequest>) -> Answer<TakeSnapshotReply> {
+    async fn take_snapshot(&self, request: Request<TakeSnapshotRequest>) -> GrpcResult<TakeSnapshotReply> {
         call(request, |wire::TakeSnapshotRequest(group)| async move {
             self.0.take_snapshot(group).await.map(wire::TakeSnapshotReply)
         })
         .await
     }
 
-    async fn export(&self, request: Request<ExportRequest>) -> Answer<Self::ExportStream> {
-        follow(request, |wire::ExportRequest(group)| self.0.export(group)).await
+    async fn export(&self, request: Request<ExportRequest>) -> GrpcResult<Self::ExportStream> {
+        server_stream(request, |wire::ExportRequest(group)| self.0.export(group)).await
     }
 }

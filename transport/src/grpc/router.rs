@@ -23,13 +23,13 @@ use crate::proto::peers_server::PeersServer;
 
 /// The gRPC services for one connection.
 #[derive(Clone)]
-pub(super) struct Ports {
+pub(super) struct Services {
     peers: PeersServer<Handler>,
     clients: ClientsServer<Handler>,
     operators: OperatorsServer<Handler>,
 }
 
-impl Ports {
+impl Services {
     pub(super) fn new(endpoint: Arc<dyn Endpoint>) -> Self {
         let handler = Handler::new(endpoint);
         let peers = PeersServer::new(handler.clone())
@@ -41,7 +41,7 @@ impl Ports {
         let operators = OperatorsServer::new(handler)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Ports { peers, clients, operators }
+        Services { peers, clients, operators }
     }
 }
 
@@ -68,11 +68,11 @@ impl Service<Request<Body>> for Router {
         };
         let mut request = request.map(|body| Body::new(CountedBody::new(body, &caller.account)));
         request.extensions_mut().insert(call);
-        caller.ports.clone().call(request)
+        caller.services.clone().call(request)
     }
 }
 
-impl Ports {
+impl Services {
     fn call(&mut self, request: Request<Body>) -> BoxFuture<Response<Body>, Infallible> {
         let service = request.uri().path().split('/').nth(1);
         if service == Some(PeersServer::<Handler>::NAME) {

@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tonic::transport::Server;
 
-use super::connection::{Connection, Cut};
+use super::connection::{CloseSignal, Connection};
 use super::connection_limit::Registry;
 use super::router::Router;
 use crate::limits::{
@@ -43,7 +43,7 @@ pub async fn serve(
 ) -> io::Result<()> {
     listener.local_addr()?;
     let (close_all, closing) = oneshot::channel();
-    let cut: Cut = closing.map(drop as fn(_)).shared();
+    let close_signal: CloseSignal = closing.map(drop as fn(_)).shared();
     let (shutdown_begun, shutdown_begins) = oneshot::channel::<()>();
     let shutdown = async move {
         shutdown.await;
@@ -59,7 +59,11 @@ pub async fn serve(
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
         .http2_max_local_error_reset_streams(Some(RESETS_MAX))
-        .serve_with_incoming_shutdown(Router, connections(listener, endpoint, registry, cut), shutdown);
+        .serve_with_incoming_shutdown(
+            Router,
+            connections(listener, endpoint, registry, close_signal),
+            shutdown,
+        );
     let grace = async move {
         if shutdown_begins.await.is_ok() {
             runtime::sleep(SHUTDOWN_GRACE).await;
@@ -85,27 +89,30 @@ fn connections(
     listener: TcpListener,
     endpoint: Arc<dyn Endpoint>,
     registry: Arc<Registry>,
-    cut: Cut,
+    close_signal: CloseSignal,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    stream::unfold((listener, endpoint, registry, cut), |(listener, endpoint, registry, cut)| async move {
-        loop {
-            let accepted = listener.accept().await.and_then(|(stream, _)| {
-                stream.set_nodelay(true)?;
-                Ok(stream)
-            });
-            match accepted {
-                Ok(stream) => {
-                    // If the registry refuses the connection, `stream` is dropped. That closes the connection.
-                    if let Some(place) = registry.enter(&endpoint) {
-                        let connection = Connection::new(stream, place, cut.clone());
-                        return Some((Ok(connection), (listener, endpoint, registry, cut)));
+    stream::unfold(
+        (listener, endpoint, registry, close_signal),
+        |(listener, endpoint, registry, close_signal)| async move {
+            loop {
+                let accepted = listener.accept().await.and_then(|(stream, _)| {
+                    stream.set_nodelay(true)?;
+                    Ok(stream)
+                });
+                match accepted {
+                    Ok(stream) => {
+                        // If the registry refuses the connection, `stream` is dropped. That closes the connection.
+                        if let Some(registration) = registry.register(&endpoint) {
+                            let connection = Connection::new(stream, registration, close_signal.clone());
+                            return Some((Ok(connection), (listener, endpoint, registry, close_signal)));
+                        }
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept a connection; trying again");
+                        runtime::sleep(ACCEPT_PAUSE).await;
                     }
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection; trying again");
-                    runtime::sleep(ACCEPT_PAUSE).await;
-                }
             }
-        }
-    })
+        },
+    )
 }

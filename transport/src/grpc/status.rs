@@ -15,17 +15,17 @@ use std::error::Error;
 use lovebird_core::ports::transport::TransportError;
 use tonic::{Code, ConnectError, Status};
 
-use crate::limits::clip;
+use crate::limits::truncate_text;
 
 /// Converts an error of the node to the status that the server sends.
 pub(super) fn to_status(error: TransportError) -> Status {
     match error {
-        TransportError::Refused(text) => Status::failed_precondition(clip(text)),
-        TransportError::Malformed(text) => Status::invalid_argument(clip(text)),
+        TransportError::Refused(text) => Status::failed_precondition(truncate_text(text)),
+        TransportError::Malformed(text) => Status::invalid_argument(truncate_text(text)),
         // `Unreachable` here means that this node could not reach a third node. The caller's request has arrived, so the caller must not
         // see `Unreachable`.
         error @ (TransportError::Unreachable { .. } | TransportError::Broken { .. }) => {
-            Status::unavailable(clip(error.to_string()))
+            Status::unavailable(truncate_text(error.to_string()))
         }
     }
 }

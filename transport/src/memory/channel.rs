@@ -10,17 +10,17 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use super::{Fate, Link};
-use crate::limits::clip;
+use crate::limits::truncate_text;
 use crate::wire::{decode, encode};
 
 /// Number of messages of a stream that may be in flight.
-const LINE_MESSAGES: usize = 32;
+const CHANNEL_CAPACITY: usize = 32;
 
 /// If a stream is delivered twice, this many messages arrive a second time: the opening and a few requests.
 const REPEATED_MESSAGES: usize = 5;
 
 /// An item in the channel.
-enum Sent {
+enum Item {
     /// An encoded message.
     Message(Bytes),
     /// The stream failed. Always the last item.
@@ -30,16 +30,16 @@ enum Sent {
 }
 
 /// Receiving end of the channel.
-pub(super) struct Line {
+pub(super) struct Receiver {
     link: Link,
     /// Items with their arrival times.
-    line: mpsc::Receiver<(Duration, Sent)>,
+    items: mpsc::Receiver<(Duration, Item)>,
 }
 
 /// Sending end of the channel.
 pub(super) struct Sender {
     link: Link,
-    line: mpsc::Sender<(Duration, Sent)>,
+    items: mpsc::Sender<(Duration, Item)>,
     /// Kind of the messages.
     kind: &'static str,
     /// Ends the whole stream at once.
@@ -47,18 +47,18 @@ pub(super) struct Sender {
     /// Arrival time of the last message.
     last: Duration,
     /// Copies of the first messages, if the stream will be delivered twice.
-    first_few: Option<FirstFew>,
+    prefix: Option<StreamPrefix>,
 }
 
 /// Copies of the first few messages that were sent on a stream.
 #[derive(Clone, Default)]
-pub(super) struct FirstFew(Arc<Mutex<Vec<Bytes>>>);
+pub(super) struct StreamPrefix(Arc<Mutex<Vec<Bytes>>>);
 
 /// Creates the channel for one direction of a stream.
-pub(super) fn line(link: Link, kind: &'static str, reset: AbortHandle) -> (Sender, Line) {
-    let (sender, receiver) = mpsc::channel(LINE_MESSAGES);
-    let line = Line { link: link.clone(), line: receiver };
-    (Sender { link, line: sender, kind, reset, last: Duration::ZERO, first_few: None }, line)
+pub(super) fn channel(link: Link, kind: &'static str, reset: AbortHandle) -> (Sender, Receiver) {
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+    let receiver = Receiver { link: link.clone(), items: receiver };
+    (Sender { link, items: sender, kind, reset, last: Duration::ZERO, prefix: None }, receiver)
 }
 
 impl Sender {
@@ -70,27 +70,27 @@ impl Sender {
     /// Adds the opening of the stream. The network has already chosen the arrival time `at`.
     pub(super) fn begin(&mut self, at: Duration, opening: Bytes) {
         self.last = at;
-        self.remember(&opening);
+        self.record(&opening);
         // The new channel has room for the opening, so sending fails only if the receiver is gone. In that case, sending the next message
         // fails, too.
-        let _ = self.line.try_send((at, Sent::Message(opening)));
+        let _ = self.items.try_send((at, Item::Message(opening)));
     }
 
     /// Starts to copy the first few messages.
-    pub(super) fn remembering(&mut self) -> FirstFew {
-        self.first_few.get_or_insert_default().clone()
+    pub(super) fn record_prefix(&mut self) -> StreamPrefix {
+        self.prefix.get_or_insert_default().clone()
     }
 
     /// Sends all messages, and then the end of the stream. If there is an error, sends this error instead of the end, and stops. Returns
     /// early if the receiver is gone or the connection breaks.
     pub(super) async fn pump<P: Message>(mut self, messages: impl Stream<Item = TransportResult<P>> + Send) {
-        let sent = messages.map(|message| match message {
-            Ok(message) => Sent::Message(encode(&message)),
-            Err(error) => Sent::Failed(error),
+        let item = messages.map(|message| match message {
+            Ok(message) => Item::Message(encode(&message)),
+            Err(error) => Item::Failed(error),
         });
-        let mut sent = std::pin::pin!(sent.chain(stream::iter([Sent::End])));
-        while let Some(next) = sent.next().await {
-            let last = !matches!(next, Sent::Message(_));
+        let mut item = std::pin::pin!(item.chain(stream::iter([Item::End])));
+        while let Some(next) = item.next().await {
+            let last = !matches!(next, Item::Message(_));
             if !self.send(next).await || last {
                 return;
             }
@@ -98,19 +98,19 @@ impl Sender {
     }
 
     /// Sends one item. Returns true if the stream can take more items.
-    async fn send(&mut self, sent: Sent) -> bool {
-        let (kind, bytes) = match &sent {
-            Sent::Message(bytes) => (self.kind, bytes.len()),
-            Sent::Failed(_) => ("failure", 0),
-            Sent::End => ("end", 0),
+    async fn send(&mut self, item: Item) -> bool {
+        let (kind, bytes) = match &item {
+            Item::Message(bytes) => (self.kind, bytes.len()),
+            Item::Failed(_) => ("failure", 0),
+            Item::End => ("end", 0),
         };
         match self.link.fate(kind, bytes, self.last, false) {
             Fate::Arrives { at, .. } => {
                 self.last = self.last.max(at);
-                if let Sent::Message(bytes) = &sent {
-                    self.remember(bytes);
+                if let Item::Message(bytes) = &item {
+                    self.record(bytes);
                 }
-                self.line.send((self.last, sent)).await.is_ok()
+                self.items.send((self.last, item)).await.is_ok()
             }
             // After a lost message, a stream delivers nothing more.
             Fate::Lost => std::future::pending().await,
@@ -122,8 +122,8 @@ impl Sender {
         }
     }
 
-    fn remember(&self, message: &Bytes) {
-        if let Some(FirstFew(messages)) = &self.first_few {
+    fn record(&self, message: &Bytes) {
+        if let Some(StreamPrefix(messages)) = &self.prefix {
             let mut messages = messages.lock().unwrap_or_else(PoisonError::into_inner);
             if messages.len() < REPEATED_MESSAGES {
                 messages.push(message.clone());
@@ -132,7 +132,7 @@ impl Sender {
     }
 }
 
-impl FirstFew {
+impl StreamPrefix {
     /// Returns the copied messages as a stream.
     pub(super) fn messages<P: Message + Default + 'static>(
         &self,
@@ -142,7 +142,7 @@ impl FirstFew {
     }
 }
 
-impl Line {
+impl Receiver {
     /// Returns the messages as they arrive. If the connection breaks, the last item is an error.
     pub(super) fn messages<P: Message + Default>(
         self,
@@ -150,22 +150,22 @@ impl Line {
         stream::unfold(Some(self), |state| async move {
             let mut this = state?;
             let error = match this.next().await {
-                Some(Sent::Message(bytes)) => match decode(bytes) {
+                Some(Item::Message(bytes)) => match decode(bytes) {
                     Ok(message) => return Some((Ok(message), Some(this))),
                     Err(error) => broken(&this.link.from, error.to_string()),
                 },
-                Some(Sent::Failed(error)) => error,
-                Some(Sent::End) => return None,
-                None => gone(&this.link.from),
+                Some(Item::Failed(error)) => error,
+                Some(Item::End) => return None,
+                None => connection_closed(&this.link.from),
             };
             Some((Err(error), None))
         })
     }
 
-    async fn next(&mut self) -> Option<Sent> {
-        let (at, sent) = self.line.recv().await?;
+    async fn next(&mut self) -> Option<Item> {
+        let (at, item) = self.items.recv().await?;
         self.link.until(at).await;
-        Some(sent)
+        Some(item)
     }
 }
 
@@ -173,18 +173,18 @@ impl Line {
 /// `Unreachable` becomes `Broken`, because the caller's request did arrive at this node.
 pub(super) fn error_for_caller(address: &str, error: TransportError) -> TransportError {
     match error {
-        TransportError::Refused(text) => TransportError::Refused(clip(text)),
-        TransportError::Malformed(text) => TransportError::Malformed(clip(text)),
+        TransportError::Refused(text) => TransportError::Refused(truncate_text(text)),
+        TransportError::Malformed(text) => TransportError::Malformed(truncate_text(text)),
         error => broken(address, error.to_string()),
     }
 }
 
 /// Error for a broken connection.
 pub(super) fn broken(address: &str, reason: String) -> TransportError {
-    TransportError::Broken { address: address.to_owned(), reason: clip(reason) }
+    TransportError::Broken { address: address.to_owned(), reason: truncate_text(reason) }
 }
 
 /// Error for a connection that was reset, or that the other side has closed.
-pub(super) fn gone(address: &str) -> TransportError {
+pub(super) fn connection_closed(address: &str) -> TransportError {
     broken(address, "the other side closed the connection".to_owned())
 }

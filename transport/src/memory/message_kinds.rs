@@ -27,7 +27,7 @@ pub(super) struct StreamKind {
     /// Each request.
     pub(super) request: &'static str,
     /// Reply to the opening: the node has accepted or refused the stream.
-    pub(super) taken: &'static str,
+    pub(super) accepted: &'static str,
     /// Each reply.
     pub(super) reply: &'static str,
     /// True if the stream may be delivered twice.
@@ -37,7 +37,7 @@ pub(super) struct StreamKind {
 pub(super) const APPEND: StreamKind = StreamKind {
     opening: "append opening",
     request: "append",
-    taken: "append taken",
+    accepted: "append taken",
     reply: "append reply",
     // Requests from an old connection may arrive after requests from a new one. Consensus must tolerate that.
     repeatable: true,
@@ -45,14 +45,14 @@ pub(super) const APPEND: StreamKind = StreamKind {
 pub(super) const SNAPSHOT: StreamKind = StreamKind {
     opening: "snapshot opening",
     request: "snapshot chunk",
-    taken: "snapshot taken",
+    accepted: "snapshot taken",
     reply: "snapshot reply",
     repeatable: false,
 };
 pub(super) const PROPOSE: StreamKind = StreamKind {
     opening: "propose opening",
     request: "propose",
-    taken: "propose taken",
+    accepted: "propose taken",
     reply: "propose reply",
     // If the stream were delivered twice, commands without a session would be applied twice.
     repeatable: false,
@@ -60,7 +60,7 @@ pub(super) const PROPOSE: StreamKind = StreamKind {
 pub(super) const QUERY: StreamKind = StreamKind {
     opening: "query opening",
     request: "query",
-    taken: "query taken",
+    accepted: "query taken",
     reply: "query reply",
     // Queries do not change the state.
     repeatable: true,
@@ -68,7 +68,7 @@ pub(super) const QUERY: StreamKind = StreamKind {
 pub(super) const SUBSCRIBE: StreamKind = StreamKind {
     opening: "subscribe",
     request: "subscribe",
-    taken: "subscribe taken",
+    accepted: "subscribe taken",
     reply: "subscribe reply",
     // The network would discard the replies to a second delivery, so a second delivery would have no effect.
     repeatable: false,
@@ -76,7 +76,7 @@ pub(super) const SUBSCRIBE: StreamKind = StreamKind {
 pub(super) const CHANGE: StreamKind = StreamKind {
     opening: "change",
     request: "change",
-    taken: "change taken",
+    accepted: "change taken",
     reply: "change reply",
     // A change does not have to name the membership on which it is based. So a change that arrives late could undo a newer change.
     repeatable: false,
@@ -84,7 +84,7 @@ pub(super) const CHANGE: StreamKind = StreamKind {
 pub(super) const EXPORT: StreamKind = StreamKind {
     opening: "export",
     request: "export",
-    taken: "export taken",
+    accepted: "export taken",
     reply: "export piece",
     // The network would discard the replies to a second delivery, so a second delivery would have no effect.
     repeatable: false,

@@ -39,27 +39,27 @@ pub struct MemoryNetwork(Arc<Network>);
 
 #[derive(Default)]
 struct Network {
-    places: Mutex<Places>,
+    topology: Mutex<Topology>,
     /// Decides the fate of messages. With `None`, all messages arrive at once.
     conditions: Option<Arc<dyn Conditions>>,
 }
 
 #[derive(Default)]
-struct Places {
+struct Topology {
     nodes: BTreeMap<Arc<str>, Node>,
     /// Cut links, as pairs of sender and receiver.
     cuts: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
 struct Node {
-    found: Found,
+    handle: NodeHandle,
     /// When this sender is dropped, the node's [`Removal`] resolves.
     _registered: oneshot::Sender<()>,
 }
 
 /// A node that the network has found by its address.
 #[derive(Clone)]
-struct Found {
+struct NodeHandle {
     endpoint: Arc<dyn Endpoint>,
     host: Arc<dyn Host>,
     removal: Removal,
@@ -89,7 +89,7 @@ impl MemoryNetwork {
     pub fn register_on(&self, address: &str, endpoint: Arc<dyn Endpoint>, host: Arc<dyn Host>) {
         let (registered, removed) = oneshot::channel();
         let removal = removed.map(drop as fn(_)).shared();
-        let node = Node { found: Found { endpoint, host, removal }, _registered: registered };
+        let node = Node { handle: NodeHandle { endpoint, host, removal }, _registered: registered };
         let previous = self.lock().nodes.insert(address.into(), node);
         // Dropping the old node wakes tasks, and these tasks may need the lock. So the lock is released first.
         drop(previous);
@@ -116,24 +116,24 @@ impl MemoryNetwork {
         MemoryTransport { network: self.clone(), own_address: own_address.into() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Places> {
+    fn lock(&self) -> MutexGuard<'_, Topology> {
         // No code panics while it holds the lock. So the data is consistent even if the lock is poisoned.
-        self.0.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.topology.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn find(&self, address: &str) -> TransportResult<Found> {
-        let places = self.lock();
-        let node = places.nodes.get(address).ok_or_else(|| TransportError::Unreachable {
+    fn find(&self, address: &str) -> TransportResult<NodeHandle> {
+        let topology = self.lock();
+        let node = topology.nodes.get(address).ok_or_else(|| TransportError::Unreachable {
             address: address.to_owned(),
             reason: "no node is registered at this address".to_owned(),
         })?;
-        let mut found = node.found.clone();
-        drop(places);
+        let mut handle = node.handle.clone();
+        drop(topology);
         // To the node, each call and each stream looks like a separate connection.
-        if let Some((endpoint, _)) = found.endpoint.connected() {
-            found.endpoint = endpoint;
+        if let Some((endpoint, _)) = handle.endpoint.connected() {
+            handle.endpoint = endpoint;
         }
-        Ok(found)
+        Ok(handle)
     }
 }
 
@@ -168,8 +168,8 @@ impl Link {
     }
 
     fn is_cut(&self) -> bool {
-        let places = self.network.lock();
-        !places.cuts.is_empty() && places.cuts.contains(&(self.from.clone(), self.to.clone()))
+        let topology = self.network.lock();
+        !topology.cuts.is_empty() && topology.cuts.contains(&(self.from.clone(), self.to.clone()))
     }
 }
 

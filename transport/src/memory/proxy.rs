@@ -18,37 +18,37 @@ use lovebird_core::ports::transport::{
 use prost::Message;
 use tokio::sync::oneshot;
 
-use super::channel::{broken, error_for_caller, gone, line};
+use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::message_kinds::{
     APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, SNAPSHOT,
     STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
-use super::{Fate, Found, Link, MemoryNetwork};
+use super::{Fate, Link, MemoryNetwork, NodeHandle};
 use crate::limits::check_size;
-use crate::stream::{Fault, check_reply, ending_with, incoming, outgoing, read_reply};
+use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming, outgoing, read_reply};
 use crate::wire::{
     ExportRequest, Frame, ReadIndexRequest, StatusRequest, TakeSnapshotReply, TakeSnapshotRequest, Wire,
     decode, encode,
 };
 
 /// Future of a handler.
-type Handled<T> = BoxFuture<'static, TransportResult<T>>;
+type HandlerFuture<T> = BoxFuture<'static, TransportResult<T>>;
 
 /// A node, with the links from the caller to the node and back.
 pub(super) struct Proxy {
-    there: Link,
-    back: Link,
+    outbound: Link,
+    inbound: Link,
 }
 
 impl Proxy {
     pub(super) fn new(network: MemoryNetwork, own_address: Arc<str>, address: Arc<str>) -> Self {
-        let there = Link { network: network.clone(), from: own_address.clone(), to: address.clone() };
-        Proxy { there, back: Link { network, from: address, to: own_address } }
+        let outbound = Link { network: network.clone(), from: own_address.clone(), to: address.clone() };
+        Proxy { outbound, inbound: Link { network, from: address, to: own_address } }
     }
 
     fn address(&self) -> &Arc<str> {
-        &self.there.to
+        &self.outbound.to
     }
 
     /// Sends one message, runs the handler in a task of the node, and waits for the reply.
@@ -56,55 +56,56 @@ impl Proxy {
         &self,
         kind: &'static CallKind,
         request: Q,
-        handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> Handled<R> + Copy + Send + 'static,
+        handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> HandlerFuture<R> + Copy + Send + 'static,
     ) -> TransportResult<R> {
-        let delivery = self.deliver(kind.request, request, true).await?;
-        if let Some(again) = delivery.again {
+        let in_flight = self.send(kind.request, request, true).await?;
+        if let Some(again) = in_flight.again {
             lovebird_core::sometimes!("a call arrives twice");
-            let Delivery { message, node, .. } = &delivery;
-            let (there, message, endpoint) = (self.there.clone(), message.clone(), node.endpoint.clone());
+            let InFlight { message, node, .. } = &in_flight;
+            let (outbound, message, endpoint) =
+                (self.outbound.clone(), message.clone(), node.endpoint.clone());
             spawn_on(node, async move {
-                there.until(again).await;
+                outbound.until(again).await;
                 // The caller gets only the reply to the first delivery, so the result of the second delivery is discarded.
-                let _ = give(endpoint, message, handle).await;
+                let _ = dispatch(endpoint, message, handle).await;
             });
         }
-        let Delivery { message, node, at, .. } = delivery;
+        let InFlight { message, node, at, .. } = in_flight;
         let (answer, answered) = oneshot::channel();
-        let (there, back) = (self.there.clone(), self.back.clone());
+        let (outbound, inbound) = (self.outbound.clone(), self.inbound.clone());
         let endpoint = node.endpoint.clone();
-        let _handling = CallTask::spawn_on(&node, async move {
-            there.until(at).await;
-            let reply = give(endpoint, message, handle).await;
-            let reply = reply.and_then(|reply| Ok(encode(&sendable(&there.to, reply)?)));
-            let reply = reply.map_err(|error| error_for_caller(&there.to, error));
-            reply_to(&back, kind.reply, reply.as_ref().map_or(0, Bytes::len), |at| {
+        let _task = CallTask::spawn_on(&node, async move {
+            outbound.until(at).await;
+            let reply = dispatch(endpoint, message, handle).await;
+            let reply = reply.and_then(|reply| Ok(encode(&check_and_convert(&outbound.to, reply)?)));
+            let reply = reply.map_err(|error| error_for_caller(&outbound.to, error));
+            reply_to(&inbound, kind.reply, reply.as_ref().map_or(0, Bytes::len), |at| {
                 // Sending fails only if the caller has just given up.
                 let _ = answer.send((at, reply));
             })
             .await;
         });
-        let (at, reply) = answered.await.map_err(|_| gone(self.address()))?;
-        self.back.until(at).await;
+        let (at, reply) = answered.await.map_err(|_| connection_closed(self.address()))?;
+        self.inbound.until(at).await;
         let reply = decode(reply?).map_err(|error| broken(self.address(), error.to_string()))?;
         read_reply(self.address(), reply)
     }
 
     /// Sends one message and waits until the node accepts it. Returns the stream of replies.
-    async fn follow<Q: Wire, R: Wire>(
+    async fn server_stream<Q: Wire, R: Wire>(
         &self,
         kind: StreamKind,
         request: Q,
-        handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> Handled<Replies<R>> + Send + 'static,
+        handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> HandlerFuture<Replies<R>> + Send + 'static,
     ) -> TransportResult<Replies<R>> {
-        let Delivery { message, node, at, .. } = self.deliver(kind.opening, request, kind.repeatable).await?;
-        let (there, endpoint) = (self.there.clone(), node.endpoint.clone());
-        let taking = async move {
-            there.until(at).await;
-            give(endpoint, message, handle).await
+        let InFlight { message, node, at, .. } = self.send(kind.opening, request, kind.repeatable).await?;
+        let (outbound, endpoint) = (self.outbound.clone(), node.endpoint.clone());
+        let accept = async move {
+            outbound.until(at).await;
+            dispatch(endpoint, message, handle).await
         };
         // The caller sends a single request, not a stream. So there is no stream error to report.
-        self.replies(kind, &node, AbortHandle::new_pair(), taking, Fault::default(), ()).await
+        self.replies(kind, &node, AbortHandle::new_pair(), accept, ErrorSlot::default(), ()).await
     }
 
     /// Opens a stream of requests and waits until the node accepts it.
@@ -113,7 +114,7 @@ impl Proxy {
         kind: StreamKind,
         open: O,
         requests: BoxStream<'static, M>,
-        handle: impl FnOnce(Arc<dyn Endpoint>, O, BoxStream<'static, M>) -> Handled<Replies<R>>
+        handle: impl FnOnce(Arc<dyn Endpoint>, O, BoxStream<'static, M>) -> HandlerFuture<Replies<R>>
         + Copy
         + Send
         + 'static,
@@ -127,17 +128,17 @@ impl Proxy {
     {
         let (mut frames, out) = outgoing(open, requests);
         let opening = frames.next().await.map(|opening| encode(&opening)).unwrap_or_default();
-        let Delivery { message, node, at, again } =
-            self.carry(kind.opening, opening, kind.repeatable).await?;
-        let (reset, resetting) = AbortHandle::new_pair();
-        let (mut to_node, at_node) = line(self.there.clone(), kind.request, reset.clone());
+        let InFlight { message, node, at, again } =
+            self.send_encoded(kind.opening, opening, kind.repeatable).await?;
+        let (reset, registration) = AbortHandle::new_pair();
+        let (mut to_node, at_node) = channel(self.outbound.clone(), kind.request, reset.clone());
         if let Some(again) = again {
             lovebird_core::sometimes!("the beginning of a stream arrives twice");
-            let (first_few, endpoint) = (to_node.remembering(), node.endpoint.clone());
-            let there = self.there.clone();
+            let (prefix, endpoint) = (to_node.record_prefix(), node.endpoint.clone());
+            let outbound = self.outbound.clone();
             spawn_on(&node, async move {
-                there.until(again).await;
-                if let Ok((open, messages, _)) = incoming(first_few.messages()).await
+                outbound.until(again).await;
+                if let Ok((open, messages, _)) = incoming(prefix.messages()).await
                     && let Ok(replies) = handle(endpoint, open, messages).await
                 {
                     replies.for_each(|_| std::future::ready(())).await;
@@ -145,38 +146,43 @@ impl Proxy {
             });
         }
         to_node.begin(at, message);
-        let sending = RequestSender::spawn(node.removal.clone(), to_node.pump(frames.map(Ok)));
+        let sender = RequestSender::spawn(node.removal.clone(), to_node.pump(frames.map(Ok)));
         let endpoint = node.endpoint.clone();
-        let taking = async move {
-            let (open, messages, fault) = incoming(at_node.messages()).await?;
-            Ok(ending_with(fault, (), handle(endpoint, open, messages).await?))
+        let accept = async move {
+            let (open, messages, error_slot) = incoming(at_node.messages()).await?;
+            Ok(end_with_error(error_slot, (), handle(endpoint, open, messages).await?))
         };
-        self.replies(kind, &node, (reset, resetting), taking, out.fault, (out.cancel, sending)).await
+        self.replies(kind, &node, (reset, registration), accept, out.error_slot, (out.cancel, sender)).await
     }
 
     /// Sends a single message that does not belong to a stream.
-    async fn deliver(
+    async fn send(
         &self,
         kind: &'static str,
         request: impl Wire,
         repeatable: bool,
-    ) -> TransportResult<Delivery> {
+    ) -> TransportResult<InFlight> {
         let request = request.into_proto();
         check_size(&request)?;
-        self.carry(kind, encode(&request), repeatable).await
+        self.send_encoded(kind, encode(&request), repeatable).await
     }
 
     /// Sends an encoded message that does not have to wait for earlier messages. If the message is lost, this function never returns.
-    async fn carry(&self, kind: &'static str, message: Bytes, repeatable: bool) -> TransportResult<Delivery> {
-        match self.there.fate(kind, message.len(), Duration::ZERO, repeatable) {
-            Fate::Arrives { at, again } => match self.there.network.find(self.address()) {
+    async fn send_encoded(
+        &self,
+        kind: &'static str,
+        message: Bytes,
+        repeatable: bool,
+    ) -> TransportResult<InFlight> {
+        match self.outbound.fate(kind, message.len(), Duration::ZERO, repeatable) {
+            Fate::Arrives { at, again } => match self.outbound.network.find(self.address()) {
                 Ok(node) => {
                     let again = again.filter(|_| repeatable).map(|again| again.max(at));
-                    Ok(Delivery { message, node, at, again })
+                    Ok(InFlight { message, node, at, again })
                 }
                 Err(error) => {
                     // The caller gets this error only at the time when the message would have arrived.
-                    self.there.until(at).await;
+                    self.outbound.until(at).await;
                     Err(error)
                 }
             },
@@ -189,27 +195,28 @@ impl Proxy {
     }
 
     /// Runs the handler of a stream in a task of the node, and waits until the node accepts the stream. Returns the replies as they arrive.
-    /// If the requests ended with an error, this error becomes the last reply. Keeps the value `held` until the replies end or are dropped.
+    /// If the requests ended with an error, this error becomes the last reply. Keeps the value `guard` until the replies end or are
+    /// dropped.
     async fn replies<R: Wire>(
         &self,
         kind: StreamKind,
-        node: &Found,
+        node: &NodeHandle,
         reset: (AbortHandle, AbortRegistration),
-        taking: impl Future<Output = TransportResult<Replies<R>>> + Send + 'static,
-        fault: Fault,
-        held: impl Send + 'static,
+        accept: impl Future<Output = TransportResult<Replies<R>>> + Send + 'static,
+        error_slot: ErrorSlot,
+        guard: impl Send + 'static,
     ) -> TransportResult<Replies<R>> {
-        let (to_caller, at_caller) = line(self.back.clone(), kind.reply, reset.0.clone());
+        let (to_caller, at_caller) = channel(self.inbound.clone(), kind.reply, reset.0.clone());
         let (answer, answered) = oneshot::channel();
-        let (address, back) = (self.address().clone(), self.back.clone());
-        let handling = CallTask::abortable(node, reset, async move {
-            let taken = taking.await.map_err(|error| error_for_caller(&address, error));
+        let (address, inbound) = (self.address().clone(), self.inbound.clone());
+        let task = CallTask::abortable(node, reset, async move {
+            let accepted = accept.await.map_err(|error| error_for_caller(&address, error));
             let mut last = None;
-            let (replies, answered) = match taken {
+            let (replies, answered) = match accepted {
                 Ok(replies) => (Some(replies), Ok(())),
                 Err(error) => (None, Err(error)),
             };
-            reply_to(&back, kind.taken, 0, |at| {
+            reply_to(&inbound, kind.accepted, 0, |at| {
                 // Sending fails only if the caller has just given up.
                 last = answer.send((at, answered)).is_ok().then_some(at);
             })
@@ -217,27 +224,27 @@ impl Proxy {
             if let (Some(replies), Some(last)) = (replies, last) {
                 let replies = replies.map(|reply| {
                     reply
-                        .and_then(|reply| sendable(&address, reply))
+                        .and_then(|reply| check_and_convert(&address, reply))
                         .map_err(|e| error_for_caller(&address, e))
                 });
                 to_caller.after(last).pump(replies).await;
             }
         });
-        let (at, taken) = answered.await.map_err(|_| gone(self.address()))?;
-        self.back.until(at).await;
-        taken?;
+        let (at, accepted) = answered.await.map_err(|_| connection_closed(self.address()))?;
+        self.inbound.until(at).await;
+        accepted?;
         let address = self.address().clone();
         let replies =
             at_caller.messages().map(move |reply| reply.and_then(|reply| read_reply(&address, reply)));
-        Ok(ending_with(fault, (held, handling), replies))
+        Ok(end_with_error(error_slot, (guard, task), replies))
     }
 }
 
 /// A message that was sent and not lost.
-struct Delivery {
+struct InFlight {
     message: Bytes,
     /// Receiver of the message.
-    node: Found,
+    node: NodeHandle,
     /// Arrival time.
     at: Duration,
     /// Arrival time of the second delivery.
@@ -245,10 +252,10 @@ struct Delivery {
 }
 
 /// Decodes a message and passes it to the node's handler.
-async fn give<Q: Wire, T>(
+async fn dispatch<Q: Wire, T>(
     endpoint: Arc<dyn Endpoint>,
     request: Bytes,
-    handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> Handled<T>,
+    handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> HandlerFuture<T>,
 ) -> TransportResult<T> {
     let request = decode(request).and_then(Q::from_proto)?;
     handle(endpoint, request).await
@@ -256,8 +263,8 @@ async fn give<Q: Wire, T>(
 
 /// Sends a reply that does not have to wait for earlier replies. Calls `send` with the arrival time of the reply. If the connection breaks,
 /// `send` is not called. If the reply is lost, this function never returns.
-async fn reply_to(back: &Link, kind: &'static str, bytes: usize, send: impl FnOnce(Duration)) {
-    match back.fate(kind, bytes, Duration::ZERO, false) {
+async fn reply_to(inbound: &Link, kind: &'static str, bytes: usize, send: impl FnOnce(Duration)) {
+    match inbound.fate(kind, bytes, Duration::ZERO, false) {
         Fate::Arrives { at, .. } => send(at),
         Fate::Lost => std::future::pending().await,
         Fate::Reset => {}
@@ -265,7 +272,7 @@ async fn reply_to(back: &Link, kind: &'static str, bytes: usize, send: impl FnOn
 }
 
 /// Checks the size of a reply. The node has already handled the request. So if the reply is too large, the error must not be a refusal.
-fn sendable<R: Wire>(address: &str, reply: R) -> TransportResult<R::Proto> {
+fn check_and_convert<R: Wire>(address: &str, reply: R) -> TransportResult<R::Proto> {
     let reply = reply.into_proto();
     check_reply(&reply).map_err(|reason| broken(address, reason))?;
     Ok(reply)
@@ -278,7 +285,7 @@ impl Endpoint for Proxy {
         route: Route,
         requests: BoxStream<'static, AppendRequest>,
     ) -> TransportResult<Replies<AppendReply>> {
-        let handle = |node: Arc<dyn Endpoint>, route, requests| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, route, requests| -> HandlerFuture<_> {
             Box::pin(async move { node.append(route, requests).await })
         };
         self.open(APPEND, route, requests, handle).await
@@ -292,7 +299,7 @@ impl Endpoint for Proxy {
     }
 
     async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        let handle = |node: Arc<dyn Endpoint>, (route, request)| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, (route, request)| -> HandlerFuture<_> {
             Box::pin(async move { node.pre_vote(route, request).await })
         };
         self.call(&PRE_VOTE, (route, request), handle).await
@@ -304,14 +311,14 @@ impl Endpoint for Proxy {
         offer: SnapshotOffer,
         chunks: BoxStream<'static, SnapshotChunk>,
     ) -> TransportResult<Replies<SnapshotReply>> {
-        let handle = |node: Arc<dyn Endpoint>, (route, offer), chunks| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, (route, offer), chunks| -> HandlerFuture<_> {
             Box::pin(async move { node.snapshot(route, offer, chunks).await })
         };
         self.open(SNAPSHOT, (route, offer), chunks, handle).await
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {
-        let handle = |node: Arc<dyn Endpoint>, (route, request)| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, (route, request)| -> HandlerFuture<_> {
             Box::pin(async move { node.transfer(route, request).await })
         };
         self.call(&TRANSFER, (route, request), handle).await
@@ -322,7 +329,7 @@ impl Endpoint for Proxy {
     }
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
-        let handle = |node: Arc<dyn Endpoint>, ReadIndexRequest(route, confirm)| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, ReadIndexRequest(route, confirm)| -> HandlerFuture<_> {
             Box::pin(async move { node.read_index(route, confirm).await })
         };
         self.call(&READ_INDEX, ReadIndexRequest(route, confirm), handle).await
@@ -333,7 +340,7 @@ impl Endpoint for Proxy {
         open: ProposeOpen,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
-        let handle = |node: Arc<dyn Endpoint>, open, requests| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, open, requests| -> HandlerFuture<_> {
             Box::pin(async move { node.propose(open, requests).await })
         };
         self.open(PROPOSE, open, requests, handle).await
@@ -344,14 +351,14 @@ impl Endpoint for Proxy {
         open: QueryOpen,
         requests: BoxStream<'static, QueryRequest>,
     ) -> TransportResult<Replies<QueryReply>> {
-        let handle = |node: Arc<dyn Endpoint>, open, requests| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, open, requests| -> HandlerFuture<_> {
             Box::pin(async move { node.query(open, requests).await })
         };
         self.open(QUERY, open, requests, handle).await
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
-        self.follow(SUBSCRIBE, request, |node, request| {
+        self.server_stream(SUBSCRIBE, request, |node, request| {
             Box::pin(async move { node.subscribe(request).await })
         })
         .await
@@ -365,8 +372,10 @@ impl Endpoint for Proxy {
     }
 
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
-        self.follow(CHANGE, request, |node, request| Box::pin(async move { node.change(request).await }))
-            .await
+        self.server_stream(CHANGE, request, |node, request| {
+            Box::pin(async move { node.change(request).await })
+        })
+        .await
     }
 
     async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
@@ -375,7 +384,7 @@ impl Endpoint for Proxy {
     }
 
     async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {
-        let handle = |node: Arc<dyn Endpoint>, TakeSnapshotRequest(group)| -> Handled<_> {
+        let handle = |node: Arc<dyn Endpoint>, TakeSnapshotRequest(group)| -> HandlerFuture<_> {
             Box::pin(async move { node.take_snapshot(group).await.map(TakeSnapshotReply) })
         };
         let TakeSnapshotReply(index) = self.call(&TAKE_SNAPSHOT, TakeSnapshotRequest(group), handle).await?;
@@ -383,7 +392,7 @@ impl Endpoint for Proxy {
     }
 
     async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
-        self.follow(EXPORT, ExportRequest(group), |node, ExportRequest(group)| {
+        self.server_stream(EXPORT, ExportRequest(group), |node, ExportRequest(group)| {
             Box::pin(async move { node.export(group).await })
         })
         .await

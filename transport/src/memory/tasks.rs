@@ -6,10 +6,10 @@ use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable, select};
 use lovebird_core::ports::runtime::{self, Task};
 
-use super::{Found, Removal};
+use super::{NodeHandle, Removal};
 
 /// Starts a task on the node's host. It ends when the node is removed from the network.
-pub(super) fn spawn_on(node: &Found, work: impl Future<Output = ()> + Send + 'static) {
+pub(super) fn spawn_on(node: &NodeHandle, work: impl Future<Output = ()> + Send + 'static) {
     let removal = node.removal.clone();
     node.host.spawn(Box::pin(async move {
         let work = std::pin::pin!(work);
@@ -21,12 +21,12 @@ pub(super) fn spawn_on(node: &Found, work: impl Future<Output = ()> + Send + 'st
 pub(super) struct CallTask(AbortHandle);
 
 impl CallTask {
-    pub(super) fn spawn_on(node: &Found, work: impl Future<Output = ()> + Send + 'static) -> Self {
+    pub(super) fn spawn_on(node: &NodeHandle, work: impl Future<Output = ()> + Send + 'static) -> Self {
         CallTask::abortable(node, AbortHandle::new_pair(), work)
     }
 
     pub(super) fn abortable(
-        node: &Found,
+        node: &NodeHandle,
         (handle, registration): (AbortHandle, AbortRegistration),
         work: impl Future<Output = ()> + Send + 'static,
     ) -> Self {

@@ -6,7 +6,7 @@ use lovebird_core::ports::transport::{
     TransportError, TransportResult,
 };
 
-use super::{Frame, Wire, known, maybe, need};
+use super::{Frame, Wire, convert_optional, known_variant, required};
 use crate::proto::{self, propose_message};
 
 /// Asks for the status of a node in a group.
@@ -34,7 +34,7 @@ impl Wire for ProposeRequest {
     fn from_proto(proto: proto::ProposeRequest) -> TransportResult<Self> {
         let codec = u8::try_from(proto.codec)
             .map_err(|_| TransportError::Malformed(format!("unknown codec {}", proto.codec)))?;
-        let kind = match known(proto.kind, "proposal kind")? {
+        let kind = match known_variant(proto.kind, "proposal kind")? {
             proto::ProposalKind::Commands => ProposalKind::Commands,
             proto::ProposalKind::Openings => ProposalKind::Openings,
         };
@@ -63,7 +63,7 @@ impl Wire for Frame<ProposeOpen, ProposeRequest> {
     }
 
     fn from_proto(proto: proto::ProposeMessage) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             propose_message::Kind::Open(proto::ProposeOpen { cluster, group, forwarded, life }) => {
                 Frame::Open(ProposeOpen {
                     cluster: ClusterName(cluster),
@@ -140,11 +140,11 @@ impl Wire for Status {
             first: proto.first,
             last: proto.last,
             members: proto.members.into_iter().map(Member::from_proto).collect::<TransportResult<_>>()?,
-            version: maybe(proto.version)?,
+            version: convert_optional(proto.version)?,
             // Older nodes do not send information about their cluster. The rest of their status is still useful, above all during a rolling
             // upgrade.
             cluster: ClusterInfo::from_proto(proto.cluster.unwrap_or_default())?,
-            versions: maybe(proto.versions)?.unwrap_or_default(),
+            versions: convert_optional(proto.versions)?.unwrap_or_default(),
             clock: proto
                 .clock
                 .map(|clock| ClockReading { wall_ns: clock.wall_ns, log_time_ns: clock.log_time_ns }),

@@ -8,7 +8,7 @@ use lovebird_core::ports::metadata_store::{Claim, Run};
 use lovebird_core::ports::transport::{Route, TransportResult};
 use lovebird_core::service::Model;
 
-use super::{Wire, known, must};
+use super::{Wire, convert_required, known_variant};
 use crate::proto;
 
 /// Converts a model to its protobuf number.
@@ -22,7 +22,7 @@ pub(super) fn write_model(model: Model) -> i32 {
 
 /// Converts a protobuf number to a model.
 pub(super) fn read_model(number: i32) -> TransportResult<Model> {
-    Ok(match known(number, "model")? {
+    Ok(match known_variant(number, "model")? {
         proto::Model::StateMachine => Model::StateMachine,
         proto::Model::PrimaryBackup => Model::PrimaryBackup,
     })
@@ -96,7 +96,11 @@ impl Wire for Vote {
     }
 
     fn from_proto(proto: proto::Vote) -> TransportResult<Self> {
-        Ok(Vote { term: proto.term, node: must(proto.node, "vote's node")?, committed: proto.committed })
+        Ok(Vote {
+            term: proto.term,
+            node: convert_required(proto.node, "vote's node")?,
+            committed: proto.committed,
+        })
     }
 }
 
@@ -118,8 +122,8 @@ impl Wire for Route {
             cluster: ClusterId(proto.cluster),
             cluster_key: proto.cluster_key,
             group: proto.group,
-            from: must(proto.from, "sender")?,
-            to: must(proto.to, "intended receiver")?,
+            from: convert_required(proto.from, "sender")?,
+            to: convert_required(proto.to, "intended receiver")?,
         })
     }
 }

@@ -58,13 +58,13 @@ pub(crate) fn decode<P: Message + Default>(bytes: Bytes) -> TransportResult<P> {
 }
 
 /// Returns a required field.
-fn need<T>(field: Option<T>, name: &str) -> TransportResult<T> {
+fn required<T>(field: Option<T>, name: &str) -> TransportResult<T> {
     field.ok_or_else(|| TransportError::Malformed(format!("missing {name}")))
 }
 
 /// Converts a protobuf number to a value of an enum. Unknown numbers are refused. If the code guessed a value, the node could do something
 /// that the caller did not ask for.
-fn known<T: TryFrom<i32>>(number: i32, name: &str) -> TransportResult<T> {
+fn known_variant<T: TryFrom<i32>>(number: i32, name: &str) -> TransportResult<T> {
     T::try_from(number).map_err(|_| TransportError::Malformed(format!("unknown {name} {number}")))
 }
 
@@ -74,11 +74,11 @@ fn entries(bytes: Bytes) -> TransportResult<Vec<Entry>> {
 }
 
 /// Converts an optional field.
-fn maybe<T: Wire>(field: Option<T::Proto>) -> TransportResult<Option<T>> {
+fn convert_optional<T: Wire>(field: Option<T::Proto>) -> TransportResult<Option<T>> {
     field.map(T::from_proto).transpose()
 }
 
 /// Converts a required field.
-fn must<T: Wire>(field: Option<T::Proto>, name: &str) -> TransportResult<T> {
-    T::from_proto(need(field, name)?)
+fn convert_required<T: Wire>(field: Option<T::Proto>, name: &str) -> TransportResult<T> {
+    T::from_proto(required(field, name)?)
 }

@@ -7,7 +7,7 @@ use lovebird_core::ports::transport::{
 };
 
 use super::common::{read_model, write_model};
-use super::{Wire, known, maybe, must, need};
+use super::{Wire, convert_optional, convert_required, known_variant, required};
 use crate::proto::{self, change, change_reply, hand_over_reply};
 
 /// Asks a node to take a snapshot of a group.
@@ -34,7 +34,7 @@ fn write_standing(standing: Standing) -> i32 {
 
 /// Converts the role of a member, as a node sends it.
 fn read_standing(number: i32) -> TransportResult<Standing> {
-    Ok(match known(number, "standing")? {
+    Ok(match known_variant(number, "standing")? {
         // Older versions had no learners, so they send no role. All members of such a cluster vote.
         proto::Standing::Unspecified | proto::Standing::Voter => Standing::Voter,
         proto::Standing::Joining => Standing::Joining,
@@ -45,8 +45,8 @@ fn read_standing(number: i32) -> TransportResult<Standing> {
 
 /// Converts the role for a new member, as an operator sends it. The role is required: an operator who wants a learner must not
 /// get a voter by default.
-fn read_standing_to_be(number: i32) -> TransportResult<Standing> {
-    match known(number, "standing")? {
+fn read_target_standing(number: i32) -> TransportResult<Standing> {
+    match known_variant(number, "standing")? {
         proto::Standing::Voter => Ok(Standing::Voter),
         proto::Standing::Learner => Ok(Standing::Learner),
         proto::Standing::Unspecified | proto::Standing::Joining | proto::Standing::Leaving => {
@@ -101,7 +101,7 @@ impl Wire for Member {
             incarnation: proto.incarnation,
             address: proto.address,
             standing: read_standing(proto.standing)?,
-            following: maybe(proto.following)?,
+            following: convert_optional(proto.following)?,
         })
     }
 }
@@ -153,9 +153,9 @@ impl Wire for Change {
     }
 
     fn from_proto(proto: proto::Change) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind of change")? {
+        Ok(match required(proto.kind, "kind of change")? {
             change::Kind::Add(proto::AddMember { node, address, standing }) => {
-                Change::Add { node, address, standing: read_standing_to_be(standing)? }
+                Change::Add { node, address, standing: read_target_standing(standing)? }
             }
             change::Kind::Promote(proto::PromoteMember { node }) => Change::Promote { node },
             change::Kind::Remove(proto::RemoveMember { node }) => Change::Remove { node },
@@ -186,8 +186,8 @@ impl Wire for ChangeRequest {
     fn from_proto(proto: proto::ChangeRequest) -> TransportResult<Self> {
         Ok(ChangeRequest {
             group: proto.group,
-            change: must(proto.change, "change")?,
-            expected: maybe(proto.expected)?,
+            change: convert_required(proto.change, "change")?,
+            expected: convert_optional(proto.expected)?,
             forwarded: proto.forwarded,
             incarnation: proto.life,
         })
@@ -212,9 +212,9 @@ impl Wire for ChangeReply {
     }
 
     fn from_proto(proto: proto::ChangeReply) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             change_reply::Kind::CatchingUp(proto::CatchingUp { node, following, last, remaining_ms }) => {
-                let following = must(following, "progress of the node")?;
+                let following = convert_required(following, "progress of the node")?;
                 ChangeReply::CatchingUp { node, following, last, remaining_ms }
             }
             change_reply::Kind::Done(version) => ChangeReply::Done { version: Wire::from_proto(version)? },
@@ -261,7 +261,7 @@ impl Wire for HandOverReply {
     }
 
     fn from_proto(proto: proto::HandOverReply) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             hand_over_reply::Kind::Done(leader) => HandOverReply::Done { leader },
             hand_over_reply::Kind::Refused(proto::Refused { reason, retry }) => {
                 HandOverReply::Refused { reason, retry }

@@ -6,7 +6,7 @@
 
 use lovebird_core::ports::transport::{Outcome, Part, ProposeReply, TransportError, TransportResult};
 
-use super::{Wire, need};
+use super::{Wire, required};
 use crate::proto::{self, part, propose_reply};
 
 impl Wire for ProposeReply {
@@ -30,7 +30,7 @@ impl Wire for ProposeReply {
     }
 
     fn from_proto(proto: proto::ProposeReply) -> TransportResult<Self> {
-        let outcome = match need(proto.outcome, "outcome")? {
+        let outcome = match required(proto.outcome, "outcome")? {
             propose_reply::Outcome::Parts(proto::Parts { parts }) => {
                 Outcome::Parts(parts.into_iter().map(Part::from_proto).collect::<TransportResult<_>>()?)
             }
@@ -55,7 +55,7 @@ impl Wire for Part {
         if proto.count == 0 {
             return Err(TransportError::Malformed("a part of the outcome has no records".to_owned()));
         }
-        Ok(Part { count: proto.count, outcome: read_one(need(proto.outcome, "part's outcome")?) })
+        Ok(Part { count: proto.count, outcome: read_one(required(proto.outcome, "part's outcome")?) })
     }
 }
 

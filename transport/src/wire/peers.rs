@@ -10,7 +10,7 @@ use lovebird_core::ports::transport::{
 };
 
 use super::common::{read_model, write_model};
-use super::{Frame, Wire, entries, maybe, must, need};
+use super::{Frame, Wire, convert_optional, convert_required, entries, required};
 use crate::proto::{self, append_message, append_reply, snapshot_message, snapshot_reply};
 
 /// Asks the leader for a read index.
@@ -42,12 +42,12 @@ impl Wire for AppendRequest {
 
     fn from_proto(proto: proto::AppendRequest) -> TransportResult<Self> {
         Ok(AppendRequest {
-            vote: must(proto.vote, "leader's vote")?,
-            previous: maybe(proto.previous)?,
+            vote: convert_required(proto.vote, "leader's vote")?,
+            previous: convert_optional(proto.previous)?,
             entries: entries(proto.entries)?,
-            committed: maybe(proto.committed)?,
-            acknowledged: maybe(proto.acknowledged)?,
-            held: maybe(proto.held)?,
+            committed: convert_optional(proto.committed)?,
+            acknowledged: convert_optional(proto.acknowledged)?,
+            held: convert_optional(proto.held)?,
             log_time_ns: proto.log_time_ns,
         })
     }
@@ -65,7 +65,7 @@ impl Wire for Frame<Route, AppendRequest> {
     }
 
     fn from_proto(proto: proto::AppendMessage) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             append_message::Kind::Open(route) => Frame::Open(Route::from_proto(route)?),
             append_message::Kind::Request(request) => Frame::Message(AppendRequest::from_proto(request)?),
         })
@@ -87,8 +87,8 @@ impl Wire for AppendReply {
     }
 
     fn from_proto(proto: proto::AppendReply) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
-            append_reply::Kind::Accepted(accepted) => AppendReply::Accepted(maybe(accepted.upto)?),
+        Ok(match required(proto.kind, "kind")? {
+            append_reply::Kind::Accepted(accepted) => AppendReply::Accepted(convert_optional(accepted.upto)?),
             append_reply::Kind::Conflict(at) => AppendReply::Conflict(Wire::from_proto(at)?),
             append_reply::Kind::HigherVote(vote) => AppendReply::HigherVote(Wire::from_proto(vote)?),
         })
@@ -111,12 +111,12 @@ impl Wire for (Route, VoteRequest) {
 
     fn from_proto(proto: proto::VoteRequest) -> TransportResult<Self> {
         let request = VoteRequest {
-            vote: must(proto.vote, "candidate's vote")?,
-            last: maybe(proto.last)?,
+            vote: convert_required(proto.vote, "candidate's vote")?,
+            last: convert_optional(proto.last)?,
             leadership_transfer: proto.leadership_transfer,
             runs: read_runs(proto.runs)?,
         };
-        Ok((must(proto.route, "route")?, request))
+        Ok((convert_required(proto.route, "route")?, request))
     }
 }
 
@@ -134,9 +134,9 @@ impl Wire for VoteReply {
 
     fn from_proto(proto: proto::VoteReply) -> TransportResult<Self> {
         Ok(VoteReply {
-            vote: must(proto.vote, "vote")?,
+            vote: convert_required(proto.vote, "vote")?,
             granted: proto.granted,
-            last: maybe(proto.last)?,
+            last: convert_optional(proto.last)?,
             runs: read_runs(proto.runs)?,
         })
     }
@@ -157,9 +157,12 @@ impl Wire for (Route, SnapshotOffer) {
     }
 
     fn from_proto(proto: proto::SnapshotOpen) -> TransportResult<Self> {
-        let last = must(proto.last, "snapshot's last entry")?;
+        let last = convert_required(proto.last, "snapshot's last entry")?;
         let id = SnapshotId { last, length: proto.length, checksum: proto.checksum };
-        Ok((must(proto.route, "route")?, SnapshotOffer { vote: must(proto.vote, "leader's vote")?, id }))
+        Ok((
+            convert_required(proto.route, "route")?,
+            SnapshotOffer { vote: convert_required(proto.vote, "leader's vote")?, id },
+        ))
     }
 }
 
@@ -177,7 +180,7 @@ impl Wire for Frame<(Route, SnapshotOffer), SnapshotChunk> {
     }
 
     fn from_proto(proto: proto::SnapshotMessage) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             snapshot_message::Kind::Open(open) => Frame::Open(Wire::from_proto(open)?),
             snapshot_message::Kind::Chunk(proto::SnapshotChunk { offset, bytes }) => {
                 Frame::Message(SnapshotChunk { offset, bytes })
@@ -198,7 +201,7 @@ impl Wire for SnapshotReply {
     }
 
     fn from_proto(proto: proto::SnapshotReply) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             snapshot_reply::Kind::Received(offset) => SnapshotReply::Received(offset),
             snapshot_reply::Kind::Done(vote) => SnapshotReply::Done(Wire::from_proto(vote)?),
         })
@@ -220,11 +223,11 @@ impl Wire for (Route, TransferRequest) {
 
     fn from_proto(proto: proto::TransferRequest) -> TransportResult<Self> {
         let request = TransferRequest {
-            from_leader: must(proto.from_leader, "leader's vote")?,
-            to: must(proto.to, "next leader")?,
-            last: maybe(proto.last)?,
+            from_leader: convert_required(proto.from_leader, "leader's vote")?,
+            to: convert_required(proto.to, "next leader")?,
+            last: convert_optional(proto.last)?,
         };
-        Ok((must(proto.route, "route")?, request))
+        Ok((convert_required(proto.route, "route")?, request))
     }
 }
 
@@ -261,9 +264,9 @@ impl Wire for Hello {
         Ok(Hello {
             cluster: ClusterId(proto.cluster),
             cluster_key: proto.cluster_key,
-            from: must(proto.from, "sender")?,
+            from: convert_required(proto.from, "sender")?,
             model: read_model(proto.model)?,
-            members_at: maybe(proto.members_at)?,
+            members_at: convert_optional(proto.members_at)?,
             runs: read_runs(proto.runs)?,
             claim: proto.claim,
             takes_part: proto.takes_part,
@@ -301,20 +304,20 @@ impl Wire for HelloReply {
             cluster: ClusterId(proto.cluster),
             cluster_key: proto.cluster_key,
             cluster_name: proto.cluster_name,
-            id: must(proto.id, "answering node")?,
+            id: convert_required(proto.id, "answering node")?,
             model: read_model(proto.model)?,
             formed: proto.formed,
-            known_as: maybe(proto.known_as)?,
+            known_as: convert_optional(proto.known_as)?,
             removed: proto.removed,
             leads: proto.leads,
-            versions: maybe(proto.versions)?.unwrap_or_default(),
+            versions: convert_optional(proto.versions)?.unwrap_or_default(),
             is_old_copy: proto.is_old_copy,
             has_double: proto.has_double,
             remembers_run: proto.remembers_run,
-            acknowledged: maybe(proto.acknowledged)?,
-            held: maybe(proto.held)?,
-            claim: maybe(proto.claim)?,
-            run: maybe(proto.run)?,
+            acknowledged: convert_optional(proto.acknowledged)?,
+            held: convert_optional(proto.held)?,
+            claim: convert_optional(proto.claim)?,
+            run: convert_optional(proto.run)?,
         })
     }
 }
@@ -327,7 +330,7 @@ impl Wire for Acknowledged {
     }
 
     fn from_proto(proto: proto::Acknowledged) -> TransportResult<Self> {
-        Ok(Acknowledged { term: proto.term, last: must(proto.last, "acknowledged entry")? })
+        Ok(Acknowledged { term: proto.term, last: convert_required(proto.last, "acknowledged entry")? })
     }
 }
 
@@ -341,7 +344,7 @@ impl Wire for ReadIndexRequest {
 
     fn from_proto(proto: proto::ReadIndexRequest) -> TransportResult<Self> {
         let confirm = if proto.lease { Confirm::Lease } else { Confirm::Quorum };
-        Ok(ReadIndexRequest(must(proto.route, "route")?, confirm))
+        Ok(ReadIndexRequest(convert_required(proto.route, "route")?, confirm))
     }
 }
 

@@ -8,7 +8,7 @@ use lovebird_core::ports::transport::{
     TransportResult,
 };
 
-use super::{Frame, Wire, need};
+use super::{Frame, Wire, required};
 use crate::proto::{self, answers, query_message};
 
 impl Wire for Frame<QueryOpen, QueryRequest> {
@@ -25,7 +25,7 @@ impl Wire for Frame<QueryOpen, QueryRequest> {
     }
 
     fn from_proto(proto: proto::QueryMessage) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             query_message::Kind::Open(proto::QueryOpen { cluster, group }) => {
                 Frame::Open(QueryOpen { cluster: ClusterName(cluster), group })
             }
@@ -120,7 +120,7 @@ impl Wire for Answers {
     }
 
     fn from_proto(proto: proto::Answers) -> TransportResult<Self> {
-        let outcome = match need(proto.outcome, "answers' outcome")? {
+        let outcome = match required(proto.outcome, "answers' outcome")? {
             answers::Outcome::Answered(proto::Answered { index, panicked: true, .. }) => {
                 QueryOutcome::Panicked { index }
             }

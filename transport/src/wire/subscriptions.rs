@@ -4,7 +4,7 @@ use lovebird_core::format::entry::encode_entries;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{IfPurged, SubscribeReply, SubscribeRequest, TransportResult};
 
-use super::{Wire, entries, known, need};
+use super::{Wire, entries, known_variant, required};
 use crate::proto::{self, subscribe_reply};
 
 impl Wire for SubscribeRequest {
@@ -25,7 +25,7 @@ impl Wire for SubscribeRequest {
     }
 
     fn from_proto(proto: proto::SubscribeRequest) -> TransportResult<Self> {
-        let if_purged = match known(proto.if_purged, "option for purged records")? {
+        let if_purged = match known_variant(proto.if_purged, "option for purged records")? {
             proto::IfPurged::Tell => IfPurged::Tell,
             proto::IfPurged::SendState => IfPurged::SendState,
         };
@@ -55,7 +55,7 @@ impl Wire for SubscribeReply {
     }
 
     fn from_proto(proto: proto::SubscribeReply) -> TransportResult<Self> {
-        Ok(match need(proto.kind, "kind")? {
+        Ok(match required(proto.kind, "kind")? {
             subscribe_reply::Kind::Entries(bytes) => SubscribeReply::Entries(entries(bytes)?),
             subscribe_reply::Kind::State(proto::StatePiece { index, bytes, last }) => {
                 SubscribeReply::State { index, bytes, last }

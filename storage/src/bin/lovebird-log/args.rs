@@ -23,7 +23,7 @@ pub(crate) struct Args {
 pub(crate) enum Command {
     /// Lists the segments of the log and the snapshots.
     #[command(after_help = EXIT_CODES)]
-    List(Where),
+    List(TargetArgs),
     /// Prints the records of the log, one per line, up to the first damage in each segment.
     ///
     /// Does not print records that were truncated later. To see them, use `--operations`. Also prints purged records if their segment still
@@ -32,11 +32,11 @@ pub(crate) enum Command {
     Dump(Dump),
     /// Reads everything. Checks whether a node would start from the directory. If not, says what to do.
     #[command(after_help = EXIT_CODES)]
-    Verify(Where),
+    Verify(TargetArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Where {
+pub(crate) struct TargetArgs {
     /// A node's data directory, or the directory of a log.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
@@ -48,7 +48,7 @@ pub(crate) struct Where {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Dump {
     #[command(flatten)]
-    pub(crate) place: Where,
+    pub(crate) target: TargetArgs,
     /// Print only data of this group.
     #[arg(long, value_name = "GROUP")]
     pub(crate) group: Option<GroupId>,
@@ -98,13 +98,13 @@ pub(crate) enum Content {
 impl Command {
     pub(crate) fn dir(&self) -> &Path {
         match self {
-            Command::List(place) | Command::Verify(place) => &place.dir,
-            Command::Dump(dump) => &dump.place.dir,
+            Command::List(target) | Command::Verify(target) => &target.dir,
+            Command::Dump(dump) => &dump.target.dir,
         }
     }
 }
 
-impl Where {
+impl TargetArgs {
     pub(crate) fn format(&self) -> Format {
         if self.json { Format::Json } else { Format::Text }
     }

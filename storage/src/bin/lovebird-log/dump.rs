@@ -11,36 +11,36 @@ use serde_json::{Value, json};
 
 use crate::args::{Content, Dump, Format, Payload};
 use crate::outcome::{Failure, Outcome};
-use crate::output::{Output, complain};
+use crate::output::{Output, print_error};
 use crate::render;
-use crate::target::Place;
+use crate::target::Target;
 use crate::time;
-use crate::truncations::{Cuts, Fate};
+use crate::truncations::{EntryStatus, Truncations};
 
 const HEADING: &str = "group log-index term entry time session sequence bytes payload";
 
 pub(crate) fn run(
     disk: &dyn Disk,
-    place: &Place,
+    target: &Target,
     options: &Dump,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let mut outcome = place.judge();
-    if place.is_new() && !disk.exists(&place.log)? {
+    let mut outcome = target.report_problems();
+    if target.is_new() && !disk.exists(&target.log)? {
         return Ok(outcome);
     }
     let mut dump = Printer {
         out,
-        format: options.place.format(),
+        format: options.target.format(),
         content: options.content(),
         payload: options.payload,
         indexes: options.indexes(),
-        cuts: Cuts::find(disk, place)?,
+        truncations: Truncations::find(disk, target)?,
     };
     if (dump.format, dump.content) == (Format::Text, Content::Records) {
         dump.out.line(HEADING)?;
     }
-    for segment in Segments::list(disk, &place.log)? {
+    for segment in Segments::list(disk, &target.log)? {
         let segment = segment?;
         for frame in &segment.frames {
             for operation in frame.operations() {
@@ -53,22 +53,22 @@ pub(crate) fn run(
                 }
             }
         }
-        outcome = outcome.max(judge(&segment));
+        outcome = outcome.max(report_segment(&segment));
     }
     dump.out.flush()?;
     Ok(outcome)
 }
 
 /// Reports the problems of a segment.
-pub(crate) fn judge(segment: &SegmentView) -> Outcome {
+pub(crate) fn report_segment(segment: &SegmentView) -> Outcome {
     for problem in &segment.problems {
-        complain(&problem.to_string());
+        print_error(&problem.to_string());
     }
     if let Some(worst) = segment.problems.iter().map(Outcome::of).max() {
         return worst;
     }
     if segment.torn_bytes > 0 {
-        complain(&format!(
+        print_error(&format!(
             "{} ends at byte {}. The {} bytes after it are an unfinished write: a running node may still be writing it, otherwise \
              it was never acknowledged",
             segment.path.display(),
@@ -87,12 +87,12 @@ struct Printer<'a> {
     content: Content,
     payload: Payload,
     indexes: Option<RangeInclusive<u64>>,
-    cuts: Cuts,
+    truncations: Truncations,
 }
 
 /// Position of an item in the log.
 #[derive(Clone, Copy)]
-struct At<'a> {
+struct Location<'a> {
     segment: &'a SegmentView,
     offset: u64,
     group: GroupId,
@@ -100,12 +100,12 @@ struct At<'a> {
 
 impl Printer<'_> {
     fn operation(&mut self, segment: &SegmentView, operation: &OperationView) -> Result<Outcome, Failure> {
-        let at = At { segment, offset: operation.offset, group: operation.group };
+        let at = Location { segment, offset: operation.offset, group: operation.group };
         match &operation.change {
             Change::Append(entries) => {
                 let mut outcome = Outcome::Good;
                 for entry in entries {
-                    outcome = outcome.max(self.entry(At { offset: entry.offset, ..at }, entry)?);
+                    outcome = outcome.max(self.entry(Location { offset: entry.offset, ..at }, entry)?);
                 }
                 return Ok(outcome);
             }
@@ -118,22 +118,22 @@ impl Printer<'_> {
         Ok(Outcome::Good)
     }
 
-    fn entry(&mut self, at: At, view: &EntryView) -> Result<Outcome, Failure> {
+    fn entry(&mut self, at: Location, view: &EntryView) -> Result<Outcome, Failure> {
         let header = &view.entry.header;
-        let fate = self.cuts.fate(at.group, (at.segment.number, at.offset), header.raft_index);
+        let status = self.truncations.status(at.group, (at.segment.number, at.offset), header.raft_index);
         match self.content {
-            Content::Records if fate == Fate::CutOff => return Ok(Outcome::Good),
+            Content::Records if status == EntryStatus::Truncated => return Ok(Outcome::Good),
             Content::Records => {}
             Content::Operations => {
-                self.print(at, "entry", || entry_text(header, fate), || entry_fields(header, fate))?;
+                self.print(at, "entry", || entry_text(header, status), || entry_fields(header, status))?;
             }
         }
         for record in view.records() {
             match record {
-                Ok(record) => self.record(at, header, fate, &record)?,
+                Ok(record) => self.record(at, header, status, &record)?,
                 Err(error) => {
                     let (path, offset) = (at.segment.path.display(), at.offset);
-                    complain(&format!(
+                    print_error(&format!(
                         "{path} has an entry at byte {offset} whose records cannot be read: {error}"
                     ));
                     return Ok(Outcome::Damaged);
@@ -143,19 +143,25 @@ impl Printer<'_> {
         Ok(Outcome::Good)
     }
 
-    fn record(&mut self, at: At, header: &Header, fate: Fate, view: &RecordView) -> Result<(), Failure> {
+    fn record(
+        &mut self,
+        at: Location,
+        header: &Header,
+        status: EntryStatus,
+        view: &RecordView,
+    ) -> Result<(), Failure> {
         if let Some(indexes) = &self.indexes
             && !view.log_index.is_some_and(|index| indexes.contains(&index))
         {
             return Ok(());
         }
-        let (record, payload) = (&view.record, shown(self.payload, &view.record.payload));
+        let (record, payload) = (&view.record, render_payload(self.payload, &view.record.payload));
         let text = || {
             let index = render::or_dash(view.log_index);
-            let (term, number, time) = (header.term, header.raft_index, time::shown(header.time));
+            let (term, raft_index, time) = (header.term, header.raft_index, time::render(header.time));
             let (Number { session, sequence, .. }, bytes) = (record.number, record.payload.len());
             let payload = payload.as_deref().map_or(String::new(), |payload| format!(" {payload}"));
-            format!("{index} {term} {number} {time} {session} {sequence} {bytes}{payload}")
+            format!("{index} {term} {raft_index} {time} {session} {sequence} {bytes}{payload}")
         };
         let fields = || {
             json!({
@@ -168,20 +174,20 @@ impl Printer<'_> {
                 "window": record.number.window,
                 "bytes": record.payload.len(),
                 "payload": payload,
-                "cut_off": fate == Fate::CutOff,
+                "cut_off": status == EntryStatus::Truncated,
             })
         };
-        self.print(At { offset: view.offset, ..at }, "record", text, fields)
+        self.print(Location { offset: view.offset, ..at }, "record", text, fields)
     }
 
     fn print(
         &mut self,
-        at: At,
+        at: Location,
         kind: &str,
         text: impl FnOnce() -> String,
         fields: impl FnOnce() -> Value,
     ) -> Result<(), Failure> {
-        let At { segment, offset, group } = at;
+        let Location { segment, offset, group } = at;
         let file = segment.path.file_name().unwrap_or_default().to_string_lossy();
         match (self.format, self.content) {
             (Format::Text, Content::Records) => self.out.line(format_args!("{group} {}", text())),
@@ -199,7 +205,7 @@ impl Printer<'_> {
     }
 }
 
-fn shown(payload: Payload, bytes: &[u8]) -> Option<String> {
+fn render_payload(payload: Payload, bytes: &[u8]) -> Option<String> {
     match payload {
         Payload::Hex => Some(bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut hex, byte| {
             for digit in [byte >> 4, byte & 15] {
@@ -212,9 +218,9 @@ fn shown(payload: Payload, bytes: &[u8]) -> Option<String> {
     }
 }
 
-fn entry_text(header: &Header, fate: Fate) -> String {
-    let Header { term, raft_index: number, record_count, first_index, body_bytes, .. } = *header;
-    let mut text = format!("{term}:{number} {}", render::kind(header.kind));
+fn entry_text(header: &Header, status: EntryStatus) -> String {
+    let Header { term, raft_index, record_count, first_index, body_bytes, .. } = *header;
+    let mut text = format!("{term}:{raft_index} {}", render::kind(header.kind));
     if record_count > 0 {
         text += &format!(" of {record_count} {}", if record_count == 1 { "record" } else { "records" });
         text += &match first_index {
@@ -223,13 +229,13 @@ fn entry_text(header: &Header, fate: Fate) -> String {
         };
     }
     text += &format!(", {body_bytes} bytes");
-    if fate == Fate::CutOff {
+    if status == EntryStatus::Truncated {
         text += ", cut off later";
     }
     text
 }
 
-fn entry_fields(header: &Header, fate: Fate) -> Value {
+fn entry_fields(header: &Header, status: EntryStatus) -> Value {
     json!({
         "entry_kind": render::kind(header.kind),
         "term": header.term,
@@ -238,7 +244,7 @@ fn entry_fields(header: &Header, fate: Fate) -> Value {
         "first_log_index": (header.first_index > 0).then_some(header.first_index),
         "records": header.record_count,
         "bytes": header.body_bytes,
-        "cut_off": fate == Fate::CutOff,
+        "cut_off": status == EntryStatus::Truncated,
     })
 }
 

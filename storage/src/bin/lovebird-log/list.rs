@@ -11,43 +11,43 @@ use lovebird_storage::snapshot::inspect::{self, Depth, SnapshotView, State};
 use serde_json::{Value, json};
 
 use crate::args::Format;
-use crate::dump::judge;
+use crate::dump::report_segment;
 use crate::outcome::{Failure, Outcome};
-use crate::output::{Output, complain};
+use crate::output::{Output, print_error};
 use crate::render;
-use crate::target::Place;
+use crate::target::Target;
 
 pub(crate) fn run(
     disk: &dyn Disk,
-    place: &Place,
+    target: &Target,
     format: Format,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let mut outcome = place.judge();
-    let mut log = Listed::default();
-    if !place.is_new() || disk.exists(&place.log)? {
-        let mut segments = Segments::list(disk, &place.log)?;
+    let mut outcome = target.report_problems();
+    let mut log = LogListing::default();
+    if !target.is_new() || disk.exists(&target.log)? {
+        let mut segments = Segments::list(disk, &target.log)?;
         log.spares = std::mem::take(&mut segments.spares);
         log.foreign = std::mem::take(&mut segments.foreign);
         for segment in segments {
             let segment = segment?;
-            outcome = outcome.max(judge(&segment));
-            log.segments.push(Line::of(&segment));
+            outcome = outcome.max(report_segment(&segment));
+            log.segments.push(SegmentSummary::of(&segment));
         }
     }
     for name in &log.foreign {
         outcome = Outcome::Damaged;
-        let path = place.log.join(name);
-        complain(&format!("{} is not a log segment: move it out of this directory", path.display()));
+        let path = target.log.join(name);
+        print_error(&format!("{} is not a log segment: move it out of this directory", path.display()));
     }
-    let snapshots = match &place.node {
+    let snapshots = match &target.node {
         Some(node) => snapshots(disk, &node.snapshots, Depth::Ends)?,
         None => Vec::new(),
     };
-    outcome = outcome.max(judge_snapshots(&snapshots));
+    outcome = outcome.max(report_snapshots(&snapshots));
     match format {
-        Format::Json => out.line(json(place, &log, &snapshots))?,
-        Format::Text => text(place, &log, &snapshots, out)?,
+        Format::Json => out.line(json(target, &log, &snapshots))?,
+        Format::Text => text(target, &log, &snapshots, out)?,
     }
     out.flush()?;
     Ok(outcome)
@@ -59,19 +59,19 @@ pub(crate) fn snapshots(disk: &dyn Disk, dir: &Path, depth: Depth) -> Result<Vec
     if !disk.exists(dir)? {
         return Ok(Vec::new());
     }
-    Ok(inspect::look(disk, dir, depth)?)
+    Ok(inspect::inspect_directory(disk, dir, depth)?)
 }
 
 /// Reports the problems of snapshots.
-pub(crate) fn judge_snapshots(snapshots: &[SnapshotView]) -> Outcome {
+pub(crate) fn report_snapshots(snapshots: &[SnapshotView]) -> Outcome {
     let mut outcome = Outcome::Good;
     for view in snapshots {
-        let (sentence, found) = match &view.state {
-            State::Refused(sentence) => (sentence, Outcome::Damaged),
-            State::Newer(sentence) => (sentence, Outcome::Unseen),
+        let (message, found) = match &view.state {
+            State::Refused(message) => (message, Outcome::Damaged),
+            State::Newer(message) => (message, Outcome::Unreadable),
             State::Finished { .. } | State::Unfinished => continue,
         };
-        complain(sentence);
+        print_error(message);
         outcome = outcome.max(found);
     }
     outcome
@@ -90,14 +90,14 @@ pub(crate) fn orders(snapshots: &[SnapshotView]) -> Vec<Option<usize>> {
 
 /// Files in a log's directory.
 #[derive(Default)]
-struct Listed {
-    segments: Vec<Line>,
+struct LogListing {
+    segments: Vec<SegmentSummary>,
     spares: Vec<String>,
     foreign: Vec<String>,
 }
 
 /// Summary of a segment. The tool keeps only this summary in memory, because a segment may be large.
-struct Line {
+struct SegmentSummary {
     number: u64,
     bytes: u64,
     bytes_used: u64,
@@ -115,8 +115,8 @@ struct Span {
     indexes: Option<RangeInclusive<u64>>,
 }
 
-impl Line {
-    fn of(segment: &SegmentView) -> Line {
+impl SegmentSummary {
+    fn of(segment: &SegmentView) -> SegmentSummary {
         let mut groups = BTreeMap::<GroupId, Span>::new();
         let operations = segment.frames.iter().flat_map(|frame| frame.operations()).flatten();
         for operation in operations {
@@ -131,7 +131,7 @@ impl Line {
                 }
             }
         }
-        Line {
+        SegmentSummary {
             number: segment.number,
             bytes: segment.bytes,
             bytes_used: segment.bytes_used,
@@ -157,28 +157,33 @@ fn extend(range: &mut Option<RangeInclusive<u64>>, first: u64, last: u64) {
     *range = Some(from.min(first)..=to.max(last));
 }
 
-fn text(place: &Place, log: &Listed, snapshots: &[SnapshotView], out: &mut Output) -> Result<(), Failure> {
-    if let Some(Ok(identity)) = place.node.as_ref().map(|node| &node.identity) {
+fn text(
+    target: &Target,
+    log: &LogListing,
+    snapshots: &[SnapshotView],
+    out: &mut Output,
+) -> Result<(), Failure> {
+    if let Some(Ok(identity)) = target.node.as_ref().map(|node| &node.identity) {
         out.line(render::identity_text(identity))?;
     }
     let mut rows = Vec::new();
-    for line in &log.segments {
-        let mut held = Vec::new();
-        for (group, span) in &line.groups {
+    for summary in &log.segments {
+        let mut contents = Vec::new();
+        for (group, span) in &summary.groups {
             let entries = render::or_dash(span.entries.as_ref().map(render::range));
             let indexes = render::or_dash(span.indexes.as_ref().map(render::range));
-            held.push(format!("group {group}: entries {entries}, log indexes {indexes}"));
+            contents.push(format!("group {group}: entries {entries}, log indexes {indexes}"));
         }
-        let numbers = [line.number, line.bytes, line.bytes_used, line.frames as u64];
-        let words = [line.state(), held.join("; ")];
+        let numbers = [summary.number, summary.bytes, summary.bytes_used, summary.frames as u64];
+        let words = [summary.state(), contents.join("; ")];
         rows.push(numbers.iter().map(u64::to_string).chain(words).collect());
     }
-    out.line(format_args!("log {}", place.log.display()))?;
+    out.line(format_args!("log {}", target.log.display()))?;
     match rows.is_empty() {
         true => out.line("no segments")?,
         false => out.table(&["segment", "bytes", "used", "frames", "end", "holds"], &rows)?,
     }
-    let Some(node) = &place.node else { return Ok(()) };
+    let Some(node) = &target.node else { return Ok(()) };
     out.line(format_args!("snapshots {}", node.snapshots.display()))?;
     let rows: Vec<Vec<String>> = snapshots.iter().zip(orders(snapshots)).map(snapshot_row).collect();
     match rows.is_empty() {
@@ -207,14 +212,14 @@ fn snapshot_row((view, order): (&SnapshotView, Option<usize>)) -> Vec<String> {
     ]
 }
 
-fn json(place: &Place, log: &Listed, snapshots: &[SnapshotView]) -> Value {
+fn json(target: &Target, log: &LogListing, snapshots: &[SnapshotView]) -> Value {
     let segments: Vec<Value> = log.segments.iter().map(segment).collect();
     let views = snapshots.iter().zip(orders(snapshots));
     json!({
-        "directory": place.dir.display().to_string(),
-        "identity": place.node.as_ref().map(|node| render::identity(&node.identity)),
+        "directory": target.dir.display().to_string(),
+        "identity": target.node.as_ref().map(|node| render::identity(&node.identity)),
         "log": {
-            "directory": place.log.display().to_string(),
+            "directory": target.log.display().to_string(),
             "segments": segments,
             "spares": log.spares,
             "foreign": log.foreign,
@@ -223,11 +228,11 @@ fn json(place: &Place, log: &Listed, snapshots: &[SnapshotView]) -> Value {
     })
 }
 
-fn segment(line: &Line) -> Value {
+fn segment(summary: &SegmentSummary) -> Value {
     let bounds = |range: &Option<RangeInclusive<u64>>| {
         range.as_ref().map(|range| json!({ "first": range.start(), "last": range.end() }))
     };
-    let groups = line.groups.iter().map(|(group, span)| {
+    let groups = summary.groups.iter().map(|(group, span)| {
         json!({
             "group": group,
             "entry_numbers": bounds(&span.entries),
@@ -235,13 +240,13 @@ fn segment(line: &Line) -> Value {
         })
     });
     json!({
-        "number": line.number,
-        "bytes": line.bytes,
-        "bytes_used": line.bytes_used,
-        "frames": line.frames,
-        "end": line.seal,
-        "torn_bytes": line.torn_bytes,
-        "problems": line.problems,
+        "number": summary.number,
+        "bytes": summary.bytes,
+        "bytes_used": summary.bytes_used,
+        "frames": summary.frames,
+        "end": summary.seal,
+        "torn_bytes": summary.torn_bytes,
+        "problems": summary.problems,
         "groups": groups.collect::<Vec<_>>(),
     })
 }

@@ -35,8 +35,8 @@ use lovebird_storage::ReadOnlyDisk;
 
 use args::{Args, Command};
 use outcome::{Failure, Outcome};
-use output::{Output, complain};
-use target::Place;
+use output::{Output, print_error};
+use target::Target;
 
 fn main() -> ExitCode {
     let args = match Args::try_parse() {
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
             // If the user asked for help, print the help text. Otherwise print the error. If printing fails, ignore the failure, because
             // there is no other way to report it.
             let _ = answer.print();
-            return if answer.use_stderr() { Outcome::Unseen } else { Outcome::Good }.into();
+            return if answer.use_stderr() { Outcome::Unreadable } else { Outcome::Good }.into();
         }
     };
     match run(args.command) {
@@ -53,19 +53,19 @@ fn main() -> ExitCode {
         // The program that reads the output has closed the pipe, because it needs no more output.
         Err(Failure::Output(e)) if e.kind() == std::io::ErrorKind::BrokenPipe => Outcome::Good.into(),
         Err(failure) => {
-            complain(&failure.to_string());
-            Outcome::Unseen.into()
+            print_error(&failure.to_string());
+            Outcome::Unreadable.into()
         }
     }
 }
 
 fn run(command: Command) -> Result<Outcome, Failure> {
     let disk = ReadOnlyDisk;
-    let place = Place::find(&disk, command.dir())?;
+    let target = Target::find(&disk, command.dir())?;
     let mut out = Output::new();
     match &command {
-        Command::List(options) => list::run(&disk, &place, options.format(), &mut out),
-        Command::Dump(options) => dump::run(&disk, &place, options, &mut out),
-        Command::Verify(options) => verify::run(&disk, &place, options.format(), &mut out),
+        Command::List(options) => list::run(&disk, &target, options.format(), &mut out),
+        Command::Dump(options) => dump::run(&disk, &target, options, &mut out),
+        Command::Verify(options) => verify::run(&disk, &target, options.format(), &mut out),
     }
 }

@@ -16,7 +16,7 @@ pub(crate) enum Outcome {
     /// 2: a file is damaged, missing or in the wrong place.
     Damaged,
     /// 3: the data could not be read, or a newer version wrote it.
-    Unseen,
+    Unreadable,
 }
 
 impl Outcome {
@@ -24,7 +24,7 @@ impl Outcome {
     pub(crate) fn of(refusal: &OpenError) -> Outcome {
         match refusal {
             // The data is not damaged, but this build is too old to read it.
-            OpenError::Version { .. } => Outcome::Unseen,
+            OpenError::Version { .. } => Outcome::Unreadable,
             _ => Outcome::Damaged,
         }
     }
@@ -34,7 +34,7 @@ impl Outcome {
             Outcome::Good => "good",
             Outcome::Torn => "torn",
             Outcome::Damaged => "damaged",
-            Outcome::Unseen => "unseen",
+            Outcome::Unreadable => "unseen",
         }
     }
 }
@@ -49,7 +49,7 @@ impl From<Outcome> for ExitCode {
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The data could not be inspected. The text is a sentence that gives the reason.
-    Look(String),
+    Read(String),
     /// The result could not be printed.
     Output(io::Error),
 }
@@ -57,7 +57,7 @@ pub(crate) enum Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Look(text) => f.write_str(text),
+            Failure::Read(text) => f.write_str(text),
             Failure::Output(error) => write!(f, "cannot print the result: {error}"),
         }
     }
@@ -66,6 +66,6 @@ impl fmt::Display for Failure {
 /// Converts an error of the disk. Do not use this conversion if printing fails: return [`Failure::Output`] instead.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        Failure::Look(format!("cannot read the directory: {error}"))
+        Failure::Read(format!("cannot read the directory: {error}"))
     }
 }

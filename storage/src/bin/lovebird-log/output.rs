@@ -37,6 +37,6 @@ impl Output {
 }
 
 /// Prints a problem. If printing fails, ignores the failure, because there is no other way to report it.
-pub(crate) fn complain(sentence: &str) {
-    let _ = writeln!(io::stderr(), "{sentence}");
+pub(crate) fn print_error(message: &str) {
+    let _ = writeln!(io::stderr(), "{message}");
 }

@@ -8,11 +8,11 @@ use lovebird_core::format::identity::Identity;
 use lovebird_storage::{DataDirectory, Disk};
 
 use crate::outcome::{Failure, Outcome};
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The directories to inspect.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Target {
     pub(crate) dir: PathBuf,
     pub(crate) log: PathBuf,
     /// The parts of the data directory. `None` if the user has given only the directory of a log.
@@ -27,19 +27,19 @@ pub(crate) struct Node {
     pub(crate) snapshots: PathBuf,
 }
 
-impl Place {
+impl Target {
     /// Finds out whether `dir` is a data directory or only the directory of a log.
-    pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> Result<Place, Failure> {
+    pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> Result<Target, Failure> {
         let names = disk.list(dir)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         if ["identity", "log", "snapshots"].into_iter().any(has) {
             let node = Node { identity: identity(disk, dir)?, snapshots: dir.join("snapshots") };
-            return Ok(Place { dir: dir.into(), log: dir.join("log"), node: Some(node) });
+            return Ok(Target { dir: dir.into(), log: dir.join("log"), node: Some(node) });
         }
         if names.iter().any(|name| name.ends_with(".segment")) {
-            return Ok(Place { dir: dir.into(), log: dir.into(), node: None });
+            return Ok(Target { dir: dir.into(), log: dir.into(), node: None });
         }
-        Err(Failure::Look(format!(
+        Err(Failure::Read(format!(
             "{} is neither a node's data directory nor that of a log: name the directory that holds `identity`, or its `log`",
             dir.display()
         )))
@@ -53,10 +53,10 @@ impl Place {
     }
 
     /// Reports a problem with the identity, if there is one.
-    pub(crate) fn judge(&self) -> Outcome {
+    pub(crate) fn report_problems(&self) -> Outcome {
         match &self.node {
-            Some(Node { identity: Err(sentence), .. }) => {
-                complain(sentence);
+            Some(Node { identity: Err(message), .. }) => {
+                print_error(message);
                 Outcome::Damaged
             }
             _ => Outcome::Good,
@@ -65,7 +65,7 @@ impl Place {
 }
 
 fn identity(disk: &dyn Disk, dir: &Path) -> Result<Result<Identity, String>, Failure> {
-    match DataDirectory::look(disk, dir) {
+    match DataDirectory::read_identity(disk, dir) {
         Ok(identity) => Ok(Ok(identity)),
         Err(StartError::Storage(e)) if e.kind() == io::ErrorKind::NotFound => Ok(Err(format!(
             "the data directory {} has no identity file, so no node can start from it: replace this member",

@@ -5,7 +5,7 @@ const DAY_SECONDS: u64 = 24 * 60 * 60;
 
 /// Formats nanoseconds since the Unix epoch as in RFC 3339, in UTC. If the time is 0, returns `-`. Entries that consensus creates have the
 /// time 0.
-pub(crate) fn shown(time: u64) -> String {
+pub(crate) fn render(time: u64) -> String {
     if time == 0 {
         return "-".to_owned();
     }
@@ -47,13 +47,13 @@ mod tests {
 
     #[test]
     fn times_are_shown_as_dates() {
-        assert_eq!(shown(0), "-");
-        assert_eq!(shown(1), "1970-01-01T00:00:00.000000001Z");
-        assert_eq!(shown(951_782_400 * NANOS), "2000-02-29T00:00:00.000000000Z");
-        assert_eq!(shown(951_868_799 * NANOS), "2000-02-29T23:59:59.000000000Z");
-        assert_eq!(shown(951_868_800 * NANOS), "2000-03-01T00:00:00.000000000Z");
-        assert_eq!(shown(1_700_000_000_000_000_002), "2023-11-14T22:13:20.000000002Z");
-        assert_eq!(shown(4_107_542_400 * NANOS), "2100-03-01T00:00:00.000000000Z");
-        assert_eq!(shown(u64::MAX), "2554-07-21T23:34:33.709551615Z");
+        assert_eq!(render(0), "-");
+        assert_eq!(render(1), "1970-01-01T00:00:00.000000001Z");
+        assert_eq!(render(951_782_400 * NANOS), "2000-02-29T00:00:00.000000000Z");
+        assert_eq!(render(951_868_799 * NANOS), "2000-02-29T23:59:59.000000000Z");
+        assert_eq!(render(951_868_800 * NANOS), "2000-03-01T00:00:00.000000000Z");
+        assert_eq!(render(1_700_000_000_000_000_002), "2023-11-14T22:13:20.000000002Z");
+        assert_eq!(render(4_107_542_400 * NANOS), "2100-03-01T00:00:00.000000000Z");
+        assert_eq!(render(u64::MAX), "2554-07-21T23:34:33.709551615Z");
     }
 }

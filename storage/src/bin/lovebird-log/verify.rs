@@ -11,15 +11,15 @@ use crate::list::{orders, snapshots};
 use crate::outcome::{Failure, Outcome};
 use crate::output::Output;
 use crate::render;
-use crate::target::Place;
+use crate::target::Target;
 
 pub(crate) fn run(
     disk: &dyn Disk,
-    place: &Place,
+    target: &Target,
     format: Format,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let found = Found::look(disk, place)?;
+    let found = Findings::collect(disk, target)?;
     let (outcome, advice) = (found.outcome(), found.advice());
     let printed = match format {
         Format::Json => out.line(found.json(outcome, &advice)),
@@ -33,48 +33,48 @@ pub(crate) fn run(
 }
 
 /// All results of the checks.
-struct Found<'a> {
-    place: &'a Place,
+struct Findings<'a> {
+    target: &'a Target,
     /// Report about the log. `None` if the log does not exist yet, because the node has never started.
     log: Option<Report>,
     snapshots: Vec<SnapshotView>,
 }
 
-impl Found<'_> {
-    fn look<'a>(disk: &dyn Disk, place: &'a Place) -> Result<Found<'a>, Failure> {
-        let there = disk.exists(&place.log)?;
-        let log = match there {
-            true => Some(inspect::verify(disk, &place.log)?),
-            false if place.is_new() => None,
+impl Findings<'_> {
+    fn collect<'a>(disk: &dyn Disk, target: &'a Target) -> Result<Findings<'a>, Failure> {
+        let exists = disk.exists(&target.log)?;
+        let log = match exists {
+            true => Some(inspect::verify(disk, &target.log)?),
+            false if target.is_new() => None,
             false => {
-                let verdict = Verdict::Refused(OpenError::NoLog { dir: place.log.clone() });
+                let verdict = Verdict::Refused(OpenError::NoLog { dir: target.log.clone() });
                 Some(Report { verdict, segments: Vec::new(), groups: Vec::new() })
             }
         };
         let empty = |report: &Report| matches!(&report.verdict, Verdict::Refused(OpenError::NoLog { .. }));
-        let log = log.filter(|report| !(place.is_new() && empty(report)));
+        let log = log.filter(|report| !(target.is_new() && empty(report)));
         if let Some(Report { verdict: Verdict::Refused(newer @ OpenError::Version { .. }), .. }) = &log {
-            return Err(Failure::Look(newer.to_string()));
+            return Err(Failure::Read(newer.to_string()));
         }
         // Read the log first, and then the snapshots. A node writes a snapshot before it purges the same data from its log. So if some data
         // was already purged when the tool read the log, the tool now finds this data in a snapshot.
-        let snapshots = match &place.node {
+        let snapshots = match &target.node {
             Some(node) => snapshots(disk, &node.snapshots, Depth::Everything)?,
             None => Vec::new(),
         };
         let newer = snapshots.iter().find_map(|view| match &view.state {
-            State::Newer(sentence) => Some(sentence.clone()),
+            State::Newer(message) => Some(message.clone()),
             _ => None,
         });
         match newer {
-            Some(sentence) => Err(Failure::Look(sentence)),
-            None => Ok(Found { place, log, snapshots }),
+            Some(message) => Err(Failure::Read(message)),
+            None => Ok(Findings { target, log, snapshots }),
         }
     }
 
     fn refused(&self) -> impl Iterator<Item = &str> {
         self.snapshots.iter().filter_map(|view| match &view.state {
-            State::Refused(sentence) => Some(sentence.as_str()),
+            State::Refused(message) => Some(message.as_str()),
             _ => None,
         })
     }
@@ -88,7 +88,7 @@ impl Found<'_> {
     }
 
     fn identity_error(&self) -> Option<&str> {
-        self.place.node.as_ref()?.identity.as_ref().err().map(String::as_str)
+        self.target.node.as_ref()?.identity.as_ref().err().map(String::as_str)
     }
 
     fn outcome(&self) -> Outcome {
@@ -112,17 +112,17 @@ impl Found<'_> {
     }
 
     fn text(&self, advice: &str, out: &mut Output) -> Result<(), Failure> {
-        if let Some(Ok(identity)) = self.place.node.as_ref().map(|node| &node.identity) {
+        if let Some(Ok(identity)) = self.target.node.as_ref().map(|node| &node.identity) {
             out.line(render::identity_text(identity))?;
         }
-        let log = self.place.log.display();
+        let log = self.target.log.display();
         match &self.log {
             None => out.line(format_args!("log {log}: none yet"))?,
             Some(report) => {
                 out.line(format_args!(
                     "log {log}: {}, {}",
                     self.log_outcome().name(),
-                    sums(&report.segments)
+                    totals(&report.segments)
                 ))?;
                 for group in &report.groups {
                     out.line(render::group_text(group))?;
@@ -137,35 +137,35 @@ impl Found<'_> {
             out.line(format_args!("snapshot {}: {state}, {} bytes", view.path.display(), view.bytes))?;
         }
         // Print all problems, the worst one last.
-        for sentence in self.identity_error().into_iter().chain(self.refused()) {
-            if sentence != advice {
-                out.line(sentence)?;
+        for message in self.identity_error().into_iter().chain(self.refused()) {
+            if message != advice {
+                out.line(message)?;
             }
         }
         out.line(advice)
     }
 
     fn json(&self, outcome: Outcome, advice: &str) -> Value {
-        let log = self.log.as_ref().map(|report| log(self.place, report, self.log_outcome()));
+        let log = self.log.as_ref().map(|report| log(self.target, report, self.log_outcome()));
         let views = self.snapshots.iter().zip(orders(&self.snapshots));
         json!({
-            "directory": self.place.dir.display().to_string(),
+            "directory": self.target.dir.display().to_string(),
             "verdict": outcome.name(),
             "advice": advice,
-            "identity": self.place.node.as_ref().map(|node| render::identity(&node.identity)),
+            "identity": self.target.node.as_ref().map(|node| render::identity(&node.identity)),
             "log": log,
             "snapshots": views.map(|(view, order)| render::snapshot(view, order)).collect::<Vec<_>>(),
         })
     }
 }
 
-fn sums(segments: &[SegmentReport]) -> String {
+fn totals(segments: &[SegmentReport]) -> String {
     let frames: u64 = segments.iter().map(|segment| segment.frames).sum();
     let operations: u64 = segments.iter().map(|segment| segment.operations).sum();
     format!("{} segments, {frames} frames, {operations} operations", segments.len())
 }
 
-fn log(place: &Place, report: &Report, outcome: Outcome) -> Value {
+fn log(target: &Target, report: &Report, outcome: Outcome) -> Value {
     let segments = report.segments.iter().map(|segment| {
         json!({
             "number": segment.number,
@@ -177,7 +177,7 @@ fn log(place: &Place, report: &Report, outcome: Outcome) -> Value {
         })
     });
     let mut value = json!({
-        "directory": place.log.display().to_string(),
+        "directory": target.log.display().to_string(),
         "verdict": outcome.name(),
         "segments": segments.collect::<Vec<_>>(),
         "groups": report.groups.iter().map(render::group).collect::<Vec<_>>(),

@@ -19,7 +19,7 @@ pub enum Lost {
 }
 
 /// A sector of a file.
-struct Spot {
+struct SectorLocation {
     path: PathBuf,
     file: u64,
     sector: u64,
@@ -30,9 +30,9 @@ impl MemoryDisk {
     /// one byte that is not zero. Returns the path of the file and the offset of the byte. Returns `None` if no such file has durable data.
     pub fn flip_bit(&self, choice: u64, which: impl Fn(&Path) -> bool) -> Option<(PathBuf, u64)> {
         let mut state = self.state();
-        let (spot, choice) = state.choose(choice, which)?;
+        let (location, choice) = state.choose(choice, which)?;
         let mut byte = 0;
-        state.file(spot.file).damage(spot.sector, |sector| {
+        state.file(location.file).damage(location.sector, |sector| {
             // Flip a bit in the part from the first to the last byte that is not zero. The zeros at the beginning and at the end of a
             // sector are often padding.
             let first = sector.iter().position(|byte| *byte != 0).unwrap_or(0);
@@ -41,7 +41,7 @@ impl MemoryDisk {
             byte = first + (bit / 8) as usize;
             sector[byte] ^= 1 << (bit % 8);
         });
-        Some((spot.path, spot.sector * SECTOR_BYTES as u64 + byte as u64))
+        Some((location.path, location.sector * SECTOR_BYTES as u64 + byte as u64))
     }
 
     /// Like [`MemoryDisk::flip_bit`], but replaces a whole sector. Returns the file and the offset of the sector.
@@ -52,17 +52,17 @@ impl MemoryDisk {
         which: impl Fn(&Path) -> bool,
     ) -> Option<(PathBuf, u64)> {
         let mut state = self.state();
-        let (spot, choice) = state.choose(choice, which)?;
-        state.file(spot.file).damage(spot.sector, |sector| match lost {
+        let (location, choice) = state.choose(choice, which)?;
+        state.file(location.file).damage(location.sector, |sector| match lost {
             Lost::Zeros => sector.fill(0),
             Lost::Garbage => {
                 for (at, bytes) in (1..).zip(sector.chunks_mut(8)) {
-                    let word = mixed(choice.wrapping_add(at)).to_le_bytes();
+                    let word = mix(choice.wrapping_add(at)).to_le_bytes();
                     bytes.copy_from_slice(&word[..bytes.len()]);
                 }
             }
         });
-        Some((spot.path, spot.sector * SECTOR_BYTES as u64))
+        Some((location.path, location.sector * SECTOR_BYTES as u64))
     }
 
     /// Makes the sector at this offset of a file unreadable until it is written again.
@@ -97,25 +97,25 @@ impl MemoryDisk {
 impl State {
     /// Uses the number `choice` to select a sector. Also returns the unused part of this number, so that the caller can use it for further
     /// choices.
-    fn choose(&self, choice: u64, which: impl Fn(&Path) -> bool) -> Option<(Spot, u64)> {
+    fn choose(&self, choice: u64, which: impl Fn(&Path) -> bool) -> Option<(SectorLocation, u64)> {
         let (mut full, mut zeros) = (Vec::new(), Vec::new());
         for (path, file) in self.names.iter().filter(|(path, _)| which(path)) {
-            for (sector, is_zero) in self.files[&file].settled() {
-                let spots = if is_zero { &mut zeros } else { &mut full };
-                spots.push(Spot { path: path.clone(), file, sector });
+            for (sector, is_zero) in self.files[&file].clean_sectors() {
+                let locations = if is_zero { &mut zeros } else { &mut full };
+                locations.push(SectorLocation { path: path.clone(), file, sector });
             }
         }
-        let mut spots = if full.is_empty() { zeros } else { full };
-        if spots.is_empty() {
+        let mut locations = if full.is_empty() { zeros } else { full };
+        if locations.is_empty() {
             return None;
         }
-        let count = spots.len() as u64;
-        Some((spots.swap_remove((choice % count) as usize), choice / count))
+        let count = locations.len() as u64;
+        Some((locations.swap_remove((choice % count) as usize), choice / count))
     }
 }
 
 /// Mixes the bits of a number (the finalizer of SplitMix64: Steele, Lea, Flood, OOPSLA 2014).
-fn mixed(number: u64) -> u64 {
+fn mix(number: u64) -> u64 {
     let mut bits = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

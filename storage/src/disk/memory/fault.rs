@@ -43,7 +43,7 @@ pub enum Space {
 
 /// All planned faults that have not happened yet.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct FaultPlan {
     failures: Vec<Failure>,
     power_loss: Option<PowerLoss>,
     pub(super) while_reading: Option<Box<dyn FnOnce() + Send>>,
@@ -66,7 +66,7 @@ pub(super) struct PowerLoss {
     then: Box<dyn FnOnce() + Send>,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Counts the call. Returns an error if a failure is planned for this call.
     pub(super) fn fault(&mut self, kind: Fault, path: &Path) -> io::Result<()> {
         for at in 0..self.failures.len() {
@@ -94,7 +94,7 @@ impl Plan {
     }
 
     /// Cancels all planned faults. The disk calls this function at a crash or a kill, so that no old fault happens after the restart.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.failures.clear();
         self.power_loss = None;
     }
@@ -102,7 +102,7 @@ impl Plan {
 
 impl PowerLoss {
     /// Simulates the power loss, and then calls the test's function `then`. This function can use the disk again.
-    pub(super) fn strike(mut self, mut state: MutexGuard<'_, State>) -> io::Error {
+    pub(super) fn trigger(mut self, mut state: MutexGuard<'_, State>) -> io::Error {
         state.crash(&mut *self.keep);
         drop(state);
         (self.then)();
@@ -167,9 +167,9 @@ impl MemoryDisk {
         self.state().space = space;
     }
 
-    /// Calls `act` once, during the next read. At this time, the read has already copied the bytes from the disk, but has not returned them
-    /// yet.
-    pub fn while_reading(&self, act: impl FnOnce() + Send + 'static) {
-        self.state().plan.while_reading = Some(Box::new(act));
+    /// Calls `action` once, during the next read. At this time, the read has already copied the bytes from the disk, but has not returned
+    /// them yet.
+    pub fn while_reading(&self, action: impl FnOnce() + Send + 'static) {
+        self.state().plan.while_reading = Some(Box::new(action));
     }
 }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
-use fault::Plan;
+use fault::FaultPlan;
 use names::{NameChange, Names};
 use sectors::File;
 
@@ -66,7 +66,7 @@ pub struct MemoryDisk {
 }
 
 /// A function that the disk runs before each recorded call.
-type Hold = Arc<dyn Fn(&Call) + Send + Sync>;
+type CallHook = Arc<dyn Fn(&Call) + Send + Sync>;
 
 #[derive(Default)]
 struct State {
@@ -77,8 +77,8 @@ struct State {
     /// Number of crashes and kills so far. Handles from earlier generations no longer work.
     generation: u64,
     calls: Option<Vec<Call>>,
-    hold: Option<Hold>,
-    plan: Plan,
+    hook: Option<CallHook>,
+    plan: FaultPlan,
     space: Space,
 }
 
@@ -112,12 +112,12 @@ impl State {
         for file in self.files.values_mut() {
             file.crash(keep);
         }
-        self.end_life();
+        self.next_generation();
     }
 
-    fn end_life(&mut self) {
+    fn next_generation(&mut self) {
         self.locks.clear();
-        self.plan.forget();
+        self.plan.clear();
         self.generation += 1;
     }
 }
@@ -144,23 +144,23 @@ impl MemoryDisk {
         MemoryDisk { shared: self.shared.clone(), mounted: Some(generation) }
     }
 
-    /// Calls `hold` with each recorded call before the disk executes it. If `hold` blocks, it delays only this call. Other calls continue.
-    pub fn on_call(&self, hold: impl Fn(&Call) + Send + Sync + 'static) {
-        self.state().hold = Some(Arc::new(hold));
+    /// Calls `hook` with each recorded call before the disk executes it. If `hook` blocks, it delays only this call. Other calls continue.
+    pub fn on_call(&self, hook: impl Fn(&Call) + Send + Sync + 'static) {
+        self.state().hook = Some(Arc::new(hook));
     }
 
     /// Runs the function from [`MemoryDisk::on_call`] for a new call.
-    fn arrive(&self, call: &Call) {
-        let hold = self.state().hold.clone();
-        if let Some(hold) = hold {
-            hold(call);
+    fn run_hook(&self, call: &Call) {
+        let hook = self.state().hook.clone();
+        if let Some(hook) = hook {
+            hook(call);
         }
     }
 
     /// Records a call. Fails if this handle has stopped working after a crash or a kill.
     fn begin(&self, call: Call) -> io::Result<MutexGuard<'_, State>> {
-        self.arrive(&call);
-        let mut state = self.alive()?;
+        self.run_hook(&call);
+        let mut state = self.live_state()?;
         state.note(call);
         Ok(state)
     }
@@ -174,10 +174,10 @@ impl MemoryDisk {
     }
 
     /// Fails if this handle has stopped working. Handles from [`MemoryDisk::mount`] stop working at a crash or a kill.
-    fn alive(&self) -> io::Result<MutexGuard<'_, State>> {
+    fn live_state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state();
         if self.mounted.is_some_and(|generation| generation != state.generation) {
-            return Err(io::Error::other(DEAD));
+            return Err(io::Error::other(STALE_HANDLE));
         }
         Ok(state)
     }
@@ -212,26 +212,26 @@ impl MemoryDisk {
     /// Simulates a killed process on a machine that continues to run. Open handles stop working and locks are released. The files do not
     /// change. Unsynced data is still unsynced, so a later crash may destroy it.
     pub fn kill(&self) {
-        self.state().end_life();
+        self.state().next_generation();
     }
 
-    /// Executes `act`, which changes something on the disk. If a power loss is planned for this call, simulates the power loss after `act`.
-    /// The change is not synced at this time, so the power loss may undo it.
+    /// Executes `action`, which changes something on the disk. If a power loss is planned for this call, simulates the power loss after
+    /// `action`. The change is not synced at this time, so the power loss may undo it.
     fn change<T>(
         &self,
         mut state: MutexGuard<'_, State>,
         (kind, path): (Fault, &Path),
-        act: impl FnOnce(&mut State) -> io::Result<T>,
+        action: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> io::Result<T> {
         match state.plan.power_loss() {
             None => {
                 state.plan.fault(kind, path)?;
-                act(&mut state)
+                action(&mut state)
             }
             Some(loss) => {
-                // Ignore this error. The caller gets the error of the power loss, not the result of `act`.
-                let _ = act(&mut state);
-                Err(loss.strike(state))
+                // Ignore this error. The caller gets the error of the power loss, not the result of `action`.
+                let _ = action(&mut state);
+                Err(loss.trigger(state))
             }
         }
     }
@@ -257,18 +257,18 @@ impl Disk for MemoryDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let state = self.alive()?;
+        let state = self.live_state()?;
         let file = state.names.get(path).ok_or_else(|| error_at(path, io::ErrorKind::NotFound))?;
         Ok(state.handle(self, path, file))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        let state = self.alive()?;
+        let state = self.live_state()?;
         Ok(state.names.get(path).is_some() || state.names.is_dir(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        let state = self.alive()?;
+        let state = self.live_state()?;
         if !state.names.is_dir(dir) {
             return Err(error_at(dir, io::ErrorKind::NotFound));
         }
@@ -300,7 +300,7 @@ impl Disk for MemoryDisk {
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        let state = self.alive()?;
+        let state = self.live_state()?;
         self.change(state, (Fault::Remove, dir), |state| {
             state.names.remove_dir(dir);
             Ok(())
@@ -308,7 +308,7 @@ impl Disk for MemoryDisk {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut state = self.alive()?;
+        let mut state = self.live_state()?;
         if !state.names.is_dir(dir) {
             state.has_space(dir)?;
             state.names.create_dir(dir);
@@ -319,7 +319,7 @@ impl Disk for MemoryDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.begin(Call::SyncDir(dir.into()))?;
         if let Some(loss) = state.plan.power_loss() {
-            return Err(loss.strike(state));
+            return Err(loss.trigger(state));
         }
         state.plan.fault(Fault::SyncDir, dir)?;
         state.names.sync(dir);
@@ -330,7 +330,7 @@ impl Disk for MemoryDisk {
         if !self.exists(path)? {
             self.create(path)?;
         }
-        let mut state = self.alive()?;
+        let mut state = self.live_state()?;
         if !state.locks.insert(path.into()) {
             return Err(error_at(path, io::ErrorKind::WouldBlock));
         }
@@ -363,18 +363,18 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
-    fn alive(&self) -> io::Result<MutexGuard<'_, State>> {
+    fn live_state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
         if state.generation != self.generation {
-            return Err(io::Error::other(format!("{}: {DEAD}", self.path.display())));
+            return Err(io::Error::other(format!("{}: {STALE_HANDLE}", self.path.display())));
         }
         Ok(state)
     }
 
     /// Records a call. Fails if this handle has stopped working after a crash or a kill.
     fn begin(&self, call: Call) -> io::Result<MutexGuard<'_, State>> {
-        self.disk.arrive(&call);
-        let mut state = self.alive()?;
+        self.disk.run_hook(&call);
+        let mut state = self.live_state()?;
         state.note(call);
         Ok(state)
     }
@@ -385,7 +385,7 @@ impl DiskFile for MemoryFile {
         let mut state = self.begin(Call::Write { path: self.path.clone(), offset, bytes: bytes.len() })?;
         if let Some(mut loss) = state.plan.power_loss() {
             state.file(self.file).write_some(offset, bytes, &mut *loss.keep);
-            return Err(loss.strike(state));
+            return Err(loss.trigger(state));
         }
         if let Err(e) = state.plan.fault(Fault::ShortWrite, &self.path) {
             state.file(self.file).write(offset, &bytes[..bytes.len() / 2]);
@@ -404,15 +404,15 @@ impl DiskFile for MemoryFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut state = self.alive()?;
+        let mut state = self.live_state()?;
         let read = state.file(self.file).read(offset, buffer).map_err(|at| {
             let path = self.path.display();
             io::Error::other(format!("{path}: cannot read at byte {at}: a test made it unreadable"))
         })?;
-        let act = state.plan.while_reading.take();
+        let action = state.plan.while_reading.take();
         drop(state);
-        if let Some(act) = act {
-            act();
+        if let Some(action) = action {
+            action();
         }
         Ok(read)
     }
@@ -420,7 +420,7 @@ impl DiskFile for MemoryFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.begin(Call::Sync(self.path.clone()))?;
         if let Some(loss) = state.plan.power_loss() {
-            return Err(loss.strike(state));
+            return Err(loss.trigger(state));
         }
         if let Err(e) = state.plan.fault(Fault::Sync, &self.path) {
             // Behave like Linux. After a failed sync, Linux treats all pages as clean, even if they did not reach the disk.
@@ -447,11 +447,11 @@ impl DiskFile for MemoryFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.alive()?.file(self.file).len())
+        Ok(self.live_state()?.file(self.file).len())
     }
 }
 
-const DEAD: &str = "the machine has lost power, or the process was killed";
+const STALE_HANDLE: &str = "the machine has lost power, or the process was killed";
 
 fn error_at(path: &Path, kind: io::ErrorKind) -> io::Error {
     io::Error::new(kind, format!("{}: {kind}", path.display()))

@@ -109,7 +109,7 @@ impl File {
     }
 
     /// Returns the numbers of all written sectors without unsynced changes. For each sector, also says whether it contains only zeros.
-    pub(super) fn settled(&self) -> impl Iterator<Item = (u64, bool)> {
+    pub(super) fn clean_sectors(&self) -> impl Iterator<Item = (u64, bool)> {
         let clean = |number: &u64| !self.dirty.contains(number) && !self.unknown.contains(number);
         let inside = |number: u64| number * (SECTOR_BYTES as u64) < self.bytes.min(self.durable_bytes);
         let durable = self.durable_sectors.iter().map(|(number, sector)| (*number, sector));
@@ -119,9 +119,9 @@ impl File {
     }
 
     /// Changes the current content and the durable content of a sector.
-    pub(super) fn damage(&mut self, number: u64, act: impl FnOnce(&mut Sector)) {
+    pub(super) fn damage(&mut self, number: u64, action: impl FnOnce(&mut Sector)) {
         if let Some(sector) = self.durable_sectors.get_mut(&number) {
-            act(sector);
+            action(sector);
             self.sectors.insert(number, *sector);
         }
     }

@@ -59,7 +59,7 @@ fn power_lost_in_the_middle_of_a_write_leaves_any_subset_of_its_sectors() {
 }
 
 #[test]
-fn write_that_the_power_cut_short_makes_the_file_only_as_long_as_what_is_kept_of_it() {
+fn torn_write_extends_the_file_only_by_surviving_sectors() {
     let (disk, file) = disk();
     disk.crash_at(1, answers([true, false, true, true]), || ());
     file.write_at(4 * SECTOR, &[2; 2 * SECTOR_BYTES]).unwrap_err();
@@ -67,11 +67,11 @@ fn write_that_the_power_cut_short_makes_the_file_only_as_long_as_what_is_kept_of
 }
 
 #[test]
-fn power_is_lost_at_the_call_that_was_named_and_everything_open_is_dead() {
+fn power_loss_hits_the_planned_call_and_invalidates_handles() {
     let (disk, file) = disk();
     let mounted = disk.mount();
-    let told = Arc::new(AtomicU64::new(0));
-    let (counter, again) = (told.clone(), disk.clone());
+    let callbacks = Arc::new(AtomicU64::new(0));
+    let (counter, again) = (callbacks.clone(), disk.clone());
     disk.crash_at(
         3,
         || true,
@@ -83,9 +83,9 @@ fn power_is_lost_at_the_call_that_was_named_and_everything_open_is_dead() {
     );
     file.write_at(0, &[2]).unwrap();
     mounted.create(&path("b")).unwrap();
-    assert_eq!(told.load(Ordering::Relaxed), 0);
+    assert_eq!(callbacks.load(Ordering::Relaxed), 0);
     mounted.rename(&path("b"), &path("c")).unwrap_err();
-    assert_eq!(told.load(Ordering::Relaxed), 1);
+    assert_eq!(callbacks.load(Ordering::Relaxed), 1);
     file.write_at(0, &[3]).unwrap_err();
     file.len().unwrap_err();
     mounted.exists(&path("a")).unwrap_err();
@@ -126,7 +126,7 @@ fn sync_in_which_power_is_lost_makes_some_of_it_durable() {
 }
 
 #[test]
-fn life_that_ends_before_takes_its_plans_along() {
+fn crash_cancels_planned_faults() {
     for end in [MemoryDisk::crash, MemoryDisk::kill, MemoryDisk::wipe] {
         let (disk, _) = disk();
         disk.crash_at(1, || true, || panic!("another life was hit"));
@@ -139,7 +139,7 @@ fn life_that_ends_before_takes_its_plans_along() {
 }
 
 #[test]
-fn kill_leaves_to_a_later_crash_what_was_not_synced() {
+fn unsynced_data_survives_a_kill_but_not_a_later_crash() {
     let (disk, file) = disk();
     let (mounted, lock) = (disk.mount(), disk.lock(&path("lock")).unwrap());
     file.write_at(0, &[2]).unwrap();
@@ -159,7 +159,7 @@ fn kill_leaves_to_a_later_crash_what_was_not_synced() {
 }
 
 #[test]
-fn full_disk_takes_only_what_has_its_place() {
+fn full_disk_allows_only_overwrites() {
     let (disk, file) = disk();
     disk.set_space(Space::Full);
     let full = |result: io::Result<()>| assert_eq!(result.unwrap_err().kind(), io::ErrorKind::StorageFull);
@@ -185,7 +185,7 @@ fn full_disk_takes_only_what_has_its_place() {
 }
 
 #[test]
-fn sync_that_failed_leaves_pages_that_later_syncs_take_for_clean() {
+fn failed_sync_marks_pages_as_clean() {
     let (disk, file) = disk();
     file.write_at(0, &[2; 2 * SECTOR_BYTES]).unwrap();
     disk.fail(Fault::Sync, 1, io::ErrorKind::Other);
@@ -202,7 +202,7 @@ fn sync_that_failed_leaves_pages_that_later_syncs_take_for_clean() {
 }
 
 #[test]
-fn failure_within_a_directory_lets_others_pass() {
+fn fault_in_one_directory_does_not_affect_others() {
     let (disk, file) = disk();
     disk.create_dir(Path::new("/e")).unwrap();
     disk.fail_within(Path::new("/e"), Fault::Sync, 2, io::ErrorKind::Other);
@@ -228,7 +228,7 @@ fn removed_directory_stays_gone_once_its_parent_is_synced() {
 }
 
 #[test]
-fn flipped_bit_is_one_bit_of_what_was_written_and_stays() {
+fn flip_bit_durably_changes_one_written_bit() {
     let (mut bytes_hit, before) = (BTreeMap::new(), vec![1; 4 * SECTOR_BYTES]);
     for choice in 0..1000 {
         let (disk, _) = disk();
@@ -249,7 +249,7 @@ fn flipped_bit_is_one_bit_of_what_was_written_and_stays() {
 }
 
 #[test]
-fn damage_hits_what_is_chosen_and_nothing_that_waits_to_be_written() {
+fn damage_hits_only_clean_sectors_of_selected_files() {
     let (disk, file) = disk();
     assert_eq!(disk.flip_bit(1, |path| path.ends_with("b")), None);
     file.write_at(0, &[2; 3 * SECTOR_BYTES]).unwrap();
@@ -264,7 +264,7 @@ fn damage_hits_what_is_chosen_and_nothing_that_waits_to_be_written() {
 }
 
 #[test]
-fn damage_is_decided_by_its_number() {
+fn damage_is_deterministic() {
     let run = |choice| {
         let (disk, _) = disk();
         let hits = (disk.flip_bit(choice, |_| true), disk.lose_sector(choice, Lost::Garbage, |_| true));

@@ -82,7 +82,7 @@ pub(crate) struct Footer {
 
 impl Footer {
     /// Whether this footer belongs to the segment with this header.
-    pub(crate) fn ends(&self, header: &SegmentHeader) -> bool {
+    pub(crate) fn belongs_to(&self, header: &SegmentHeader) -> bool {
         let frames = self.at.checked_sub(SEGMENT_HEADER_BYTES as u64);
         let stream = frames.and_then(|bytes| header.stream.checked_add(bytes));
         (self.sealed.log, self.sealed.number) == (header.log, header.number)
@@ -94,18 +94,19 @@ impl Footer {
 pub(crate) fn encode<'a>(
     sealed: SegmentEnd,
     at: u64,
-    trails: impl Iterator<Item = (GroupId, &'a DiskState)>,
+    disk_states: impl Iterator<Item = (GroupId, &'a DiskState)>,
 ) -> BytesMut {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
     let mut groups = 0;
-    for (group, trail) in trails {
+    for (group, disk_state) in disk_states {
         groups += 1;
-        Operation::Checkpoint(trail.checkpoint().clone()).encode(group, &mut out);
-        let run = trail.index().last_run(sealed.number);
-        let (anchors, rows) = run.map_or((&[][..], &[][..]), |run| (run.anchors(), run.rows()));
+        Operation::Checkpoint(disk_state.checkpoint().clone()).encode(group, &mut out);
+        let segment_index = disk_state.index().last_segment(sealed.number);
+        let (anchors, rows) = segment_index
+            .map_or((&[][..], &[][..]), |segment_index| (segment_index.anchors(), segment_index.rows()));
         out.put_u32_le(anchors.len() as u32);
         out.put_u32_le(rows.len() as u32);
-        out.put_u64_le(run.map_or(0, SegmentIndex::end));
+        out.put_u64_le(segment_index.map_or(0, SegmentIndex::end));
         anchors.iter().for_each(|anchor| put_anchor(&mut out, anchor));
         out.put_slice(rows);
     }
@@ -129,21 +130,21 @@ pub(crate) fn encode<'a>(
 }
 
 /// Result of reading the end of a segment's file.
-pub(crate) enum Ending {
+pub(crate) enum FooterState {
     /// A valid footer.
-    Footer(Footer),
+    Valid(Footer),
     /// A footer of a later version, which this build cannot read.
     Later(OpenError),
     /// The file has no valid footer.
-    Open,
+    Missing,
 }
 
-impl Ending {
+impl FooterState {
     /// Returns the footer if it belongs to the segment with this header.
-    pub(crate) fn of(self, header: &SegmentHeader) -> Option<Footer> {
+    pub(crate) fn for_segment(self, header: &SegmentHeader) -> Option<Footer> {
         match self {
-            Ending::Footer(footer) => Some(footer).filter(|footer| footer.ends(header)),
-            Ending::Later(_) | Ending::Open => None,
+            FooterState::Valid(footer) => Some(footer).filter(|footer| footer.belongs_to(header)),
+            FooterState::Later(_) | FooterState::Missing => None,
         }
     }
 }
@@ -152,30 +153,30 @@ impl Ending {
 ///
 /// # Errors
 /// Fails if the file becomes shorter during the read.
-pub(crate) fn read(segment: &Arc<Segment>) -> io::Result<Ending> {
+pub(crate) fn read(segment: &Arc<Segment>) -> io::Result<FooterState> {
     find(segment).or_else(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => Err(error),
         _ => {
             tracing::warn!(%error, "the disk cannot read the end of a segment; reading the whole segment instead");
-            Ok(Ending::Open)
+            Ok(FooterState::Missing)
         }
     })
 }
 
-fn find(segment: &Arc<Segment>) -> io::Result<Ending> {
+fn find(segment: &Arc<Segment>) -> io::Result<FooterState> {
     let length = segment.file.len()?;
     let mut end = [0; END_BYTES];
-    let Some(end_at) = length.checked_sub(END_BYTES as u64) else { return Ok(Ending::Open) };
+    let Some(end_at) = length.checked_sub(END_BYTES as u64) else { return Ok(FooterState::Missing) };
     read_exact_at(&*segment.file, end_at, &mut end)?;
-    let Some(at) = starts_at(&end).filter(|at| *at < end_at) else { return Ok(Ending::Open) };
-    let Ok(bytes) = usize::try_from(end_at - at) else { return Ok(Ending::Open) };
+    let Some(at) = starts_at(&end).filter(|at| *at < end_at) else { return Ok(FooterState::Missing) };
+    let Ok(bytes) = usize::try_from(end_at - at) else { return Ok(FooterState::Missing) };
     let mut footer = vec![0; bytes];
     read_exact_at(&*segment.file, at, &mut footer)?;
     Ok(match decode(footer.into(), segment, at) {
-        Ok(footer) => footer.map_or(Ending::Open, Ending::Footer),
+        Ok(footer) => footer.map_or(FooterState::Missing, FooterState::Valid),
         Err(version) => {
             let what = format!("a footer of format version {version}");
-            Ending::Later(OpenError::Version { path: segment.path.clone(), offset: at, what })
+            FooterState::Later(OpenError::Version { path: segment.path.clone(), offset: at, what })
         }
     })
 }
@@ -237,13 +238,17 @@ fn get_group(
     if anchors.is_empty() {
         return (rows.is_empty() && end == 0).then_some((group, checkpoint, None));
     }
-    let run = SegmentIndex::load(segment.clone(), anchors, rows.to_vec(), end)?;
+    let segment_index = SegmentIndex::load(segment.clone(), anchors, rows.to_vec(), end)?;
     // The last entry in the segment's index must be the last entry of the checkpoint.
-    (run.end() == checkpoint.last?.id.raft_index + 1).then_some((group, checkpoint, Some(run)))
+    (segment_index.end() == checkpoint.last?.id.raft_index + 1).then_some((
+        group,
+        checkpoint,
+        Some(segment_index),
+    ))
 }
 
 fn put_anchor(out: &mut BytesMut, anchor: &Anchor) {
-    out.put_u64_le(anchor.number);
+    out.put_u64_le(anchor.raft_index);
     out.put_u64_le(anchor.term);
     out.put_u64_le(anchor.offset);
     out.put_u64_le(anchor.before);
@@ -253,7 +258,7 @@ fn put_anchor(out: &mut BytesMut, anchor: &Anchor) {
 
 fn get_anchor(bytes: &mut Bytes) -> Option<Anchor> {
     Some(Anchor {
-        number: bytes.try_get_u64_le().ok()?,
+        raft_index: bytes.try_get_u64_le().ok()?,
         term: bytes.try_get_u64_le().ok()?,
         offset: bytes.try_get_u64_le().ok()?,
         before: bytes.try_get_u64_le().ok()?,

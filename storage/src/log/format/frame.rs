@@ -53,21 +53,21 @@ pub(crate) struct Frame {
 
 /// Result of decoding a frame at the beginning of some bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Front {
+pub(crate) enum FrameState {
     /// A complete frame with a correct checksum.
     Frame(Frame),
     /// A complete frame with a correct checksum, but with a version that is too new for this build.
     Later { version: u16, header: FrameHeader },
     /// The frame is incomplete, its checksum is wrong, or there is no frame.
-    Nothing,
+    Invalid,
 }
 
-impl Front {
+impl FrameState {
     /// Returns the frame if this build can read it.
     pub(crate) fn frame(self) -> Option<Frame> {
         match self {
-            Front::Frame(frame) => Some(frame),
-            Front::Later { .. } | Front::Nothing => None,
+            FrameState::Frame(frame) => Some(frame),
+            FrameState::Later { .. } | FrameState::Invalid => None,
         }
     }
 }
@@ -89,9 +89,9 @@ impl Frame {
     }
 
     /// Decodes the frame at the beginning of `bytes`.
-    pub(crate) fn decode(bytes: &Bytes) -> Front {
+    pub(crate) fn decode(bytes: &Bytes) -> FrameState {
         if bytes.len() < FRAME_HEADER_BYTES || !bytes.starts_with(MAGIC) {
-            return Front::Nothing;
+            return FrameState::Invalid;
         }
         let mut fields = &bytes[4..FRAME_HEADER_BYTES];
         let crc = fields.get_u32_le();
@@ -100,10 +100,10 @@ impl Frame {
         let length = fields.get_u32_le() as usize;
         let end = FRAME_HEADER_BYTES.saturating_add(length);
         if end > bytes.len() {
-            return Front::Nothing;
+            return FrameState::Invalid;
         }
         if crc32c::crc32c(&bytes[8..end]) != crc && !planted::is(Bug::TakeTornFrame) {
-            return Front::Nothing;
+            return FrameState::Invalid;
         }
         let header = FrameHeader {
             log: fields.get_u64_le(),
@@ -112,8 +112,8 @@ impl Frame {
             durable: fields.get_u64_le(),
         };
         match version {
-            VERSION => Front::Frame(Frame { header, payload: bytes.slice(FRAME_HEADER_BYTES..end) }),
-            _ => Front::Later { version, header },
+            VERSION => FrameState::Frame(Frame { header, payload: bytes.slice(FRAME_HEADER_BYTES..end) }),
+            _ => FrameState::Later { version, header },
         }
     }
 }

@@ -1,25 +1,26 @@
 //! Index of a group's entries. For each entry, the index has the position on disk and the numbering after the entry. The index needs only a
 //! few bytes for each entry.
 //!
-//! The index contains only entries that are written to disk. The group may have newer entries in memory. A [`SegmentIndex`], also called a
-//! run, describes the entries of one segment. Some entries have an [`Anchor`], which contains all facts about the entry. Among
-//! [`ANCHOR_ENTRIES`] consecutive entries, at least one has an anchor. An entry also has an anchor if the short form below cannot describe
-//! the entry. For all other entries, the index stores only the difference from the previous entry. A lookup finds the last anchor before
-//! the entry and reads forward from this anchor. Each entry is a row of variable-length integers. Each byte of such an integer holds seven
-//! bits of the value. The first byte holds the lowest seven bits. If more bytes follow, the top bit of the byte is set. A row contains:
+//! The index contains only entries that are written to disk. The group may have newer entries in memory. A [`SegmentIndex`] describes the
+//! entries of one segment. Some entries have an [`Anchor`], which contains all facts about the entry. Among [`ANCHOR_ENTRIES`] consecutive
+//! entries, at least one has an anchor. An entry also has an anchor if the short form below cannot describe the entry. For all other
+//! entries, the index stores only the difference from the previous entry. A lookup finds the last anchor before the entry and reads forward
+//! from this anchor. Each entry is a row of variable-length integers. Each byte of such an integer holds seven bits of the value. The first
+//! byte holds the lowest seven bits. If more bytes follow, the top bit of the byte is set. A row contains:
 //!
 //! - For an entry with an anchor: the length of the entry in bytes.
 //! - For any other entry: first the number of bytes between the previous entry and this entry, then the length of this entry. If the entry
 //!   does not change the numbering, a 0 follows. Otherwise two integers follow: 1 plus the increase of the last log index, and the increase
 //!   of log time. (An entry without records can also change the numbering, for example an entry that opens sessions.)
 //!
-//! The footer of a sealed segment ([`super::footer`]) contains the run in the same form. So the log can load the run without conversion
-//! when it opens.
+//! The footer of a sealed segment ([`super::footer`]) contains the segment index in the same form. So the log can load the segment index
+//! without conversion when it opens.
 //!
 //! # Invariants
 //!
-//! 1. The raft indexes of all entries in the index are consecutive. There is no gap within a run, and no gap between two runs.
-//! 2. Within a run, each entry has a greater offset than the previous one, because segments are append-only.
+//! 1. The raft indexes of all entries in the index are consecutive. There is no gap within a segment index, and no gap between two segment
+//!    indexes.
+//! 2. Within a segment index, each entry has a greater offset than the previous one, because segments are append-only.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -34,14 +35,14 @@ use super::segment::Segment;
 /// Among this number of consecutive entries, at least one has an anchor.
 const ANCHOR_ENTRIES: u64 = 128;
 
-/// When a [`Piece`] reaches this size in bytes, the next entry begins a new piece. The log first reads a piece and then verifies it. A
-/// piece of this size fits into the processor's cache, so the log can verify the piece quickly.
-const PIECE_BYTES: usize = 128 << 10;
+/// When an [`Extent`] reaches this size in bytes, the next entry begins a new extent. The log first reads an extent and then verifies it.
+/// An extent of this size fits into the processor's cache, so the log can verify the extent quickly.
+const EXTENT_BYTES: usize = 128 << 10;
 
 /// All facts about one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Anchor {
-    pub(crate) number: u64,
+    pub(crate) raft_index: u64,
     pub(crate) term: u64,
     /// Offset of the entry in the file.
     pub(crate) offset: u64,
@@ -49,7 +50,7 @@ pub(crate) struct Anchor {
     pub(crate) before: u64,
     /// The numbering after the entry.
     pub(crate) after: Option<FenceState>,
-    /// Offset of the entry's row in the run's bytes.
+    /// Offset of the entry's row in the segment index's bytes.
     pub(crate) at: u32,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct EntryPosition {
 
 /// One entry, decoded from its row.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Step {
+pub(crate) struct Row {
     pub(crate) id: EntryId,
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
@@ -72,7 +73,7 @@ pub(crate) struct Step {
 
 /// Entries of the same term that follow each other in a file without gaps.
 #[derive(Clone)]
-pub(crate) struct Piece {
+pub(crate) struct Extent {
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
     pub(crate) bytes: usize,
@@ -93,7 +94,7 @@ pub(crate) struct SegmentIndex {
 /// A group's entries in all segments.
 #[derive(Default)]
 pub(crate) struct Index {
-    runs: VecDeque<SegmentIndex>,
+    segments: VecDeque<SegmentIndex>,
 }
 
 impl SegmentIndex {
@@ -101,34 +102,34 @@ impl SegmentIndex {
         SegmentIndex { segment, anchors: Vec::new(), rows: Vec::new(), end: 0, file_end: 0 }
     }
 
-    /// Loads a run from a footer. Returns `None` if the data is inconsistent. If this version wrote the footer and the checksum is correct,
-    /// the data is always consistent.
+    /// Loads a segment index from a footer. Returns `None` if the data is inconsistent. If this version wrote the footer and the checksum
+    /// is correct, the data is always consistent.
     pub(crate) fn load(
         segment: Arc<Segment>,
         anchors: Vec<Anchor>,
         rows: Vec<u8>,
         end: u64,
     ) -> Option<SegmentIndex> {
-        let mut run = SegmentIndex { segment, anchors, rows, end, file_end: 0 };
-        let first = run.anchors.first()?.number;
-        let ordered = run.anchors.is_sorted_by(|a, b| a.number < b.number && a.at < b.at);
-        if !ordered || run.anchors.last()?.number >= end {
+        let mut segment_index = SegmentIndex { segment, anchors, rows, end, file_end: 0 };
+        let first = segment_index.anchors.first()?.raft_index;
+        let ordered = segment_index.anchors.is_sorted_by(|a, b| a.raft_index < b.raft_index && a.at < b.at);
+        if !ordered || segment_index.anchors.last()?.raft_index >= end {
             return None;
         }
-        let mut steps = run.all();
+        let mut cursor = segment_index.all();
         let mut file_end = 0;
-        for number in first..end {
-            let step = steps.take()?;
-            if step.id.raft_index != number || step.offset < file_end {
+        for raft_index in first..end {
+            let row = cursor.take()?;
+            if row.id.raft_index != raft_index || row.offset < file_end {
                 return None;
             }
-            file_end = step.offset.checked_add(u64::from(step.bytes))?;
+            file_end = row.offset.checked_add(u64::from(row.bytes))?;
         }
-        if steps.at != run.rows.len() || steps.anchor != run.anchors.len() {
+        if cursor.at != segment_index.rows.len() || cursor.anchor != segment_index.anchors.len() {
             return None;
         }
-        run.file_end = file_end;
-        Some(run)
+        segment_index.file_end = file_end;
+        Some(segment_index)
     }
 
     pub(crate) fn anchors(&self) -> &[Anchor] {
@@ -144,70 +145,73 @@ impl SegmentIndex {
         self.end
     }
 
-    /// Whether both runs describe the same entries. Their bytes may differ.
-    pub(crate) fn agrees(&self, other: &SegmentIndex) -> bool {
-        let numbers = self.first()..self.end;
+    /// Whether both segment indexes describe the same entries. Their bytes may differ.
+    pub(crate) fn has_same_entries(&self, other: &SegmentIndex) -> bool {
+        let raft_indexes = self.first()..self.end;
         let (mut ours, mut theirs) = (self.all(), other.all());
-        numbers == (other.first()..other.end) && numbers.into_iter().all(|_| ours.take() == theirs.take())
+        raft_indexes == (other.first()..other.end)
+            && raft_indexes.into_iter().all(|_| ours.take() == theirs.take())
     }
 
-    fn all(&self) -> Steps<'_> {
-        Steps { run: self, anchor: 0, at: 0, last: None }
+    fn all(&self) -> RowCursor<'_> {
+        RowCursor { segment_index: self, anchor: 0, at: 0, last: None }
     }
 
     fn first(&self) -> u64 {
-        self.anchors.first().map_or(self.end, |anchor| anchor.number)
+        self.anchors.first().map_or(self.end, |anchor| anchor.raft_index)
     }
 
-    fn push(&mut self, place: EntryPosition, before: Option<FenceState>, after: Option<FenceState>) {
+    fn push(&mut self, position: EntryPosition, before: Option<FenceState>, after: Option<FenceState>) {
         let change = self.anchors.last().and_then(|anchor| {
-            let near = anchor.term == place.id.term && place.id.raft_index - anchor.number < ANCHOR_ENTRIES;
+            let near = anchor.term == position.id.term
+                && position.id.raft_index - anchor.raft_index < ANCHOR_ENTRIES;
             near.then(|| change(before, after)).flatten()
         });
         match change {
             Some((records, time)) => {
-                put(&mut self.rows, place.offset - self.file_end);
-                put(&mut self.rows, place.bytes.into());
-                put(&mut self.rows, records);
+                put_varint(&mut self.rows, position.offset - self.file_end);
+                put_varint(&mut self.rows, position.bytes.into());
+                put_varint(&mut self.rows, records);
                 if records > 0 {
-                    put(&mut self.rows, time);
+                    put_varint(&mut self.rows, time);
                 }
             }
             None => {
                 self.anchors.push(Anchor {
-                    number: place.id.raft_index,
-                    term: place.id.term,
-                    offset: place.offset,
+                    raft_index: position.id.raft_index,
+                    term: position.id.term,
+                    offset: position.offset,
                     before: before.map_or(0, |before| before.last_index),
                     after,
                     at: u32::try_from(self.rows.len()).expect("a segment's index is far below 4 GiB"),
                 });
-                put(&mut self.rows, place.bytes.into());
+                put_varint(&mut self.rows, position.bytes.into());
             }
         }
-        self.end = place.id.raft_index + 1;
-        self.file_end = place.offset + u64::from(place.bytes);
+        self.end = position.id.raft_index + 1;
+        self.file_end = position.offset + u64::from(position.bytes);
     }
 
     /// Removes all entries from `end` on. At least one entry must remain.
     fn truncate(&mut self, end: u64) {
-        let mut steps = self.steps(end - 1);
-        let last = steps.take().expect("an entry before the end of what is kept");
-        let (at, anchor) = (steps.at, steps.anchor);
+        let mut cursor = self.cursor(end - 1);
+        let last = cursor.take().expect("an entry before the end of what is kept");
+        let (at, anchor) = (cursor.at, cursor.anchor);
         self.rows.truncate(at);
         self.anchors.truncate(anchor);
         self.end = end;
         self.file_end = last.offset + u64::from(last.bytes);
     }
 
-    /// Iterates over the entries, beginning with entry `number`. This entry must be in the run.
-    fn steps(&self, number: u64) -> Steps<'_> {
-        let anchor = self.anchors.partition_point(|anchor| anchor.number <= number) - 1;
-        let mut steps = Steps { run: self, anchor, at: self.anchors[anchor].at as usize, last: None };
-        for _ in self.anchors[anchor].number..number {
-            steps.take();
+    /// Iterates over the entries, beginning with entry `raft_index`. This entry must be in the segment index.
+    fn cursor(&self, raft_index: u64) -> RowCursor<'_> {
+        let anchor = self.anchors.partition_point(|anchor| anchor.raft_index <= raft_index) - 1;
+        let mut cursor =
+            RowCursor { segment_index: self, anchor, at: self.anchors[anchor].at as usize, last: None };
+        for _ in self.anchors[anchor].raft_index..raft_index {
+            cursor.take();
         }
-        steps
+        cursor
     }
 }
 
@@ -227,37 +231,37 @@ fn change(before: Option<FenceState>, after: Option<FenceState>) -> Option<(u64,
     follows.then(|| (after.last_index - before.last_index + 1, after.time - before.time))
 }
 
-/// Iterates over the entries of a run.
-struct Steps<'a> {
-    run: &'a SegmentIndex,
+/// Iterates over the entries of a segment index.
+struct RowCursor<'a> {
+    segment_index: &'a SegmentIndex,
     /// The next anchor.
     anchor: usize,
     /// Offset of the next row.
     at: usize,
-    last: Option<Step>,
+    last: Option<Row>,
 }
 
-impl Steps<'_> {
-    fn take(&mut self) -> Option<Step> {
-        let rows = &self.run.rows;
-        let step = match self.run.anchors.get(self.anchor) {
+impl RowCursor<'_> {
+    fn take(&mut self) -> Option<Row> {
+        let rows = &self.segment_index.rows;
+        let row = match self.segment_index.anchors.get(self.anchor) {
             Some(anchor) if anchor.at as usize == self.at => {
                 self.anchor += 1;
-                Step {
-                    id: EntryId::new(anchor.term, anchor.number),
+                Row {
+                    id: EntryId::new(anchor.term, anchor.raft_index),
                     offset: anchor.offset,
-                    bytes: u32::try_from(get(rows, &mut self.at)?).ok()?,
+                    bytes: u32::try_from(get_varint(rows, &mut self.at)?).ok()?,
                     numbering: anchor.after,
                 }
             }
             _ => {
                 let last = self.last?;
-                let gap = get(rows, &mut self.at)?;
-                let bytes = u32::try_from(get(rows, &mut self.at)?).ok()?;
-                let records = get(rows, &mut self.at)?;
+                let gap = get_varint(rows, &mut self.at)?;
+                let bytes = u32::try_from(get_varint(rows, &mut self.at)?).ok()?;
+                let records = get_varint(rows, &mut self.at)?;
                 let mut numbering = last.numbering;
                 if records > 0 {
-                    let time = get(rows, &mut self.at)?;
+                    let time = get_varint(rows, &mut self.at)?;
                     let before = numbering?;
                     numbering = Some(FenceState {
                         position: before.position.checked_add(1)?,
@@ -267,15 +271,15 @@ impl Steps<'_> {
                     });
                 }
                 let offset = last.offset.checked_add(u64::from(last.bytes))?.checked_add(gap)?;
-                Step { id: EntryId::new(last.id.term, last.id.raft_index + 1), offset, bytes, numbering }
+                Row { id: EntryId::new(last.id.term, last.id.raft_index + 1), offset, bytes, numbering }
             }
         };
-        self.last = Some(step);
-        Some(step)
+        self.last = Some(row);
+        Some(row)
     }
 }
 
-fn put(rows: &mut Vec<u8>, mut value: u64) {
+fn put_varint(rows: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         rows.push(value as u8 | 0x80);
         value >>= 7;
@@ -283,7 +287,7 @@ fn put(rows: &mut Vec<u8>, mut value: u64) {
     rows.push(value as u8);
 }
 
-fn get(rows: &[u8], at: &mut usize) -> Option<u64> {
+fn get_varint(rows: &[u8], at: &mut usize) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let byte = *rows.get(*at)?;
@@ -299,22 +303,22 @@ fn get(rows: &[u8], at: &mut usize) -> Option<u64> {
 impl Index {
     /// Raft index of the first entry.
     pub(crate) fn first(&self) -> Option<u64> {
-        self.runs.front().map(SegmentIndex::first)
+        self.segments.front().map(SegmentIndex::first)
     }
 
     /// The raft index after the last entry.
     pub(crate) fn end(&self) -> Option<u64> {
-        self.runs.back().map(SegmentIndex::end)
+        self.segments.back().map(SegmentIndex::end)
     }
 
     /// Number of the first segment that holds an entry.
     pub(crate) fn first_segment(&self) -> Option<u64> {
-        self.runs.front().map(|run| run.segment.number)
+        self.segments.front().map(|segment_index| segment_index.segment.number)
     }
 
     /// Returns the entries in `segment`. Returns `None` if `segment` is not the last segment with entries of the group.
-    pub(crate) fn last_run(&self, segment: u64) -> Option<&SegmentIndex> {
-        self.runs.back().filter(|run| run.segment.number == segment)
+    pub(crate) fn last_segment(&self, segment: u64) -> Option<&SegmentIndex> {
+        self.segments.back().filter(|segment_index| segment_index.segment.number == segment)
     }
 
     /// Adds an entry, with the numbering before and after it. There may be a gap between the last entry in the index and the new entry. A
@@ -322,98 +326,108 @@ impl Index {
     pub(crate) fn push(
         &mut self,
         segment: &Arc<Segment>,
-        place: EntryPosition,
+        position: EntryPosition,
         before: Option<FenceState>,
         after: Option<FenceState>,
     ) {
-        if self.end() != Some(place.id.raft_index) {
-            self.runs.clear();
+        if self.end() != Some(position.id.raft_index) {
+            self.segments.clear();
         }
-        if self.runs.back().is_none_or(|run| run.segment.number != segment.number) {
-            if let Some(run) = self.runs.back_mut() {
-                run.rows.shrink_to_fit();
-                run.anchors.shrink_to_fit();
+        if self.segments.back().is_none_or(|segment_index| segment_index.segment.number != segment.number) {
+            if let Some(segment_index) = self.segments.back_mut() {
+                segment_index.rows.shrink_to_fit();
+                segment_index.anchors.shrink_to_fit();
             }
-            self.runs.push_back(SegmentIndex::new(segment.clone()));
+            self.segments.push_back(SegmentIndex::new(segment.clone()));
         }
-        let run = self.runs.back_mut().expect("a run was just found or made");
-        run.push(place, before, after);
+        let segment_index = self.segments.back_mut().expect("a run was just found or made");
+        segment_index.push(position, before, after);
     }
 
     /// Adds all entries of a segment. The new entries may replace old ones. So this method first drops all old entries from the first new
     /// raft index on.
-    pub(crate) fn push_run(&mut self, run: SegmentIndex) {
-        self.truncate(run.first());
-        if self.end() != Some(run.first()) {
-            self.runs.clear();
+    pub(crate) fn push_segment(&mut self, segment_index: SegmentIndex) {
+        self.truncate(segment_index.first());
+        if self.end() != Some(segment_index.first()) {
+            self.segments.clear();
         }
-        self.runs.push_back(run);
+        self.segments.push_back(segment_index);
     }
 
     /// Drops the entries from `end` on.
     pub(crate) fn truncate(&mut self, end: u64) {
-        while self.runs.back().is_some_and(|run| run.first() >= end) {
-            self.runs.pop_back();
+        while self.segments.back().is_some_and(|segment_index| segment_index.first() >= end) {
+            self.segments.pop_back();
         }
-        if let Some(run) = self.runs.back_mut().filter(|run| run.end > end) {
-            run.truncate(end);
+        if let Some(segment_index) = self.segments.back_mut().filter(|segment_index| segment_index.end > end)
+        {
+            segment_index.truncate(end);
         }
     }
 
     /// Drops each segment whose entries are all purged. `upto` is the raft index of the last purged entry.
-    pub(crate) fn forget(&mut self, upto: u64) {
-        while self.runs.front().is_some_and(|run| run.end <= upto + 1) {
-            self.runs.pop_front();
+    pub(crate) fn purge(&mut self, upto: u64) {
+        while self.segments.front().is_some_and(|segment_index| segment_index.end <= upto + 1) {
+            self.segments.pop_front();
         }
     }
 
     pub(crate) fn clear(&mut self) {
-        self.runs.clear();
+        self.segments.clear();
     }
 
-    fn run_of(&self, number: u64) -> Option<usize> {
-        let run = self.runs.partition_point(|run| run.first() <= number).checked_sub(1)?;
-        (number < self.runs[run].end).then_some(run)
+    fn segment_of(&self, raft_index: u64) -> Option<usize> {
+        let segment_index = self
+            .segments
+            .partition_point(|segment_index| segment_index.first() <= raft_index)
+            .checked_sub(1)?;
+        (raft_index < self.segments[segment_index].end).then_some(segment_index)
     }
 
-    /// Returns the id of entry `number` and the numbering after it.
-    pub(crate) fn point(&self, number: u64) -> Option<Point> {
-        let step = self.runs[self.run_of(number)?].steps(number).take()?;
-        Some(Point { id: step.id, numbering: step.numbering })
+    /// Returns the id of entry `raft_index` and the numbering after it.
+    pub(crate) fn point(&self, raft_index: u64) -> Option<Point> {
+        let row = self.segments[self.segment_of(raft_index)?].cursor(raft_index).take()?;
+        Some(Point { id: row.id, numbering: row.numbering })
     }
 
     /// Raft index of the entry that contains the record `log_index`.
     pub(crate) fn find(&self, log_index: u64) -> Option<u64> {
         let begins_before = |anchor: &Anchor| anchor.before < log_index;
-        let run = self.runs.partition_point(|run| run.anchors.first().is_some_and(begins_before));
-        let run = &self.runs[run.checked_sub(1)?];
-        let anchor = run.anchors.partition_point(begins_before) - 1;
-        let mut steps = run.steps(run.anchors[anchor].number);
-        while let Some(step) = steps.take() {
-            if step.numbering.is_some_and(|numbering| numbering.last_index >= log_index) {
-                return Some(step.id.raft_index);
+        let segment_index = self
+            .segments
+            .partition_point(|segment_index| segment_index.anchors.first().is_some_and(begins_before));
+        let segment_index = &self.segments[segment_index.checked_sub(1)?];
+        let anchor = segment_index.anchors.partition_point(begins_before) - 1;
+        let mut cursor = segment_index.cursor(segment_index.anchors[anchor].raft_index);
+        while let Some(row) = cursor.take() {
+            if row.numbering.is_some_and(|numbering| numbering.last_index >= log_index) {
+                return Some(row.id.raft_index);
             }
         }
         None
     }
 
-    /// Finds the positions of the entries with the raft indexes `numbers`. Stops at the first entry that is not in the index. Also stops
-    /// when the total size of the entries reaches `bytes_max`. Returns two numbers: the raft index after the last found entry, and the
-    /// total size of the found entries in bytes.
-    pub(crate) fn pieces(
+    /// Finds the positions of the entries with the raft indexes `raft_indexes`. Stops at the first entry that is not in the index. Also
+    /// stops when the total size of the entries reaches `bytes_max`. Returns two numbers: the raft index after the last found entry, and
+    /// the total size of the found entries in bytes.
+    pub(crate) fn extents(
         &self,
-        numbers: Range<u64>,
+        raft_indexes: Range<u64>,
         bytes_max: usize,
-        pieces: &mut Vec<Piece>,
+        extents: &mut Vec<Extent>,
     ) -> (u64, usize) {
-        let (mut next, mut bytes) = (numbers.start, 0);
-        while next < numbers.end && bytes < bytes_max {
-            let Some(run) = self.run_of(next).map(|run| &self.runs[run]) else { break };
-            let mut steps = run.steps(next);
-            while next < numbers.end && bytes < bytes_max {
-                let Some(step) = steps.take() else { break };
-                extend(pieces, run, &step);
-                bytes += step.bytes as usize;
+        let (mut next, mut bytes) = (raft_indexes.start, 0);
+        while next < raft_indexes.end && bytes < bytes_max {
+            let Some(segment_index) =
+                self.segment_of(next).map(|segment_index| &self.segments[segment_index])
+            else {
+                break;
+            };
+            let mut cursor = segment_index.cursor(next);
+            while next < raft_indexes.end && bytes < bytes_max {
+                let Some(row) = cursor.take() else { break };
+                extend(extents, segment_index, &row);
+                bytes += row.bytes as usize;
                 next += 1;
             }
         }
@@ -421,21 +435,21 @@ impl Index {
     }
 }
 
-fn extend(pieces: &mut Vec<Piece>, run: &SegmentIndex, step: &Step) {
-    let bytes = step.bytes as usize;
-    match pieces.last_mut() {
-        Some(piece)
-            if piece.bytes < PIECE_BYTES
-                && piece.first.term == step.id.term
-                && Arc::ptr_eq(&piece.segment, &run.segment)
-                && piece.offset + piece.bytes as u64 == step.offset =>
+fn extend(extents: &mut Vec<Extent>, segment_index: &SegmentIndex, row: &Row) {
+    let bytes = row.bytes as usize;
+    match extents.last_mut() {
+        Some(extent)
+            if extent.bytes < EXTENT_BYTES
+                && extent.first.term == row.id.term
+                && Arc::ptr_eq(&extent.segment, &segment_index.segment)
+                && extent.offset + extent.bytes as u64 == row.offset =>
         {
-            piece.bytes += bytes;
-            piece.entries += 1;
+            extent.bytes += bytes;
+            extent.entries += 1;
         }
         _ => {
-            let segment = run.segment.clone();
-            pieces.push(Piece { segment, offset: step.offset, bytes, first: step.id, entries: 1 });
+            let segment = segment_index.segment.clone();
+            extents.push(Extent { segment, offset: row.offset, bytes, first: row.id, entries: 1 });
         }
     }
 }
@@ -458,33 +472,33 @@ mod tests {
     }
 
     #[derive(Clone, Debug)]
-    enum Act {
+    enum Action {
         /// Adds an entry. The first number is the size of the gap between the previous entry and this entry. The second number is the
         /// length of this entry. The third number selects how this entry changes the numbering.
         Push(u64, u32, u8),
         Term,
         Segment,
         Truncate(u64),
-        Forget(u64),
+        Purge(u64),
         /// Takes the index of the last segment and loads it again, as the log does when it reads a footer.
         Reload,
     }
 
-    fn acts() -> impl Strategy<Value = Vec<Act>> {
-        let act = prop_oneof![
-            60 => (0..3u64, 1..70_000u32, any::<u8>()).prop_map(|(gap, bytes, effect)| Act::Push(gap * 100, bytes, effect)),
-            1 => Just(Act::Term),
-            1 => Just(Act::Segment),
-            1 => (0..200u64).prop_map(Act::Truncate),
-            1 => (0..300u64).prop_map(Act::Forget),
-            1 => Just(Act::Reload),
+    fn actions() -> impl Strategy<Value = Vec<Action>> {
+        let action = prop_oneof![
+            60 => (0..3u64, 1..70_000u32, any::<u8>()).prop_map(|(gap, bytes, effect)| Action::Push(gap * 100, bytes, effect)),
+            1 => Just(Action::Term),
+            1 => Just(Action::Segment),
+            1 => (0..200u64).prop_map(Action::Truncate),
+            1 => (0..300u64).prop_map(Action::Purge),
+            1 => Just(Action::Reload),
         ];
-        prop::collection::vec(act, 1..1200)
+        prop::collection::vec(action, 1..1200)
     }
 
     #[derive(Default)]
     struct Model {
-        entries: Vec<(Step, u64)>,
+        entries: Vec<(Row, u64)>,
         first: u64,
     }
 
@@ -507,32 +521,32 @@ mod tests {
     }
 
     fn check(index: &Index, model: &Model) {
-        let held = &model.entries;
-        assert_eq!(index.end(), held.last().map(|(step, _)| step.id.raft_index + 1));
-        for (step, _) in held {
-            let point = index.point(step.id.raft_index).unwrap();
-            assert_eq!((point.id, point.numbering), (step.id, step.numbering));
+        let expected = &model.entries;
+        assert_eq!(index.end(), expected.last().map(|(row, _)| row.id.raft_index + 1));
+        for (row, _) in expected {
+            let point = index.point(row.id.raft_index).unwrap();
+            assert_eq!((point.id, point.numbering), (row.id, row.numbering));
         }
-        for pair in held.windows(2) {
-            let (before, step) = (pair[0].0.numbering.unwrap(), pair[1].0);
-            for log_index in before.last_index + 1..=step.numbering.unwrap().last_index {
-                assert_eq!(index.find(log_index), Some(step.id.raft_index), "log index {log_index}");
+        for pair in expected.windows(2) {
+            let (before, row) = (pair[0].0.numbering.unwrap(), pair[1].0);
+            for log_index in before.last_index + 1..=row.numbering.unwrap().last_index {
+                assert_eq!(index.find(log_index), Some(row.id.raft_index), "log index {log_index}");
             }
         }
-        let mut pieces = Vec::new();
-        let all = held.first().map_or(0, |(step, _)| step.id.raft_index)..u64::MAX;
-        let (_, bytes) = index.pieces(all, usize::MAX, &mut pieces);
-        assert_eq!(bytes, held.iter().map(|(step, _)| step.bytes as usize).sum::<usize>());
-        let mut left = held.iter();
-        for piece in &pieces {
-            let mut offset = piece.offset;
-            for at in 0..piece.entries as u64 {
-                let (step, segment) = left.next().unwrap();
-                let id = EntryId::new(piece.first.term, piece.first.raft_index + at);
-                assert_eq!((id, offset, piece.segment.number), (step.id, step.offset, *segment));
-                offset += u64::from(step.bytes);
+        let mut extents = Vec::new();
+        let all = expected.first().map_or(0, |(row, _)| row.id.raft_index)..u64::MAX;
+        let (_, bytes) = index.extents(all, usize::MAX, &mut extents);
+        assert_eq!(bytes, expected.iter().map(|(row, _)| row.bytes as usize).sum::<usize>());
+        let mut left = expected.iter();
+        for extent in &extents {
+            let mut offset = extent.offset;
+            for at in 0..extent.entries as u64 {
+                let (row, segment) = left.next().unwrap();
+                let id = EntryId::new(extent.first.term, extent.first.raft_index + at);
+                assert_eq!((id, offset, extent.segment.number), (row.id, row.offset, *segment));
+                offset += u64::from(row.bytes);
             }
-            assert_eq!(offset, piece.offset + piece.bytes as u64);
+            assert_eq!(offset, extent.offset + extent.bytes as u64);
         }
         assert!(left.next().is_none());
     }
@@ -541,48 +555,48 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn index_finds_what_a_plain_list_does(acts in acts()) {
+        fn index_matches_a_plain_list(actions in actions()) {
             let (mut index, mut model) = (Index::default(), Model { first: 7, ..Model::default() });
             let (mut here, mut offset, mut term) = (segment(1), 512, 1);
-            for act in acts {
-                match act {
-                    Act::Push(gap, bytes, effect) => {
+            for action in actions {
+                match action {
+                    Action::Push(gap, bytes, effect) => {
                         offset += gap;
-                        let last = model.entries.last().map(|(step, _)| *step);
-                        let before = last.map_or(FenceState::default(), |step| step.numbering.unwrap());
-                        let id = EntryId::new(term, last.map_or(model.first, |step| step.id.raft_index + 1));
+                        let last = model.entries.last().map(|(row, _)| *row);
+                        let before = last.map_or(FenceState::default(), |row| row.numbering.unwrap());
+                        let id = EntryId::new(term, last.map_or(model.first, |row| row.id.raft_index + 1));
                         let numbering = Some(after(before, effect));
                         index.push(&here, EntryPosition { id, offset, bytes }, Some(before), numbering);
-                        model.entries.push((Step { id, offset, bytes, numbering }, here.number));
+                        model.entries.push((Row { id, offset, bytes, numbering }, here.number));
                         offset += u64::from(bytes);
                     }
-                    Act::Term => term += 1,
-                    Act::Segment => (here, offset) = (segment(here.number + 1), 512),
-                    Act::Truncate(entries) => {
+                    Action::Term => term += 1,
+                    Action::Segment => (here, offset) = (segment(here.number + 1), 512),
+                    Action::Truncate(entries) => {
                         let Some((last, _)) = model.entries.last() else { continue };
                         let end = (last.id.raft_index + 1).saturating_sub(entries);
                         index.truncate(end);
-                        model.entries.retain(|(step, _)| step.id.raft_index < end);
+                        model.entries.retain(|(row, _)| row.id.raft_index < end);
                         model.first = end.max(7);
                         check(&index, &model);
                     }
-                    Act::Forget(entries) => {
+                    Action::Purge(entries) => {
                         let Some((first, _)) = model.entries.first() else { continue };
                         let upto = first.id.raft_index + entries;
-                        index.forget(upto);
+                        index.purge(upto);
                         // The index drops only whole segments.
                         let needed = |number| {
-                            model.entries.iter().any(|(step, at)| *at == number && step.id.raft_index > upto)
+                            model.entries.iter().any(|(row, at)| *at == number && row.id.raft_index > upto)
                         };
                         let kept: Vec<_> = model.entries.iter().filter(|(_, at)| needed(*at)).copied().collect();
                         model.first = model.entries.last().unwrap().0.id.raft_index + 1;
                         model.entries = kept;
                     }
-                    Act::Reload => {
-                        let Some(run) = index.last_run(here.number) else { continue };
-                        let (anchors, rows) = (run.anchors().to_vec(), run.rows().to_vec());
-                        let run = SegmentIndex::load(here.clone(), anchors, rows, run.end()).unwrap();
-                        index.push_run(run);
+                    Action::Reload => {
+                        let Some(segment_index) = index.last_segment(here.number) else { continue };
+                        let (anchors, rows) = (segment_index.anchors().to_vec(), segment_index.rows().to_vec());
+                        let segment_index = SegmentIndex::load(here.clone(), anchors, rows, segment_index.end()).unwrap();
+                        index.push_segment(segment_index);
                     }
                 }
             }
@@ -590,12 +604,12 @@ mod tests {
         }
 
         #[test]
-        fn rows_that_make_no_sense_are_refused_and_never_believed(
+        fn inconsistent_rows_are_refused(
             rows in prop::collection::vec(any::<u8>(), 0..400), end in 1..200u64, at in 0..50u32,
         ) {
-            let anchor = |number, at| Anchor { number, term: 1, offset: 512, before: 0, after: None, at };
-            if let Some(run) = SegmentIndex::load(segment(1), vec![anchor(0, 0), anchor(3, at)], rows, end) {
-                prop_assert_eq!(run.steps(end - 1).take().unwrap().id.raft_index, end - 1);
+            let anchor = |raft_index, at| Anchor { raft_index, term: 1, offset: 512, before: 0, after: None, at };
+            if let Some(segment_index) = SegmentIndex::load(segment(1), vec![anchor(0, 0), anchor(3, at)], rows, end) {
+                prop_assert_eq!(segment_index.cursor(end - 1).take().unwrap().id.raft_index, end - 1);
             }
         }
     }

@@ -152,7 +152,7 @@ impl Operation {
         }
         let mut bytes = payload.split_to(length);
         if kind != 1 {
-            let operation = Operation::small(kind, &mut bytes);
+            let operation = Operation::decode_non_append(kind, &mut bytes);
             return Ok(operation.filter(|_| bytes.is_empty()).map(|operation| (group, operation)));
         }
         let mut entries = Vec::new();
@@ -163,7 +163,7 @@ impl Operation {
     }
 
     /// Decodes the content of an operation that is not an append.
-    fn small(kind: u8, bytes: &mut Bytes) -> Option<Operation> {
+    fn decode_non_append(kind: u8, bytes: &mut Bytes) -> Option<Operation> {
         Some(match kind {
             2 => Operation::TruncateAfter(get_option(bytes, get_point)?),
             3 => Operation::PurgeUpTo(get_point(bytes)?),
@@ -227,9 +227,9 @@ pub(crate) fn get_option<T>(
 
 fn get_id(bytes: &mut Bytes) -> Option<EntryId> {
     let term = bytes.try_get_u64_le().ok()?;
-    let number = bytes.try_get_u64_le().ok()?;
+    let raft_index = bytes.try_get_u64_le().ok()?;
     // Refuse the highest possible raft index, so that callers can add 1 to a raft index without an overflow.
-    (number < u64::MAX).then_some(EntryId { term, raft_index: number })
+    (raft_index < u64::MAX).then_some(EntryId { term, raft_index })
 }
 
 fn get_point(bytes: &mut Bytes) -> Option<Point> {
@@ -273,7 +273,7 @@ fn get_vote(bytes: &mut Bytes) -> Option<Vote> {
 /// # Errors
 /// Fails if the numbering is unknown and the entry has records. Also fails if the entry has a wrong log index. The error is a sentence that
 /// gives the reason.
-pub(crate) fn number(
+pub(crate) fn advance_numbering(
     before: Option<FenceState>,
     header: &Header,
 ) -> Result<(Option<FenceState>, Option<u64>), String> {

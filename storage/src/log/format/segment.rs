@@ -121,7 +121,7 @@ pub(crate) fn verdict(segment: &Segment) -> io::Result<HeaderVerdict> {
 
 /// Result of reading a whole segment.
 pub(crate) struct Content {
-    /// All bytes of the file. A byte has the value [`UNREAD`] if the disk could not read it.
+    /// All bytes of the file. A byte has the value [`UNREADABLE_BYTE`] if the disk could not read it.
     pub(crate) bytes: Bytes,
     /// The first read error.
     pub(crate) error: Option<io::Error>,
@@ -129,7 +129,7 @@ pub(crate) struct Content {
 
 /// Stands for a byte that the disk could not read. This value is not 0, because a sector of zeros would look like a sector that was never
 /// written.
-const UNREAD: u8 = 0xff;
+const UNREADABLE_BYTE: u8 = 0xff;
 
 /// Reads all bytes of a segment. During the read, a writer may add the footer and shorten the file.
 ///
@@ -168,7 +168,7 @@ pub(crate) fn content(segment: &Segment) -> io::Result<Content> {
 fn read_by_sectors(segment: &Segment, at: u64, part: &mut [u8]) {
     for (offset, sector) in (at..).step_by(SECTOR_BYTES).zip(part.chunks_mut(SECTOR_BYTES)) {
         if !segment.file.read_at(offset, sector).is_ok_and(|read| read == sector.len()) {
-            sector.fill(UNREAD);
+            sector.fill(UNREADABLE_BYTE);
         }
     }
 }

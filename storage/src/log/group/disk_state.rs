@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lovebird_core::format::fence::FenceState;
 
 use crate::log::format::index::{EntryPosition, Index, SegmentIndex};
-use crate::log::format::operation::{Checkpoint, Operation, Point, number};
+use crate::log::format::operation::{Checkpoint, Operation, Point, advance_numbering};
 use crate::log::format::segment::Segment;
 
 /// The disk state of a group. The module's documentation explains it.
@@ -60,13 +60,13 @@ impl DiskState {
                         Some(last) => last.numbering,
                         None => Some(FenceState::default()),
                     };
-                    let (after, first) = number(before, &entry.header)?;
+                    let (after, first) = advance_numbering(before, &entry.header)?;
                     if entry.header.first_index != first.unwrap_or(0) {
                         return Err(format!("entry {} has records that count, but no log index", entry.id()));
                     }
                     let bytes = entry.encoded_bytes();
-                    let place = EntryPosition { id: entry.id(), offset, bytes: bytes as u32 };
-                    self.index.push(segment, place, before, after);
+                    let position = EntryPosition { id: entry.id(), offset, bytes: bytes as u32 };
+                    self.index.push(segment, position, before, after);
                     self.checkpoint.last = Some(Point { id: entry.id(), numbering: after });
                     offset += bytes as u64;
                 }
@@ -74,7 +74,7 @@ impl DiskState {
             Operation::TruncateAfter(last) => {
                 self.checkpoint.last = last.or(self.checkpoint.purged);
                 self.index.truncate(last.map_or(0, |point| point.id.raft_index + 1));
-                self.forget_purged();
+                self.drop_purged();
                 if self.checkpoint.last.is_none() {
                     self.floor = None;
                 }
@@ -84,7 +84,7 @@ impl DiskState {
                 if self.checkpoint.last.is_none_or(|last| last.id.raft_index <= point.id.raft_index) {
                     self.checkpoint.last = Some(*point);
                 }
-                self.forget_purged();
+                self.drop_purged();
             }
             Operation::Vote(vote) => self.checkpoint.vote = Some(*vote),
             Operation::Committed(committed) => self.checkpoint.committed = *committed,
@@ -99,18 +99,18 @@ impl DiskState {
 
     /// Applies a whole segment at once. The footer of the segment provides the group's state at the segment's end, and the positions of its
     /// entries.
-    pub(crate) fn follow(&mut self, checkpoint: Checkpoint, run: Option<SegmentIndex>) {
-        match run {
-            Some(run) => self.index.push_run(run),
+    pub(crate) fn apply_footer(&mut self, checkpoint: Checkpoint, segment_index: Option<SegmentIndex>) {
+        match segment_index {
+            Some(segment_index) => self.index.push_segment(segment_index),
             None => self.index.truncate(checkpoint.last.map_or(0, |last| last.id.raft_index + 1)),
         }
         self.checkpoint = checkpoint;
-        self.forget_purged();
+        self.drop_purged();
     }
 
-    fn forget_purged(&mut self) {
+    fn drop_purged(&mut self) {
         if let Some(purged) = self.checkpoint.purged {
-            self.index.forget(purged.id.raft_index);
+            self.index.purge(purged.id.raft_index);
         }
     }
 
@@ -123,13 +123,13 @@ impl DiskState {
     /// Returns the raft indexes of the missing entries. The log should contain these entries, but no segment has them.
     pub(crate) fn missing(&self) -> Option<Range<u64>> {
         let last = self.checkpoint.last?;
-        let held = self.index.first().unwrap_or(last.id.raft_index + 1);
-        let due = match (self.checkpoint.purged, self.floor) {
+        let first_stored = self.index.first().unwrap_or(last.id.raft_index + 1);
+        let first_expected = match (self.checkpoint.purged, self.floor) {
             (Some(purged), _) => purged.id.raft_index + 1,
             (None, Some(_)) => 0,
             // A log that was never purged may begin at any raft index. So no entry is missing before the first entry.
-            (None, None) => held,
+            (None, None) => first_stored,
         };
-        (held > due).then_some(due..held)
+        (first_stored > first_expected).then_some(first_expected..first_stored)
     }
 }

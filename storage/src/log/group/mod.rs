@@ -30,19 +30,19 @@ use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::log_store::{LogState, Vote};
 
 use self::disk_state::DiskState;
-use crate::log::format::operation::{Operation, Point, number};
+use crate::log::format::operation::{Operation, Point, advance_numbering};
 use crate::sync::{lock, read};
 
 /// A group, with its state in memory and its disk state.
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) state: Mutex<GroupState>,
-    pub(crate) trail: Arc<RwLock<DiskState>>,
+    pub(crate) disk_state: Arc<RwLock<DiskState>>,
     pub(crate) bounds: Arc<Bounds>,
 }
 
 /// Copies of some values in [`GroupState`]. With these copies, a reader can read entries from disk without the state's lock. The values
-/// change only under the state's lock. To look up entries, a reader must first lock the disk state and then call [`Bounds::in_trail`]. This
+/// change only under the state's lock. To look up entries, a reader must first lock the disk state and then call [`Bounds::on_disk`]. This
 /// call returns a range of raft indexes. The disk state has the positions of all entries in this range, because an entry leaves the tail
 /// only after the disk state has its position.
 #[derive(Default)]
@@ -50,18 +50,18 @@ pub(crate) struct Bounds {
     first: AtomicU64,
     tail_first: AtomicU64,
     /// Number of truncations so far.
-    cuts: AtomicU64,
+    truncations: AtomicU64,
 }
 
 impl Bounds {
     /// Raft indexes of the entries that a reader finds through the disk state.
-    pub(crate) fn in_trail(&self) -> Range<u64> {
+    pub(crate) fn on_disk(&self) -> Range<u64> {
         self.first.load(Ordering::Acquire)..self.tail_first.load(Ordering::Acquire)
     }
 
     /// Number of truncations so far. If this number is the same before and after a read, there was no truncation during the read.
-    pub(crate) fn cuts(&self) -> u64 {
-        self.cuts.load(Ordering::Acquire)
+    pub(crate) fn truncations(&self) -> u64 {
+        self.truncations.load(Ordering::Acquire)
     }
 }
 
@@ -88,7 +88,7 @@ impl CachedEntry {
 
 /// The state of a group in memory.
 pub(crate) struct GroupState {
-    trail: Arc<RwLock<DiskState>>,
+    disk_state: Arc<RwLock<DiskState>>,
     bounds: Arc<Bounds>,
     purged: Option<Point>,
     /// The last entry. If the log has no entries, `last` is the purge point.
@@ -99,7 +99,7 @@ pub(crate) struct GroupState {
     tail_bytes: usize,
     tail_bytes_max: usize,
     /// The disk state has all entries before this raft index.
-    placed: u64,
+    written_end: u64,
     /// Number of the next append.
     append: u64,
     installed: Option<(EntryId, FenceState)>,
@@ -109,18 +109,18 @@ pub(crate) struct GroupState {
 
 impl Group {
     /// Creates a group from its state on disk.
-    pub(crate) fn new(id: GroupId, trail: DiskState, tail_bytes_max: usize) -> Group {
-        let checkpoint = trail.checkpoint();
+    pub(crate) fn new(id: GroupId, disk_state: DiskState, tail_bytes_max: usize) -> Group {
+        let checkpoint = disk_state.checkpoint();
         let end = checkpoint.last.map_or(0, |last| last.id.raft_index + 1);
         let first = match checkpoint.purged {
             Some(purged) => purged.id.raft_index + 1,
-            None => trail.index().first().unwrap_or(end),
+            None => disk_state.index().first().unwrap_or(end),
         };
         let (purged, last) = (checkpoint.purged, checkpoint.last);
         let (vote, committed) = (checkpoint.vote, checkpoint.committed);
-        let (trail, bounds) = (Arc::new(RwLock::new(trail)), Arc::<Bounds>::default());
+        let (disk_state, bounds) = (Arc::new(RwLock::new(disk_state)), Arc::<Bounds>::default());
         let state = GroupState {
-            trail: trail.clone(),
+            disk_state: disk_state.clone(),
             bounds: bounds.clone(),
             purged,
             last,
@@ -128,21 +128,21 @@ impl Group {
             tail: VecDeque::new(),
             tail_bytes: 0,
             tail_bytes_max,
-            placed: end,
+            written_end: end,
             append: 0,
             installed: None,
             vote,
             committed,
         };
         state.publish();
-        Group { id, state: Mutex::new(state), trail, bounds }
+        Group { id, state: Mutex::new(state), disk_state, bounds }
     }
 
     /// The writer calls this method after it has added the entries of an append to the disk state. After this call, these entries may leave
     /// the tail.
-    pub(crate) fn placed(&self, append: u64, operation: &Operation) {
+    pub(crate) fn mark_written(&self, append: u64, operation: &Operation) {
         if let Operation::Append(entries) = operation {
-            lock(&self.state).place(append, entries.len());
+            lock(&self.state).mark_written(append, entries.len());
         }
     }
 
@@ -151,7 +151,7 @@ impl Group {
         // After a panic, the state may be inconsistent. This is harmless, because no code reads the state after this call.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         (state.tail, state.tail_bytes) = (VecDeque::new(), 0);
-        *self.trail.write().unwrap_or_else(PoisonError::into_inner) = DiskState::default();
+        *self.disk_state.write().unwrap_or_else(PoisonError::into_inner) = DiskState::default();
         state.publish();
     }
 }
@@ -195,26 +195,26 @@ impl GroupState {
         self.bounds.tail_first.store(self.tail_first(), Ordering::Release);
     }
 
-    /// Returns the id of entry `number` and the numbering after it. The entry must be in the log or be the purge point. Otherwise returns
-    /// `None`.
-    pub(crate) fn point(&self, number: u64) -> Option<Point> {
-        if let Some(purged) = self.purged.filter(|purged| purged.id.raft_index == number) {
+    /// Returns the id of entry `raft_index` and the numbering after it. The entry must be in the log or be the purge point. Otherwise
+    /// returns `None`.
+    pub(crate) fn point(&self, raft_index: u64) -> Option<Point> {
+        if let Some(purged) = self.purged.filter(|purged| purged.id.raft_index == raft_index) {
             return Some(purged);
         }
-        if number < self.first || number >= self.end() {
+        if raft_index < self.first || raft_index >= self.end() {
             return None;
         }
-        match number.checked_sub(self.tail_first()) {
+        match raft_index.checked_sub(self.tail_first()) {
             Some(at) => {
-                let held = &self.tail[at as usize];
-                Some(Point { id: held.entry().id(), numbering: held.numbering })
+                let stored = &self.tail[at as usize];
+                Some(Point { id: stored.entry().id(), numbering: stored.numbering })
             }
-            None => read(&self.trail).index().point(number),
+            None => read(&self.disk_state).index().point(raft_index),
         }
     }
 
     /// Checks new entries and writes their log indexes into their headers.
-    pub(crate) fn stamp(&self, entries: &mut [Entry]) -> io::Result<()> {
+    pub(crate) fn assign_log_indexes(&self, entries: &mut [Entry]) -> io::Result<()> {
         let mut next = self.last.map(|last| last.id.raft_index + 1);
         let mut numbering = self.end_numbering();
         for entry in entries {
@@ -226,23 +226,23 @@ impl GroupState {
                 )));
             }
             next = Some(entry.header.raft_index + 1);
-            let (after, first) = number(numbering, &entry.header).map_err(invalid)?;
+            let (after, first) = advance_numbering(numbering, &entry.header).map_err(invalid)?;
             numbering = after;
             entry.header.first_index = first.unwrap_or(0);
         }
         Ok(())
     }
 
-    /// Appends entries that [`GroupState::stamp`] has checked.
+    /// Appends entries that [`GroupState::assign_log_indexes`] has checked.
     fn append(&mut self, operation: &Arc<Operation>, entries: &[Entry]) {
         self.tail.reserve(entries.len());
         for (at, entry) in entries.iter().enumerate() {
             if self.last.is_none() {
-                (self.first, self.placed) = (entry.header.raft_index, entry.header.raft_index);
+                (self.first, self.written_end) = (entry.header.raft_index, entry.header.raft_index);
             }
             let (first, end) = (self.first, self.end());
             assert_eq!(entry.header.raft_index, end, "entries {first}..{end} are held: {entry} leaves a gap");
-            let (numbering, _) = number(self.end_numbering(), &entry.header)
+            let (numbering, _) = advance_numbering(self.end_numbering(), &entry.header)
                 .expect("entries are stamped before they are appended");
             self.last = Some(Point { id: entry.id(), numbering });
             self.tail_bytes += entry.encoded_bytes();
@@ -260,29 +260,29 @@ impl GroupState {
 
     /// Notes that the disk state now has the entries of this append. A truncation may have removed some of these entries from the log in
     /// the meantime.
-    fn place(&mut self, append: u64, entries: usize) {
-        let from = self.placed.saturating_sub(self.tail_first()) as usize;
-        let held = self.tail.range(from.min(self.tail.len())..).take(entries);
-        self.placed += held.take_while(|held| held.append == append).count() as u64;
+    fn mark_written(&mut self, append: u64, entries: usize) {
+        let from = self.written_end.saturating_sub(self.tail_first()) as usize;
+        let stored = self.tail.range(from.min(self.tail.len())..).take(entries);
+        self.written_end += stored.take_while(|stored| stored.append == append).count() as u64;
         self.shrink_tail();
         self.publish();
     }
 
     /// Drops the oldest entries of the tail until the tail is within its size limit. Never drops an entry that is not written yet.
     fn shrink_tail(&mut self) {
-        while self.tail_bytes > self.tail_bytes_max && self.tail_first() < self.placed {
+        while self.tail_bytes > self.tail_bytes_max && self.tail_first() < self.written_end {
             self.drop_first_of_tail();
         }
     }
 
     fn drop_first_of_tail(&mut self) {
-        if let Some(held) = self.tail.pop_front() {
-            self.tail_bytes -= held.entry().encoded_bytes();
+        if let Some(stored) = self.tail.pop_front() {
+            self.tail_bytes -= stored.entry().encoded_bytes();
         }
     }
 
     /// Returns the operation for a truncation, or `None` if there are no entries to remove.
-    pub(crate) fn truncation(&self, last: Option<EntryId>) -> io::Result<Option<Operation>> {
+    pub(crate) fn truncate_operation(&self, last: Option<EntryId>) -> io::Result<Option<Operation>> {
         let Some(last) = last else {
             return Ok((!self.is_empty()).then_some(Operation::TruncateAfter(None)));
         };
@@ -296,13 +296,16 @@ impl GroupState {
         }
         match self.point(last.raft_index) {
             Some(point) if point.id == last => {
-                let behind = last.raft_index + 1 < self.end();
-                lovebird_core::sometimes!(behind, "a follower truncates what contradicts its leader");
-                Ok(behind.then_some(Operation::TruncateAfter(Some(point))))
+                let has_later_entries = last.raft_index + 1 < self.end();
+                lovebird_core::sometimes!(
+                    has_later_entries,
+                    "a follower truncates what contradicts its leader"
+                );
+                Ok(has_later_entries.then_some(Operation::TruncateAfter(Some(point))))
             }
-            held => Err(invalid(format!(
+            stored => Err(invalid(format!(
                 "cannot cut the log after entry {last}: the log holds {} there",
-                held.map_or("nothing".to_owned(), |point| point.id.to_string())
+                stored.map_or("nothing".to_owned(), |point| point.id.to_string())
             ))),
         }
     }
@@ -310,30 +313,30 @@ impl GroupState {
     fn truncate_after(&mut self, last: Option<Point>) {
         let end = last.map_or(self.first, |point| point.id.raft_index + 1);
         let dropped = end + u64::from(planted::is(Bug::KeepCutEntry));
-        while self.tail.back().is_some_and(|held| held.entry().header.raft_index >= dropped) {
-            if let Some(held) = self.tail.pop_back() {
-                self.tail_bytes -= held.entry().encoded_bytes();
+        while self.tail.back().is_some_and(|stored| stored.entry().header.raft_index >= dropped) {
+            if let Some(stored) = self.tail.pop_back() {
+                self.tail_bytes -= stored.entry().encoded_bytes();
             }
         }
         self.last = last.or(self.purged);
-        self.placed = self.placed.min(end);
-        self.bounds.cuts.fetch_add(1, Ordering::AcqRel);
+        self.written_end = self.written_end.min(end);
+        self.bounds.truncations.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Returns the operation for a purge, or `None` if there is nothing to purge.
-    pub(crate) fn purging(&self, upto: EntryId) -> io::Result<Option<Operation>> {
+    pub(crate) fn purge_operation(&self, upto: EntryId) -> io::Result<Option<Operation>> {
         if self.purged.is_some_and(|purged| upto.raft_index <= purged.id.raft_index) {
             return Ok(None);
         }
         let installed = self.installed.filter(|(id, _)| *id == upto).map(|(_, numbering)| numbering);
         let numbering = match self.point(upto.raft_index) {
-            Some(held) if held.id.term != upto.term => {
+            Some(stored) if stored.id.term != upto.term => {
                 return Err(invalid(format!(
                     "cannot purge the log up to entry {upto}: the log holds {} there",
-                    held.id
+                    stored.id
                 )));
             }
-            Some(held) => held.numbering.or(installed),
+            Some(stored) => stored.numbering.or(installed),
             None if self.is_empty() || upto.raft_index >= self.end() => {
                 lovebird_core::sometimes!("the log is purged beyond its end, to go on from a snapshot");
                 installed
@@ -351,12 +354,12 @@ impl GroupState {
 
     fn purge(&mut self, upto: Point) {
         let first = upto.id.raft_index + 1;
-        while self.tail.front().is_some_and(|held| held.entry().header.raft_index < first) {
+        while self.tail.front().is_some_and(|stored| stored.entry().header.raft_index < first) {
             self.drop_first_of_tail();
         }
         self.purged = Some(upto);
         self.first = first;
-        self.placed = self.placed.max(first);
+        self.written_end = self.written_end.max(first);
         if self.last.is_none_or(|last| last.id.raft_index <= upto.id.raft_index) {
             self.last = Some(upto);
         }
@@ -386,7 +389,7 @@ impl GroupState {
         }
     }
 
-    /// Applies an operation to the state in memory. Before an append, call [`GroupState::stamp`] for the new entries.
+    /// Applies an operation to the state in memory. Before an append, call [`GroupState::assign_log_indexes`] for the new entries.
     pub(crate) fn apply(&mut self, operation: &Arc<Operation>) {
         match &**operation {
             Operation::Append(entries) => self.append(operation, entries),
@@ -401,20 +404,20 @@ impl GroupState {
         self.publish();
     }
 
-    /// Reads entries from the tail, beginning with `numbers.start`. Does not copy their content. Stops when the total size of the entries
-    /// reaches `bytes_max`. Returns `None` if the first entry is not in the tail.
+    /// Reads entries from the tail, beginning with `raft_indexes.start`. Does not copy their content. Stops when the total size of the
+    /// entries reaches `bytes_max`. Returns `None` if the first entry is not in the tail.
     pub(crate) fn read_tail(
         &self,
-        numbers: Range<u64>,
+        raft_indexes: Range<u64>,
         bytes_max: usize,
         out: &mut Vec<Entry>,
     ) -> Option<()> {
-        let from = numbers.start.checked_sub(self.tail_first())? as usize;
-        let to = numbers.end.min(self.end()).saturating_sub(self.tail_first()) as usize;
+        let from = raft_indexes.start.checked_sub(self.tail_first())? as usize;
+        let to = raft_indexes.end.min(self.end()).saturating_sub(self.tail_first()) as usize;
         let mut bytes = 0;
-        for held in self.tail.range(from.min(to)..to) {
-            out.push(held.entry().clone());
-            bytes += held.entry().encoded_bytes();
+        for stored in self.tail.range(from.min(to)..to) {
+            out.push(stored.entry().clone());
+            bytes += stored.entry().encoded_bytes();
             if bytes >= bytes_max {
                 break;
             }
@@ -427,8 +430,8 @@ impl GroupState {
         self.first
     }
 
-    pub(crate) fn numbering_at(&self, number: u64) -> Option<FenceState> {
-        self.point(number)?.numbering
+    pub(crate) fn numbering_at(&self, raft_index: u64) -> Option<FenceState> {
+        self.point(raft_index)?.numbering
     }
 
     /// Raft index of the entry that contains the record `log_index`.
@@ -436,15 +439,15 @@ impl GroupState {
         if log_index <= self.floor()?.last_index || log_index > self.end_numbering()?.last_index {
             return None;
         }
-        let last_index = |held: &CachedEntry| held.numbering.map_or(0, |numbering| numbering.last_index);
+        let last_index = |stored: &CachedEntry| stored.numbering.map_or(0, |numbering| numbering.last_index);
         let before_tail = match self.tail_first().checked_sub(1) {
-            Some(number) => self.numbering_at(number).map_or(0, |numbering| numbering.last_index),
+            Some(raft_index) => self.numbering_at(raft_index).map_or(0, |numbering| numbering.last_index),
             None => 0,
         };
         if log_index <= before_tail {
-            return read(&self.trail).index().find(log_index);
+            return read(&self.disk_state).index().find(log_index);
         }
-        let at = self.tail.partition_point(|held| last_index(held) < log_index);
+        let at = self.tail.partition_point(|stored| last_index(stored) < log_index);
         (at < self.tail.len()).then(|| self.tail_first() + at as u64)
     }
 }

@@ -108,12 +108,12 @@ impl FrameView {
     }
 
     /// If a node would refuse to open a log with this frame, returns the reason. If a node would accept the frame, returns `None`.
-    pub(super) fn unread(&self, path: &Path) -> Option<OpenError> {
+    pub(super) fn decode_error(&self, path: &Path) -> Option<OpenError> {
         let mut rest = self.payload.clone();
         while !rest.is_empty() {
             let at = self.end() - rest.len() as u64;
             if let Err(why) = Operation::decode(&mut rest) {
-                return Some(replay::unread(path, at, why));
+                return Some(replay::decode_error(path, at, why));
             }
         }
         None
@@ -151,12 +151,12 @@ fn change(operation: Operation, mut offset: u64) -> Change {
     let last_index = |point: Point| point.numbering.map(|numbering| numbering.last_index);
     match operation {
         Operation::Append(entries) => {
-            let placed = entries.into_iter().map(|entry| {
+            let views = entries.into_iter().map(|entry| {
                 let view = EntryView { offset, entry };
                 offset += view.entry.encoded_bytes() as u64;
                 view
             });
-            Change::Append(placed.collect())
+            Change::Append(views.collect())
         }
         Operation::TruncateAfter(last) => Change::TruncateAfter(last.map(|point| point.id)),
         Operation::PurgeUpTo(point) => Change::PurgeUpTo { last: point.id, last_index: last_index(point) },
@@ -176,10 +176,10 @@ impl EntryView {
     /// Iterates over the records of the entry. Only batches of commands have records. The iteration ends after an error.
     pub fn records(&self) -> impl Iterator<Item = Result<RecordView, RecordError>> + use<> {
         let header = self.entry.header;
-        let run = if header.record_count > 0 { self.entry.body.clone() } else { Bytes::new() };
+        let batch = if header.record_count > 0 { self.entry.body.clone() } else { Bytes::new() };
         let first = (header.first_index > 0).then_some(header.first_index);
         let mut offset = self.offset + HEADER_BYTES as u64;
-        records(run).zip(0..).map(move |(record, at)| {
+        records(batch).zip(0..).map(move |(record, at)| {
             let record = record?;
             let view = RecordView { offset, log_index: first.map(|first| first + at), record };
             offset += (RECORD_HEADER_BYTES + view.record.payload.len()) as u64;

@@ -1,5 +1,5 @@
-//! The log of one group, in the state that a node would find when it opens the log. Other modules of this crate use [`Held`] if they need
-//! more information than a report contains.
+//! The log of one group, in the state that a node would find when it opens the log. Other modules of this crate use [`GroupView`] if they
+//! need more information than a report contains.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::log::group::Group;
 use crate::sync::lock;
 
 /// The log of one group, in the state that a node would find when it opens the log.
-pub(crate) struct Held {
+pub(crate) struct GroupView {
     group: Group,
     memberships: Memberships,
 }
@@ -35,9 +35,9 @@ impl Memberships {
     }
 }
 
-impl Held {
-    pub(super) fn new(group: Group, memberships: Memberships) -> Held {
-        Held { group, memberships }
+impl GroupView {
+    pub(super) fn new(group: Group, memberships: Memberships) -> GroupView {
+        GroupView { group, memberships }
     }
 
     /// The group.
@@ -50,18 +50,18 @@ impl Held {
         lock(&self.group.state).state()
     }
 
-    /// Returns the id of entry `number`, and the numbering after it if it is known. The entry must be in the log or be the purge point.
+    /// Returns the id of entry `raft_index`, and the numbering after it if it is known. The entry must be in the log or be the purge point.
     /// Otherwise returns `None`.
-    pub(crate) fn at(&self, number: u64) -> Option<(EntryId, Option<FenceState>)> {
-        let point = lock(&self.group.state).point(number)?;
+    pub(crate) fn at(&self, raft_index: u64) -> Option<(EntryId, Option<FenceState>)> {
+        let point = lock(&self.group.state).point(raft_index)?;
         Some((point.id, point.numbering))
     }
 
     /// The membership entries that the log contains, newest first.
     pub(crate) fn memberships(&self) -> impl Iterator<Item = &Entry> {
-        let is_held =
+        let is_in_log =
             |entry: &Entry| self.at(entry.header.raft_index).is_some_and(|(id, _)| id == entry.id());
-        self.memberships.0.values().rev().filter(move |entry| is_held(entry))
+        self.memberships.0.values().rev().filter(move |entry| is_in_log(entry))
     }
 
     pub(super) fn report(&self) -> GroupReport {

@@ -40,8 +40,8 @@ mod segments;
 mod frames;
 
 pub use frames::{Change, EntryView, FrameView, OperationView, RecordView};
-pub(crate) use group::Held;
+pub(crate) use group::GroupView;
 pub use report::{GroupReport, Report, Seal, SegmentReport, Verdict};
 pub use segments::{SegmentView, Segments};
 pub use verify::verify;
-pub(crate) use verify::{Examined, examine};
+pub(crate) use verify::{Inspection, examine};

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use super::frames::FrameView;
 use super::report::Seal;
 use crate::disk::Disk;
-use crate::disk::stable_read::steady;
+use crate::disk::stable_read::stable_read;
 use crate::log::error::OpenError;
-use crate::log::format::footer::{self, Ending};
+use crate::log::format::footer::{self, FooterState};
 use crate::log::format::segment::{self, Content, Segment, SegmentHeader};
 use crate::log::recovery::replay;
-use crate::log::recovery::scan::{self, Expected, Scan, Tail};
+use crate::log::recovery::scan::{self, Scan, SegmentBounds, Tail};
 use crate::log::write::spare;
 
 /// The segments of a log, oldest first. A node may write to the log during the iteration. At the start, the iterator makes a list of the
@@ -28,11 +28,11 @@ pub struct Segments<'a> {
     pub spares: Vec<String>,
     /// Names of files that do not belong to a log.
     pub foreign: Vec<String>,
-    before: Option<Before>,
+    before: Option<PreviousSegment>,
 }
 
 /// The previous segment of the iteration.
-struct Before {
+struct PreviousSegment {
     number: u64,
     log: Option<u64>,
 }
@@ -116,10 +116,10 @@ impl<'a> Segments<'a> {
         view.problems.extend(refused);
         view.bytes_used = scan.end;
         view.frames = scan.frames.iter().map(|(offset, frame)| FrameView::new(*offset, frame)).collect();
-        view.problems.extend(view.frames.iter().find_map(|frame| frame.unread(&segment.path)));
+        view.problems.extend(view.frames.iter().find_map(|frame| frame.decode_error(&segment.path)));
         // Read the length again. While the frames were read, a node may have sealed the segment and shortened the file.
         view.bytes = segment.file.len()?;
-        self.ending(&segment, &header, &scan, &mut view)?;
+        self.check_end(&segment, &header, &scan, &mut view)?;
         Ok(Some((view, Some(header.log))))
     }
 
@@ -141,14 +141,14 @@ impl<'a> Segments<'a> {
     fn scan(&self, segment: &Segment, header: &SegmentHeader) -> io::Result<(Scan, Option<OpenError>)> {
         let end = self.end(segment.number, header)?;
         let SegmentHeader { log, stream, sequence, .. } = *header;
-        let look = || {
+        let read = || {
             let Content { bytes, error } = segment::content(segment)?;
-            let scan = scan::scan(&bytes, Expected { log, stream, sequence, end });
+            let scan = scan::scan(&bytes, SegmentBounds { log, stream, sequence, end });
             replay::check_read(error, &scan)?;
             let refused = replay::refusal(&segment.path, &scan);
             Ok((scan, refused))
         };
-        steady(&segment.path, look, |(_, refused)| refused.clone())
+        stable_read(&segment.path, read, |(_, refused)| refused.clone())
     }
 
     /// Stream offset where a segment ends. The header of the next segment contains this offset.
@@ -165,22 +165,22 @@ impl<'a> Segments<'a> {
     }
 
     /// Finds out how the segment ends, and whether the next segment is missing.
-    fn ending(
+    fn check_end(
         &self,
         segment: &Arc<Segment>,
         header: &SegmentHeader,
         scan: &Scan,
         view: &mut SegmentView,
     ) -> io::Result<()> {
-        let ending = steady(&segment.path, || footer::read(segment), |_| None::<()>)?;
+        let footer_state = stable_read(&segment.path, || footer::read(segment), |_| None::<()>)?;
         let next = self.exists(segment.number + 1)?;
-        if let Ending::Later(refusal) = &ending
+        if let FooterState::Later(refusal) = &footer_state
             && !next
             && self.numbers.is_empty()
         {
             view.problems.push(refusal.clone());
         }
-        let footer = ending.of(header);
+        let footer = footer_state.for_segment(header);
         view.seal = match footer {
             Some(_) => Seal::Footer,
             None if next || !self.numbers.is_empty() => Seal::NoFooter,
@@ -224,7 +224,7 @@ impl Iterator for Segments<'_> {
                         let reason = "belongs to another log than the previous segment".to_owned();
                         view.problems.push(OpenError::Foreign { path: view.path.clone(), reason });
                     }
-                    self.before = Some(Before { number, log: log.or(before) });
+                    self.before = Some(PreviousSegment { number, log: log.or(before) });
                     return Some(Ok(view));
                 }
             }

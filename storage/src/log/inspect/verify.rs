@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lovebird_core::format::identity::GroupId;
 
-use super::group::{Held, Memberships};
+use super::group::{GroupView, Memberships};
 use super::report::{Report, Seal, SegmentReport, Verdict};
 use crate::disk::Disk;
-use crate::disk::stable_read::steady;
+use crate::disk::stable_read::stable_read;
 use crate::log::Check;
 use crate::log::error::OpenError;
 use crate::log::format::footer::{self, Footer};
@@ -34,36 +34,40 @@ pub fn verify(disk: &dyn Disk, dir: &Path) -> io::Result<Report> {
 }
 
 /// The report and the groups. There are no groups if a node would refuse the log.
-pub(crate) struct Examined {
+pub(crate) struct Inspection {
     pub(crate) report: Report,
-    pub(crate) held: Vec<Held>,
+    pub(crate) views: Vec<GroupView>,
 }
 
 /// Like [`verify`], but also returns the groups.
-pub(crate) fn examine(disk: &dyn Disk, dir: &Path) -> io::Result<Examined> {
+pub(crate) fn examine(disk: &dyn Disk, dir: &Path) -> io::Result<Inspection> {
     // If the directory does not exist, fail immediately, because a second read would not help.
     disk.list(dir)?;
-    let doubt = |examined: &Examined| match &examined.report.verdict {
+    let problem = |inspection: &Inspection| match &inspection.report.verdict {
         Verdict::Good => None,
-        doubtful => Some(doubtful.clone()),
+        verdict => Some(verdict.clone()),
     };
-    steady(dir, || look(disk, dir), doubt)
+    stable_read(dir, || read_once(disk, dir), problem)
 }
 
-fn look(disk: &dyn Disk, dir: &Path) -> io::Result<Examined> {
+fn read_once(disk: &dyn Disk, dir: &Path) -> io::Result<Inspection> {
     let mut segments = Vec::new();
-    let (verdict, held) = match replay(disk, dir, &mut segments) {
+    let (verdict, views) = match replay(disk, dir, &mut segments) {
         Ok(found) => found,
         Err(e) => match e.get_ref().and_then(|inner| inner.downcast_ref::<OpenError>()) {
             Some(refusal) => (Verdict::Refused(refusal.clone()), Vec::new()),
             None => return Err(e),
         },
     };
-    let groups = held.iter().map(Held::report).collect();
-    Ok(Examined { report: Report { verdict, segments, groups }, held })
+    let groups = views.iter().map(GroupView::report).collect();
+    Ok(Inspection { report: Report { verdict, segments, groups }, views })
 }
 
-fn replay(disk: &dyn Disk, dir: &Path, reports: &mut Vec<SegmentReport>) -> io::Result<(Verdict, Vec<Held>)> {
+fn replay(
+    disk: &dyn Disk,
+    dir: &Path,
+    reports: &mut Vec<SegmentReport>,
+) -> io::Result<(Verdict, Vec<GroupView>)> {
     let found = open::find(disk, dir)?;
     let Some((last, _)) = found.segments.back() else {
         return Err(OpenError::NoLog { dir: dir.into() }.into());
@@ -92,11 +96,10 @@ fn replay(disk: &dyn Disk, dir: &Path, reports: &mut Vec<SegmentReport>) -> io::
         }
         _ => Verdict::Good,
     };
-    let held = replay
-        .trails
-        .into_iter()
-        .map(|(id, trail)| Held::new(Group::new(id, trail, 0), memberships.remove(&id).unwrap_or_default()));
-    Ok((verdict, held.collect()))
+    let views = replay.disk_states.into_iter().map(|(id, disk_state)| {
+        GroupView::new(Group::new(id, disk_state, 0), memberships.remove(&id).unwrap_or_default())
+    });
+    Ok((verdict, views.collect()))
 }
 
 /// Counts the operations of a frame. Adds the membership entries in these operations to `memberships`.
@@ -116,7 +119,7 @@ fn operations(mut payload: Bytes, memberships: &mut BTreeMap<GroupId, Membership
 /// Checks the end of a segment that is not the last one. A footer with a wrong checksum is harmless, because a node ignores such a footer.
 /// But a footer with a correct checksum must match the frames, because a node uses this footer instead of the frames.
 fn seal(replay: &Replay, segment: &Arc<Segment>, header: &SegmentHeader, scan: &Scan) -> io::Result<Seal> {
-    let Some(footer) = footer::read(segment)?.of(header) else {
+    let Some(footer) = footer::read(segment)?.for_segment(header) else {
         return Ok(Seal::NoFooter);
     };
     match contradiction(replay, segment, header, scan, &footer) {
@@ -136,28 +139,31 @@ fn contradiction(
     footer: &Footer,
 ) -> Option<String> {
     let (at, next) = (footer.at, footer.sealed.sequence);
-    let behind = header.sequence + scan.frames.len() as u64;
-    if (at, next) != (scan.end, behind) {
+    let expected_next = header.sequence + scan.frames.len() as u64;
+    if (at, next) != (scan.end, expected_next) {
         let end = scan.end;
         return Some(format!(
-            "the footer is at byte {at} before frame {next}, but the frames end at byte {end} before frame {behind}"
+            "the footer is at byte {at} before frame {next}, but the frames end at byte {end} before frame {expected_next}"
         ));
     }
     let sealed = |group| footer.groups.iter().any(|(sealed, _, _)| *sealed == group);
-    if let Some(group) = replay.trails.keys().find(|group| !sealed(**group)) {
+    if let Some(group) = replay.disk_states.keys().find(|group| !sealed(**group)) {
         return Some(format!("group {group} is in the frames, but not in the footer"));
     }
-    for (group, sealed, run) in &footer.groups {
+    for (group, sealed, segment_index) in &footer.groups {
         let nothing = Checkpoint::default();
-        let trail = replay.trails.get(group);
-        let counted = trail.map_or(&nothing, |trail| trail.checkpoint());
+        let disk_state = replay.disk_states.get(group);
+        let counted = disk_state.map_or(&nothing, |disk_state| disk_state.checkpoint());
         if counted != sealed {
             return Some(format!(
                 "the state of group {group} is {sealed:?} in the footer, but {counted:?} in the frames"
             ));
         }
-        let agree = match (run, trail.and_then(|trail| trail.index().last_run(segment.number))) {
-            (Some(sealed), Some(found)) => sealed.agrees(found),
+        let agree = match (
+            segment_index,
+            disk_state.and_then(|disk_state| disk_state.index().last_segment(segment.number)),
+        ) {
+            (Some(sealed), Some(found)) => sealed.has_same_entries(found),
             (None, None) => true,
             _ => false,
         };

@@ -10,28 +10,28 @@ use lovebird_core::format::entry::Entry;
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::GroupId;
 
-use crate::log::error::Affected;
+use crate::log::error::LostRange;
 use crate::log::format::frame::Frame;
 use crate::log::format::operation::{Checkpoint, Operation, Point};
 use crate::log::group::disk_state::DiskState;
 
-/// Returns the part of each group that may be lost. `trails` contains the disk state of each group before the damage. `later` contains the
-/// valid frames after the damage.
-pub(crate) fn affected(trails: &BTreeMap<GroupId, DiskState>, later: &[Frame]) -> Vec<Affected> {
-    let mut groups: BTreeMap<GroupId, Affected> = trails
+/// Returns the part of each group that may be lost. `disk_states` contains the disk state of each group before the damage. `later` contains
+/// the valid frames after the damage.
+pub(crate) fn affected(disk_states: &BTreeMap<GroupId, DiskState>, later: &[Frame]) -> Vec<LostRange> {
+    let mut groups: BTreeMap<GroupId, LostRange> = disk_states
         .iter()
-        .map(|(group, trail)| {
-            let last = trail.checkpoint().last;
+        .map(|(group, disk_state)| {
+            let last = disk_state.checkpoint().last;
             let numbering = last.map_or(Some(FenceState::default()), |last| last.numbering);
             let first = numbering.map(|numbering| numbering.last_index + 1);
-            (*group, Affected { group: *group, first, last: None })
+            (*group, LostRange { group: *group, first, last: None })
         })
         .collect();
     for frame in later {
         let mut payload = frame.payload.clone();
         while let Ok((group, operation)) = Operation::decode(&mut payload) {
             // If a group appears only after the damage, it may have lost all records from log index 1 on.
-            let affected = groups.entry(group).or_insert(Affected { group, first: Some(1), last: None });
+            let affected = groups.entry(group).or_insert(LostRange { group, first: Some(1), last: None });
             affected.last = affected.last.max(last_index(&operation));
         }
     }

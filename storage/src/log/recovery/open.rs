@@ -17,20 +17,20 @@ use crate::log::error::{OpenError, foreign};
 use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment};
 use crate::log::group::Group;
 use crate::log::write::spare;
-use crate::log::write::writer::{End, Writer};
+use crate::log::write::writer::{StreamEnd, Writer};
 use crate::log::{IfMissing, Options};
 
 /// Maximum number of bytes in one write when the end of the log is repaired.
-const MEND_BYTES: usize = 1 << 20;
+const REPAIR_BYTES: usize = 1 << 20;
 
 /// An open log: its groups, and a writer at the end of the stream.
-pub(crate) struct Opened {
+pub(crate) struct OpenLog {
     pub(crate) groups: BTreeMap<GroupId, Arc<Group>>,
     pub(crate) writer: Writer,
 }
 
 /// The files in a log's directory.
-pub(crate) struct Found {
+pub(crate) struct LogFiles {
     /// All segments, oldest first, each with the result of checking its header.
     pub(crate) segments: VecDeque<(Arc<Segment>, HeaderVerdict)>,
     /// Names of files that were prepared as future segments.
@@ -38,9 +38,9 @@ pub(crate) struct Found {
 }
 
 /// Opens the log in `dir`.
-pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Result<Opened> {
+pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Result<OpenLog> {
     disk.create_dir(dir)?;
-    let Found { segments, spares } = find(&*disk, dir)?;
+    let LogFiles { segments, spares } = find(&*disk, dir)?;
     let newest = segments.back().map(|(segment, _)| segment.clone());
     let replayed = match newest {
         None if options.missing == IfMissing::Refuse => {
@@ -49,7 +49,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
         None => None,
         Some(newest) => Some(
             replay(dir, segments, options.check, &mut |_, _, _| Ok(()))
-                .inspect_err(|_| keep_evidence(&newest))?,
+                .inspect_err(|_| sync_damage_proof(&newest))?,
         ),
     };
     for name in spares {
@@ -58,29 +58,29 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
     }
     let Some((replay, last)) = replayed else {
         let writer = Writer::create(disk, dir, options, runtime::random_u64())?;
-        return Ok(Opened { groups: BTreeMap::new(), writer });
+        return Ok(OpenLog { groups: BTreeMap::new(), writer });
     };
     let segment = replay.segments.back().expect("a log that was replayed has a segment");
-    mend(segment, &last, replay.stream)?;
+    repair_tail(segment, &last, replay.stream)?;
     disk.sync_dir(dir)?;
-    let end = End {
+    let end = StreamEnd {
         log: replay.log,
-        room: segment.file.len()?,
+        capacity: segment.file.len()?,
         segments: replay.segments,
         end: last.end,
         stream: replay.stream,
         sequence: replay.sequence,
         marked: last.marked,
     };
-    let group = |(id, trail)| (id, Arc::new(Group::new(id, trail, options.cache_bytes)));
-    let groups = replay.trails.into_iter().map(group).collect();
-    Ok(Opened { groups, writer: Writer::new(disk, dir, options, end) })
+    let group = |(id, disk_state)| (id, Arc::new(Group::new(id, disk_state, options.cache_bytes)));
+    let groups = replay.disk_states.into_iter().map(group).collect();
+    Ok(OpenLog { groups, writer: Writer::new(disk, dir, options, end) })
 }
 
 /// Syncs the newest segment of a refused log, so that a node also refuses the log after a power loss. Suppose that the last frame is
 /// damaged. The mark after this frame may be the only proof that the frame was acknowledged, and the mark may not be synced yet. If a power
 /// loss destroyed the mark, the node would treat the damaged frame as an unfinished write and remove this frame.
-fn keep_evidence(newest: &Segment) {
+fn sync_damage_proof(newest: &Segment) {
     if let Err(error) = newest.file.sync_data() {
         tracing::error!(
             segment = %newest.path.display(),
@@ -91,8 +91,8 @@ fn keep_evidence(newest: &Segment) {
 }
 
 /// Lists the files in the directory and reads the headers.
-pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> io::Result<Found> {
-    let mut found = Found { segments: VecDeque::new(), spares: Vec::new() };
+pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> io::Result<LogFiles> {
+    let mut found = LogFiles { segments: VecDeque::new(), spares: Vec::new() };
     for name in disk.list(dir)? {
         if spare::is_spare(&name) {
             found.spares.push(name);
@@ -114,7 +114,7 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> io::Result<Found> {
 /// Some frames may exist only in the cache of the operating system. If an earlier sync has failed, the system may have marked these frames
 /// as clean. A new sync would then not write them to disk. So this function first rewrites all frames that may not be durable. Then it
 /// syncs the file.
-fn mend(segment: &Segment, scan: &Scan, stream: u64) -> io::Result<()> {
+fn repair_tail(segment: &Segment, scan: &Scan, stream: u64) -> io::Result<()> {
     if let Tail::Torn { until } = scan.tail {
         lovebird_core::sometimes!("a torn tail is cut at open");
         tracing::warn!(
@@ -123,7 +123,7 @@ fn mend(segment: &Segment, scan: &Scan, stream: u64) -> io::Result<()> {
             bytes = until - scan.end,
             "removed an unfinished write from the end of the log; it was never acknowledged"
         );
-        let zeros = vec![0; MEND_BYTES.min((until - scan.end) as usize)];
+        let zeros = vec![0; REPAIR_BYTES.min((until - scan.end) as usize)];
         let mut at = scan.end;
         while at < until {
             let part = zeros.len().min((until - at) as usize);
@@ -138,7 +138,7 @@ fn mend(segment: &Segment, scan: &Scan, stream: u64) -> io::Result<()> {
     let unproven = stream.saturating_sub(scan.durable);
     let mut at = scan.end.saturating_sub(unproven).max(SEGMENT_HEADER_BYTES as u64);
     lovebird_core::sometimes!(at < scan.end, "what is not known to be durable is written again at open");
-    let mut bytes = vec![0; MEND_BYTES];
+    let mut bytes = vec![0; REPAIR_BYTES];
     while at < scan.end {
         let part = bytes.len().min((scan.end - at) as usize);
         read_exact_at(&*segment.file, at, &mut bytes[..part])?;

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use lovebird_core::format::identity::GroupId;
 
 use super::damage;
-use super::scan::{self, Expected, Scan, Tail};
+use super::scan::{self, Scan, SegmentBounds, Tail};
 use crate::log::Check;
-use crate::log::error::{Affected, OpenError, foreign};
-use crate::log::format::footer::{self, Ending, Footer};
+use crate::log::error::{LostRange, OpenError, foreign};
+use crate::log::format::footer::{self, Footer, FooterState};
 use crate::log::format::frame::{FRAME_HEADER_BYTES, Frame};
 use crate::log::format::operation::{DecodeError, OPERATION_HEADER_BYTES, Operation};
 use crate::log::format::segment::{
@@ -26,25 +26,25 @@ use crate::log::group::disk_state::DiskState;
 
 /// The replay calls this function after each segment that it has read completely. The function gets the state of the log at the end of the
 /// segment, the segment's header and the scan result.
-pub(crate) type Observe<'a> = &'a mut dyn FnMut(&Replay, &SegmentHeader, &Scan) -> io::Result<()>;
+pub(crate) type SegmentObserver<'a> = &'a mut dyn FnMut(&Replay, &SegmentHeader, &Scan) -> io::Result<()>;
 
 /// Replays all segments. Returns the state of the log and the scan result of the last segment.
 pub(crate) fn replay(
     dir: &Path,
     segments: VecDeque<(Arc<Segment>, HeaderVerdict)>,
     check: Check,
-    observe: Observe,
+    observe: SegmentObserver,
 ) -> io::Result<(Replay, Scan)> {
     check_one_log(&segments)?;
     let mut replay = Replay { rest: segments, ..Replay::default() };
     loop {
         let (segment, header) = replay.next(dir)?;
-        let ending = footer::read(&segment)?;
-        let Some((behind, next)) = replay.rest.front() else {
-            if let Ending::Later(refusal) = ending {
+        let footer_state = footer::read(&segment)?;
+        let Some((next_segment, next)) = replay.rest.front() else {
+            if let FooterState::Later(refusal) = footer_state {
                 return Err(refusal.into());
             }
-            if ending.of(&header).is_some() {
+            if footer_state.for_segment(&header).is_some() {
                 // A footer is written only after the next segment is durable. So there was a next segment, and it is missing now.
                 return Err(replay.missing(dir, segment.number + 1).into());
             }
@@ -55,13 +55,13 @@ pub(crate) fn replay(
         };
         // If the next segment is missing or damaged, the next iteration of this loop returns the error.
         let end = match next {
-            HeaderVerdict::Good(next) if [behind.number, next.number] == [segment.number + 1; 2] => {
+            HeaderVerdict::Good(next) if [next_segment.number, next.number] == [segment.number + 1; 2] => {
                 Some(next.stream)
             }
             _ => None,
         };
-        let sealed = match (check, ending.of(&header)) {
-            (Check::LastSegment, Some(footer)) => replay.seal(&segment, &header, footer)?,
+        let sealed = match (check, footer_state.for_segment(&header)) {
+            (Check::LastSegment, Some(footer)) => replay.load_footer(&segment, &header, footer)?,
             (Check::LastSegment, None) => {
                 lovebird_core::sometimes!("a segment that has no good footer is read as a whole");
                 tracing::warn!(segment = %segment.path.display(), "the segment has no valid footer: reading all of it");
@@ -167,9 +167,9 @@ pub(crate) fn refusal(path: &Path, scan: &Scan) -> Option<OpenError> {
 }
 
 /// Creates the error for an operation that cannot be read although the checksum of its frame is right.
-pub(crate) fn unread(path: &Path, offset: u64, unread: DecodeError) -> OpenError {
+pub(crate) fn decode_error(path: &Path, offset: u64, error: DecodeError) -> OpenError {
     let path = path.into();
-    match unread {
+    match error {
         DecodeError::Unknown(what) => OpenError::Version { path, offset, what },
         DecodeError::Entry(error) => OpenError::Contradiction { path, offset, reason: error.to_string() },
     }
@@ -178,7 +178,7 @@ pub(crate) fn unread(path: &Path, offset: u64, unread: DecodeError) -> OpenError
 /// State of the log at the end of the segments that are already replayed.
 #[derive(Default)]
 pub(crate) struct Replay {
-    pub(crate) trails: BTreeMap<GroupId, DiskState>,
+    pub(crate) disk_states: BTreeMap<GroupId, DiskState>,
     pub(crate) segments: VecDeque<Arc<Segment>>,
     /// Segments that are not replayed yet.
     rest: VecDeque<(Arc<Segment>, HeaderVerdict)>,
@@ -206,11 +206,11 @@ impl Replay {
             }
             header => header?,
         };
-        self.follows(&segment, &header)?;
+        self.check_continuity(&segment, &header)?;
         Ok((segment, header))
     }
 
-    fn follows(&mut self, segment: &Segment, header: &SegmentHeader) -> Result<(), OpenError> {
+    fn check_continuity(&mut self, segment: &Segment, header: &SegmentHeader) -> Result<(), OpenError> {
         if self.segments.is_empty() {
             (self.log, self.stream, self.sequence) = (header.log, header.stream, header.sequence);
         }
@@ -235,26 +235,31 @@ impl Replay {
 
     /// Returns the part of each group that may be lost. This part begins after the last replayed operation. The `later` frames and the
     /// heads of later segments show where the lost part ends.
-    fn affected(&self, mut later: Vec<Frame>) -> Vec<Affected> {
+    fn affected(&self, mut later: Vec<Frame>) -> Vec<LostRange> {
         let heads = self.rest.iter().filter_map(|(segment, verdict)| match verdict {
             // Ignore a head that cannot be read, because the log is refused anyway.
             HeaderVerdict::Good(header) => read_head(segment, header).ok().flatten(),
             _ => None,
         });
         later.extend(heads);
-        damage::affected(&self.trails, &later)
+        damage::affected(&self.disk_states, &later)
     }
 
     /// Loads the data of the footer. Returns `false` if the head of the segment is invalid, or if the footer does not have enough
     /// information. The caller must then read the whole segment.
-    fn seal(&mut self, segment: &Arc<Segment>, header: &SegmentHeader, footer: Footer) -> io::Result<bool> {
+    fn load_footer(
+        &mut self,
+        segment: &Arc<Segment>,
+        header: &SegmentHeader,
+        footer: Footer,
+    ) -> io::Result<bool> {
         let Some(head) = read_head(segment, header)? else { return Ok(false) };
         self.frame(segment, SEGMENT_HEADER_BYTES as u64, &head)?;
-        if self.trails.values().any(DiskState::must_be_emptied) {
+        if self.disk_states.values().any(DiskState::must_be_emptied) {
             return Ok(false);
         }
-        for (group, checkpoint, run) in footer.groups {
-            self.trails.entry(group).or_default().follow(checkpoint, run);
+        for (group, checkpoint, segment_index) in footer.groups {
+            self.disk_states.entry(group).or_default().apply_footer(checkpoint, segment_index);
         }
         (self.stream, self.sequence) = (footer.sealed.stream, footer.sealed.sequence);
         self.segments.push_back(segment.clone());
@@ -265,9 +270,9 @@ impl Replay {
     fn scan(&mut self, segment: &Arc<Segment>, header: &SegmentHeader, end: Option<u64>) -> io::Result<Scan> {
         let Content { bytes, error } = segment::content(segment)?;
         let SegmentHeader { log, stream, sequence, .. } = *header;
-        let scan = scan::scan(&bytes, Expected { log, stream, sequence, end });
+        let scan = scan::scan(&bytes, SegmentBounds { log, stream, sequence, end });
         check_read(error, &scan)?;
-        self.judge(segment, &bytes, header, &scan)?;
+        self.check_damage(segment, &bytes, header, &scan)?;
         for (offset, frame) in &scan.frames {
             self.frame(segment, *offset, frame)?;
         }
@@ -278,7 +283,7 @@ impl Replay {
     }
 
     /// Returns an error if the segment is damaged.
-    fn judge(
+    fn check_damage(
         &mut self,
         segment: &Arc<Segment>,
         bytes: &Bytes,
@@ -306,12 +311,12 @@ impl Replay {
         while !payload.is_empty() {
             let at = offset + (FRAME_HEADER_BYTES + frame.payload.len() - payload.len()) as u64;
             let (group, operation) =
-                Operation::decode(&mut payload).map_err(|why| unread(&segment.path, at, why))?;
-            let trail = self.trails.entry(group).or_default();
+                Operation::decode(&mut payload).map_err(|why| decode_error(&segment.path, at, why))?;
+            let disk_state = self.disk_states.entry(group).or_default();
             match &operation {
                 Operation::Checkpoint(checkpoint) if !self.segments.is_empty() => {
-                    if trail.checkpoint() != checkpoint {
-                        tracing::debug!(group, held = ?trail.checkpoint(), ?checkpoint, "a segment's head contradicts the log");
+                    if disk_state.checkpoint() != checkpoint {
+                        tracing::debug!(group, held = ?disk_state.checkpoint(), ?checkpoint, "a segment's head contradicts the log");
                         let reason = format!(
                             "the state of group {group} differs from the end of the previous segment; the two may \
                              come from different copies of one log"
@@ -319,7 +324,7 @@ impl Replay {
                         return Err(contradiction(reason));
                     }
                 }
-                operation => trail
+                operation => disk_state
                     .apply(operation, segment, at + OPERATION_HEADER_BYTES as u64)
                     .map_err(contradiction)?,
             }
@@ -328,8 +333,8 @@ impl Replay {
     }
 
     fn check_complete(&self, dir: &Path) -> Result<(), OpenError> {
-        for (group, trail) in &self.trails {
-            if let Some(missing) = trail.missing() {
+        for (group, disk_state) in &self.disk_states {
+            if let Some(missing) = disk_state.missing() {
                 let (first, last) = (missing.start, missing.end - 1);
                 return Err(OpenError::MissingEntries { dir: dir.into(), group: *group, first, last });
             }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use lovebird_core::planted::{self, Bug};
 
 use crate::disk::SECTOR_BYTES;
-use crate::log::format::frame::{Frame, Front};
+use crate::log::format::frame::{Frame, FrameState};
 use crate::log::format::segment::SEGMENT_HEADER_BYTES;
 
 /// A sector of zeros, to find empty sectors with one comparison. Most sectors of a preallocated segment are empty.
@@ -24,7 +24,7 @@ const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
 
 /// Values that the first frame of a segment must have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Expected {
+pub(crate) struct SegmentBounds {
     pub(crate) log: u64,
     /// Stream offset and sequence of the first frame.
     pub(crate) stream: u64,
@@ -67,7 +67,7 @@ pub(crate) enum Tail {
 }
 
 /// Reads the frames of a segment with a valid header. `bytes` is the whole file.
-pub(crate) fn scan(bytes: &Bytes, expected: Expected) -> Scan {
+pub(crate) fn scan(bytes: &Bytes, expected: SegmentBounds) -> Scan {
     let mut frames = Vec::new();
     let mut end = SEGMENT_HEADER_BYTES;
     let mut stream = expected.stream;
@@ -75,7 +75,7 @@ pub(crate) fn scan(bytes: &Bytes, expected: Expected) -> Scan {
     let mut durable = 0;
     let mut mark = false;
     while expected.end.is_none_or(|last| stream < last)
-        && let Some(frame) = front_at(bytes, end, expected.log).frame()
+        && let Some(frame) = decode_at(bytes, end, expected.log).frame()
     {
         if frame.header.stream != stream || frame.header.sequence != sequence {
             break;
@@ -101,12 +101,12 @@ pub(crate) fn scan(bytes: &Bytes, expected: Expected) -> Scan {
 }
 
 /// Describes the bytes from `end` on. These bytes may begin with a mark. `mark_bytes` is the size of this mark, or 0 if there is no mark.
-fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: Expected) -> Tail {
+fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: SegmentBounds) -> Tail {
     if let Some(last) = expected.end
         && last > stream
     {
-        return match front_at(bytes, end, expected.log) {
-            Front::Later { version, header } if header.stream == stream => {
+        return match decode_at(bytes, end, expected.log) {
+            FrameState::Later { version, header } if header.stream == stream => {
                 Tail::Later { at: end as u64, version }
             }
             _ => Tail::Damaged { proof: None },
@@ -119,8 +119,8 @@ fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: Exp
         if sector != &ZEROS[..sector.len()] {
             until = Some(at + sector.len());
             let here = stream + (at - end) as u64;
-            match front_at(bytes, at, expected.log) {
-                Front::Frame(Frame { header, .. })
+            match decode_at(bytes, at, expected.log) {
+                FrameState::Frame(Frame { header, .. })
                     if header.stream == here
                         && header.durable > stream
                         && !planted::is(Bug::CutDamagedMiddle) =>
@@ -128,7 +128,7 @@ fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: Exp
                     return Tail::Damaged { proof: Some(at as u64) };
                 }
                 // If another segment follows, this segment ends at `end`. A frame after `end` is then not part of the log.
-                Front::Later { version, header } if header.stream == here && expected.end.is_none() => {
+                FrameState::Later { version, header } if header.stream == here && expected.end.is_none() => {
                     return Tail::Later { at: at as u64, version };
                 }
                 _ => {}
@@ -146,7 +146,7 @@ pub(crate) fn later_frames(bytes: &Bytes, end: u64, stream: u64, log: u64) -> Ve
     let end = end as usize;
     let mut at = end;
     while at < bytes.len() {
-        let frame = front_at(bytes, at, log).frame();
+        let frame = decode_at(bytes, at, log).frame();
         match frame.filter(|frame| frame.header.stream == stream + (at - end) as u64) {
             Some(frame) => {
                 at += frame.bytes() as usize;
@@ -159,14 +159,14 @@ pub(crate) fn later_frames(bytes: &Bytes, end: u64, stream: u64, log: u64) -> Ve
 }
 
 /// Decodes the frame that begins at the file offset `at`. Ignores a frame of another log.
-fn front_at(bytes: &Bytes, at: usize, log: u64) -> Front {
+fn decode_at(bytes: &Bytes, at: usize, log: u64) -> FrameState {
     if at >= bytes.len() {
-        return Front::Nothing;
+        return FrameState::Invalid;
     }
     match Frame::decode(&bytes.slice(at..)) {
-        Front::Frame(Frame { header, .. }) | Front::Later { header, .. } if header.log != log => {
-            Front::Nothing
+        FrameState::Frame(Frame { header, .. }) | FrameState::Later { header, .. } if header.log != log => {
+            FrameState::Invalid
         }
-        front => front,
+        state => state,
     }
 }

@@ -6,9 +6,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use super::manual_writer::{ManualWriter, ManualWriterState};
+use super::queue::SharedState;
 #[cfg(not(madsim))]
-use super::queue::Demand;
-use super::queue::Shared;
+use super::queue::Wakeup;
 use super::writer::Writer;
 use crate::log::Drive;
 use crate::sync::lock;
@@ -20,14 +20,14 @@ pub(crate) enum Driver {
     /// The writer. `None` after the log was closed. The writer is in a `Box`, because a writer is much larger than a thread handle.
     InPlace(Box<Mutex<Option<Writer>>>),
     /// The owner of the log's [`ManualWriter`] runs the writer. The log calls `wake` to tell the owner that there may be work.
-    ManualWriter { turning: Arc<Mutex<ManualWriterState>>, wake: Wake },
+    ManualWriter { state: Arc<Mutex<ManualWriterState>>, wake: Wake },
 }
 
 pub(crate) type Wake = Box<dyn Fn() + Send + Sync>;
 
 impl Driver {
     #[cfg_attr(madsim, expect(unused_variables, reason = "only a thread has to be given the queue"))]
-    pub(crate) fn start(shared: &Arc<Shared>, writer: Writer, drive: Drive) -> io::Result<Driver> {
+    pub(crate) fn start(shared: &Arc<SharedState>, writer: Writer, drive: Drive) -> io::Result<Driver> {
         match drive {
             #[cfg(not(madsim))]
             Drive::Thread => {
@@ -39,14 +39,14 @@ impl Driver {
         }
     }
 
-    pub(crate) fn in_turns(shared: &Arc<Shared>, writer: Writer, wake: Wake) -> (Driver, ManualWriter) {
-        let turning = Arc::new(Mutex::new(ManualWriterState::new(writer)));
-        let turns = ManualWriter { shared: shared.clone(), turning: turning.clone() };
-        (Driver::ManualWriter { turning, wake }, turns)
+    pub(crate) fn manual(shared: &Arc<SharedState>, writer: Writer, wake: Wake) -> (Driver, ManualWriter) {
+        let state = Arc::new(Mutex::new(ManualWriterState::new(writer)));
+        let manual_writer = ManualWriter { shared: shared.clone(), state: state.clone() };
+        (Driver::ManualWriter { state, wake }, manual_writer)
     }
 
     /// Called after an operation was queued.
-    pub(crate) fn wake(&self, shared: &Shared) {
+    pub(crate) fn wake(&self, shared: &SharedState) {
         match self {
             // The queue has already woken the thread.
             #[cfg(not(madsim))]
@@ -73,7 +73,7 @@ impl Driver {
     ///
     /// A completion must not call this method. This method waits for the writer, and the writer waits for the completion. So the completion
     /// would wait forever.
-    pub(crate) fn close(&self, shared: &Shared) {
+    pub(crate) fn close(&self, shared: &SharedState) {
         shared.close();
         match self {
             #[cfg(not(madsim))]
@@ -89,8 +89,8 @@ impl Driver {
                     writer.finish(shared);
                 }
             }
-            Driver::ManualWriter { turning, wake } => {
-                lock(turning).finish(shared);
+            Driver::ManualWriter { state, wake } => {
+                lock(state).finish(shared);
                 wake();
             }
         }
@@ -107,12 +107,12 @@ impl Driver {
             // In this mode, the writer and its completions run inside a method of the log. The log cannot be dropped before this method
             // returns. So a completion never drops the log.
             Driver::InPlace(_) => false,
-            Driver::ManualWriter { turning, .. } => turning.try_lock().is_err(),
+            Driver::ManualWriter { state, .. } => state.try_lock().is_err(),
         }
     }
 
     /// Tells the writer to end, but does not wait for its end.
-    pub(crate) fn leave(&self, shared: &Shared) {
+    pub(crate) fn detach(&self, shared: &SharedState) {
         shared.close();
         if let Driver::ManualWriter { wake, .. } = self {
             wake();
@@ -121,9 +121,9 @@ impl Driver {
 }
 
 #[cfg(not(madsim))]
-fn run(shared: &Shared, mut writer: Writer) {
+fn run(shared: &SharedState, mut writer: Writer) {
     let _guard = PoisonOnPanic(shared);
-    while shared.wait() == Demand::Work {
+    while shared.wait() == Wakeup::Work {
         while writer.step(shared) {}
     }
     writer.finish(shared);
@@ -131,7 +131,7 @@ fn run(shared: &Shared, mut writer: Writer) {
 
 /// Fails all waiting operations if the writer's thread panics.
 #[cfg(not(madsim))]
-struct PoisonOnPanic<'a>(&'a Shared);
+struct PoisonOnPanic<'a>(&'a SharedState);
 
 #[cfg(not(madsim))]
 impl Drop for PoisonOnPanic<'_> {

@@ -20,7 +20,7 @@ const FRAME_BYTES_TARGET: usize = 8 << 20;
 const OPERATION_BYTES_MAX: usize = 1 << 30;
 
 /// An operation that is not written yet.
-pub(crate) struct Pending {
+pub(crate) struct QueuedOperation {
     pub(crate) group: Arc<Group>,
     pub(crate) operation: Arc<Operation>,
     /// Number of the append, if the operation is an append. Each group counts its own appends.
@@ -29,7 +29,7 @@ pub(crate) struct Pending {
 }
 
 /// State that the groups and the writer share.
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     queue: Mutex<Queue>,
     /// Wakes the writer when there is an urgent operation or when the log closes.
     wake: Condvar,
@@ -41,7 +41,7 @@ pub(crate) struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    pending: VecDeque<Pending>,
+    pending: VecDeque<QueuedOperation>,
     /// Number of urgent operations in `pending`. The writer must write urgent operations as soon as possible. All operations are urgent
     /// except a new commit index, which can wait for the next frame.
     urgent: usize,
@@ -64,21 +64,21 @@ impl Queue {
 /// The next job of the writer's thread.
 #[cfg(not(madsim))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Demand {
+pub(crate) enum Wakeup {
     Work,
     Close,
 }
 
-impl Pending {
+impl QueuedOperation {
     fn is_urgent(&self) -> bool {
         !matches!(*self.operation, Operation::Committed(_))
     }
 }
 
-impl Shared {
+impl SharedState {
     pub(crate) fn new(groups: BTreeMap<GroupId, Arc<Group>>) -> Self {
         let (queue, unreadable) = Default::default();
-        Shared { queue, wake: Condvar::new(), groups: Mutex::new(groups), unreadable }
+        SharedState { queue, wake: Condvar::new(), groups: Mutex::new(groups), unreadable }
     }
 
     /// Returns a group. If the group does not exist yet, creates an empty one.
@@ -95,7 +95,7 @@ impl Shared {
 
     /// Queues an operation. The caller must hold the lock of the operation's group. So the operations in the queue have the same order as
     /// the changes in memory.
-    pub(crate) fn enqueue(&self, pending: Pending) -> Result<(), (Option<Completion>, io::Error)> {
+    pub(crate) fn enqueue(&self, pending: QueuedOperation) -> Result<(), (Option<Completion>, io::Error)> {
         let mut queue = lock(&self.queue);
         if let Err(error) = queue.check() {
             return Err((pending.done, error));
@@ -114,7 +114,7 @@ impl Shared {
     }
 
     /// Takes the operations for the next frame.
-    pub(crate) fn take(&self) -> Vec<Pending> {
+    pub(crate) fn take(&self) -> Vec<QueuedOperation> {
         let mut queue = lock(&self.queue);
         let mut batch = Vec::new();
         if queue.urgent == 0 && !queue.closing {
@@ -138,14 +138,14 @@ impl Shared {
 
     /// Waits for an urgent operation or for the log to close.
     #[cfg(not(madsim))]
-    pub(crate) fn wait(&self) -> Demand {
+    pub(crate) fn wait(&self) -> Wakeup {
         let mut queue = lock(&self.queue);
         loop {
             if queue.urgent > 0 {
-                return Demand::Work;
+                return Wakeup::Work;
             }
             if queue.closing {
-                return Demand::Close;
+                return Wakeup::Close;
             }
             queue = self.wake.wait(queue).expect("a thread panicked while it held the log's queue");
         }
@@ -186,7 +186,7 @@ impl Shared {
 
     /// Marks the log as failed, which is permanent. Then calls the completions of all waiting operations with an error: first the
     /// completions of `batch`, then the completions of the queue.
-    pub(crate) fn poison(&self, cause: &str, batch: Vec<Pending>) {
+    pub(crate) fn poison(&self, cause: &str, batch: Vec<QueuedOperation>) {
         let rest = {
             let mut queue = lock(&self.queue);
             if queue.failure.is_none() {

@@ -18,18 +18,18 @@ use crate::log::format::segment::Segment;
 use crate::sync::lock;
 
 /// Removes segments in the background. Dropping this value waits until the current segment is removed.
-pub(crate) struct Removal {
+pub(crate) struct SegmentRemover {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     drive: Drive,
     queue: Arc<Queue>,
     /// Whether new segments were queued after the last removal began.
     is_due: bool,
-    removing: Option<Background<Removed>>,
+    task: Option<Background<RemovalResult>>,
 }
 
 /// Result of a removal. An error means that the directory could not be synced.
-type Removed = io::Result<()>;
+type RemovalResult = io::Result<()>;
 
 /// Segments to be removed, the oldest first.
 #[derive(Default)]
@@ -38,9 +38,9 @@ struct Queue {
     cancelled: AtomicBool,
 }
 
-impl Removal {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, drive: Drive) -> Removal {
-        Removal { disk, dir, drive, queue: Arc::default(), is_due: false, removing: None }
+impl SegmentRemover {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, drive: Drive) -> SegmentRemover {
+        SegmentRemover { disk, dir, drive, queue: Arc::default(), is_due: false, task: None }
     }
 
     /// Queues a segment for removal.
@@ -53,20 +53,20 @@ impl Removal {
     ///
     /// # Errors
     /// Fails if the directory could not be synced after a removal. The removed files may then exist again after a crash.
-    pub(crate) fn go_on(&mut self) -> io::Result<()> {
+    pub(crate) fn poll(&mut self) -> io::Result<()> {
         self.collect()?;
-        if self.is_due && self.removing.is_none() {
+        if self.is_due && self.task.is_none() {
             self.is_due = false;
             let (disk, dir, queue) = (self.disk.clone(), self.dir.clone(), self.queue.clone());
             let remove = move || Ok(queue.remove(&*disk, &dir));
-            self.removing = Some(Background::begin("log-removal", self.drive, remove));
+            self.task = Some(Background::begin("log-removal", self.drive, remove));
         }
         self.collect()
     }
 
     fn collect(&mut self) -> io::Result<()> {
-        let Some(removing) = self.removing.take_if(|removing| removing.is_done()) else { return Ok(()) };
-        removing.wait().unwrap_or_else(|error| {
+        let Some(task) = self.task.take_if(|task| task.is_done()) else { return Ok(()) };
+        task.wait().unwrap_or_else(|error| {
             // The segments are still in the queue, so the next removal tries again to remove them.
             tracing::warn!(%error, "could not remove unneeded segments; trying again later");
             Ok(())
@@ -74,17 +74,17 @@ impl Removal {
     }
 }
 
-impl Drop for Removal {
+impl Drop for SegmentRemover {
     fn drop(&mut self) {
         self.queue.cancelled.store(true, Ordering::Relaxed);
-        if let Some(Err(error) | Ok(Err(error))) = self.removing.take().map(Background::wait) {
+        if let Some(Err(error) | Ok(Err(error))) = self.task.take().map(Background::wait) {
             tracing::warn!(%error, "could not finish removing unneeded segments while closing the log");
         }
     }
 }
 
 impl Queue {
-    fn remove(&self, disk: &dyn Disk, dir: &Path) -> Removed {
+    fn remove(&self, disk: &dyn Disk, dir: &Path) -> RemovalResult {
         while !self.cancelled.load(Ordering::Relaxed) {
             // Keep this handle of the file until the end of the iteration. When the last handle is closed, the system frees the space of
             // the file, which can take long. This must not happen while the lock is held.

@@ -35,13 +35,13 @@ pub(crate) fn is_spare(name: &str) -> bool {
 }
 
 /// Prepares and stores the spare of a log. A log has at most one spare. When this value is dropped, the spare is removed.
-pub(crate) struct Spares {
+pub(crate) struct SparePool {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: u64,
     prepare: Prepare,
     drive: Drive,
-    making: Option<Background<Spare>>,
+    task: Option<Background<Spare>>,
     ready: Option<Spare>,
     /// Set when the log closes. This stops the preparation of a spare.
     cancelled: Arc<AtomicBool>,
@@ -49,20 +49,20 @@ pub(crate) struct Spares {
     next: u64,
 }
 
-impl Spares {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: &Options) -> Spares {
+impl SparePool {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: &Options) -> SparePool {
         let Options { segment_bytes: bytes, prepare, drive, .. } = *options;
-        let (making, ready, cancelled) = Default::default();
-        Spares { disk, dir, bytes, prepare, drive, making, ready, cancelled, next: 0 }
+        let (task, ready, cancelled) = Default::default();
+        SparePool { disk, dir, bytes, prepare, drive, task, ready, cancelled, next: 0 }
     }
 
     /// Begins to prepare a spare if the options require it and there is no spare yet.
     pub(crate) fn begin(&mut self) {
-        if self.prepare == Prepare::Zeros && self.ready.is_none() && self.making.is_none() {
+        if self.prepare == Prepare::Zeros && self.ready.is_none() && self.task.is_none() {
             let (disk, path, bytes) = (self.disk.clone(), self.path(), self.bytes);
             let cancelled = self.cancelled.clone();
             let make = move || make(&*disk, path, |file| fill(file, bytes, &cancelled));
-            self.making = Some(Background::begin("log-spare", self.drive, make));
+            self.task = Some(Background::begin("log-spare", self.drive, make));
         }
     }
 
@@ -78,8 +78,8 @@ impl Spares {
 
     /// If the preparation of the spare has finished, stores the result.
     fn collect(&mut self) {
-        let Some(making) = self.making.take_if(|making| making.is_done()) else { return };
-        match making.wait() {
+        let Some(task) = self.task.take_if(|task| task.is_done()) else { return };
+        match task.wait() {
             Ok(spare) => self.ready = Some(spare),
             // The log can continue without a spare. When the log needs the next segment, the writer tries again to create the file. If that
             // also fails, the log fails.
@@ -94,11 +94,11 @@ impl Spares {
 }
 
 /// Cancels the preparation of a spare and removes the file.
-impl Drop for Spares {
+impl Drop for SparePool {
     fn drop(&mut self) {
         self.cancelled.store(true, Ordering::Relaxed);
         // If the preparation was cancelled, the unfinished file is already removed.
-        let made = self.making.take().and_then(|making| making.wait().ok());
+        let made = self.task.take().and_then(|task| task.wait().ok());
         for spare in made.into_iter().chain(self.ready.take()) {
             if let Err(error) = self.disk.remove(&spare.path) {
                 // The log removes the file the next time it opens.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use lovebird_core::planted::{self, Bug};
 
-use super::queue::{Pending, Shared};
-use super::removal::Removal;
-use super::spare::Spares;
+use super::queue::{QueuedOperation, SharedState};
+use super::removal::SegmentRemover;
+use super::spare::SparePool;
 use crate::disk::{Disk, SECTOR_BYTES};
 use crate::log::Options;
 use crate::log::format::footer::{self, SegmentEnd};
@@ -38,7 +38,7 @@ pub(crate) struct Writer {
     /// Offset of the next frame in the last segment.
     end: u64,
     /// Size of the last segment in bytes.
-    room: u64,
+    capacity: u64,
     /// Stream offset and sequence of the next frame.
     stream: u64,
     sequence: u64,
@@ -46,35 +46,35 @@ pub(crate) struct Writer {
     durable: u64,
     /// Whether a mark follows the last frame.
     marked: bool,
-    spares: Spares,
-    removal: Removal,
+    spares: SparePool,
+    removal: SegmentRemover,
     /// The segment before the last one, if its footer is not written yet.
-    unsealed: Option<Unsealed>,
+    pending_footer: Option<PendingFooter>,
     /// Buffer for the next frame, and the offsets of the operations in this buffer.
     frame: BytesMut,
     operations_at: Vec<usize>,
 }
 
 /// A frame that is written but may not be durable yet.
-pub(crate) struct Written {
+pub(crate) struct WrittenFrame {
     /// The operations in the frame.
-    batch: Vec<Pending>,
+    batch: Vec<QueuedOperation>,
     /// Whether the frame must be synced before the next step.
-    pub(crate) to_sync: bool,
+    pub(crate) needs_sync: bool,
 }
 
 /// A full segment whose footer is not written yet. Contains the encoded footer and the footer's offset in the file.
-struct Unsealed {
+struct PendingFooter {
     segment: Arc<Segment>,
     at: u64,
     footer: BytesMut,
 }
 
-impl Unsealed {
+impl PendingFooter {
     /// Writes the footer. If the write fails, the log continues, because the frames of the segment are already durable. Without the footer,
     /// the log reads the whole segment the next time it opens.
     fn seal(self) {
-        let Unsealed { segment, at, footer } = self;
+        let PendingFooter { segment, at, footer } = self;
         let sealed = || {
             segment.file.write_at(at, &footer)?;
             segment.file.set_len(at + footer.len() as u64)?;
@@ -91,12 +91,12 @@ impl Unsealed {
 }
 
 /// The position where the writer continues the stream.
-pub(crate) struct End {
+pub(crate) struct StreamEnd {
     pub(crate) log: u64,
     pub(crate) segments: VecDeque<Arc<Segment>>,
     /// Offset of the next frame in the last segment, and the size of that segment.
     pub(crate) end: u64,
-    pub(crate) room: u64,
+    pub(crate) capacity: u64,
     /// Stream offset and sequence of the next frame. All earlier frames are durable.
     pub(crate) stream: u64,
     pub(crate) sequence: u64,
@@ -106,22 +106,22 @@ pub(crate) struct End {
 
 impl Writer {
     /// Creates a writer that continues an existing stream at `end`.
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, options: &Options, end: End) -> Writer {
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, options: &Options, end: StreamEnd) -> Writer {
         Writer {
-            spares: Spares::new(disk.clone(), dir.into(), options),
-            removal: Removal::new(disk.clone(), dir.into(), options.drive),
+            spares: SparePool::new(disk.clone(), dir.into(), options),
+            removal: SegmentRemover::new(disk.clone(), dir.into(), options.drive),
             disk,
             dir: dir.into(),
             log: end.log,
             segment_bytes: options.segment_bytes,
             segments: end.segments,
             end: end.end,
-            room: end.room,
+            capacity: end.capacity,
             stream: end.stream,
             sequence: end.sequence,
             durable: end.stream,
             marked: end.marked,
-            unsealed: None,
+            pending_footer: None,
             frame: BytesMut::new(),
             operations_at: Vec::new(),
         }
@@ -129,8 +129,15 @@ impl Writer {
 
     /// Creates a writer for a new stream, and writes the first segment.
     pub(crate) fn create(disk: Arc<dyn Disk>, dir: &Path, options: &Options, log: u64) -> io::Result<Writer> {
-        let end =
-            End { log, segments: VecDeque::new(), end: 0, room: 0, stream: 0, sequence: 1, marked: false };
+        let end = StreamEnd {
+            log,
+            segments: VecDeque::new(),
+            end: 0,
+            capacity: 0,
+            stream: 0,
+            sequence: 1,
+            marked: false,
+        };
         let mut writer = Writer::new(disk, dir, options, end);
         writer.rotate(&[], 0)?;
         Ok(writer)
@@ -138,14 +145,14 @@ impl Writer {
 
     /// Writes queued operations as one frame, syncs it and calls the completions. Returns `false` if there was nothing to
     /// write.
-    pub(crate) fn step(&mut self, shared: &Shared) -> bool {
+    pub(crate) fn step(&mut self, shared: &SharedState) -> bool {
         let written = self.begin(shared);
         written.map(|written| self.complete(shared, written)).is_some()
     }
 
     /// The first half of a step: writes one frame of queued operations. Returns `None` if nothing is queued or the write
     /// failed.
-    pub(crate) fn begin(&mut self, shared: &Shared) -> Option<Written> {
+    pub(crate) fn begin(&mut self, shared: &SharedState) -> Option<WrittenFrame> {
         let batch = shared.take();
         if batch.is_empty() {
             if let Err(e) = self.mark(shared) {
@@ -160,27 +167,31 @@ impl Writer {
         // No caller waits until a commit index, a purge or a truncation is durable. So a frame with only such operations needs no sync of
         // its own: the next sync makes the frame durable. But a purge must be durable before the log removes the purged segments.
         let awaited =
-            batch.iter().any(|pending| pending.done.is_some() && !is_told_early(&pending.operation));
+            batch.iter().any(|pending| pending.done.is_some() && !bug_skips_sync(&pending.operation));
         let frees = purges(&batch) && self.removable(shared) > 0 && !planted::is(Bug::RemoveSegmentsEarly);
-        let to_sync = awaited || frees;
-        Some(Written { batch, to_sync })
+        let needs_sync = awaited || frees;
+        Some(WrittenFrame { batch, needs_sync })
     }
 
     /// The second half of a step: syncs the frame if necessary and calls the completions.
-    pub(crate) fn complete(&mut self, shared: &Shared, Written { batch, to_sync }: Written) {
-        if to_sync && let Err(e) = self.sync() {
+    pub(crate) fn complete(
+        &mut self,
+        shared: &SharedState,
+        WrittenFrame { batch, needs_sync }: WrittenFrame,
+    ) {
+        if needs_sync && let Err(e) = self.sync() {
             return shared.poison(&e.to_string(), batch);
         }
         for done in batch.into_iter().filter_map(|pending| pending.done) {
             done(Ok(()));
         }
-        if let Err(e) = self.tidy(shared) {
+        if let Err(e) = self.maintain(shared) {
             shared.poison(&e.to_string(), Vec::new());
         }
     }
 
     /// Writes all queued operations and syncs them. The log calls this method once, after the queue has stopped accepting operations.
-    pub(crate) fn finish(&mut self, shared: &Shared) {
+    pub(crate) fn finish(&mut self, shared: &SharedState) {
         while self.step(shared) {}
         if shared.failure().is_none()
             && let Err(e) = self.close(shared)
@@ -193,10 +204,10 @@ impl Writer {
     /// damage at the end of an idle log would look like an unfinished write. The writer does not sync the mark, and no caller waits for it.
     /// The mark is in the cache of the operating system, so the mark survives the end of the process. The next sync makes the mark durable,
     /// unless the next frame overwrites the mark first.
-    fn mark(&mut self, shared: &Shared) -> io::Result<()> {
+    fn mark(&mut self, shared: &SharedState) -> io::Result<()> {
         let durable = self.durable == self.stream && shared.failure().is_none();
         // If the segment has no space for the mark, write no mark. A new segment only for the mark would cost too much.
-        if durable && !self.marked && self.end + SECTOR_BYTES as u64 <= self.room {
+        if durable && !self.marked && self.end + SECTOR_BYTES as u64 <= self.capacity {
             let segment = self.segments.back().expect("a log has a segment from the start").clone();
             let mut mark = std::mem::take(&mut self.frame);
             frame::begin(&mut mark);
@@ -208,7 +219,7 @@ impl Writer {
     }
 
     /// Writes a mark and syncs everything.
-    fn close(&mut self, shared: &Shared) -> io::Result<()> {
+    fn close(&mut self, shared: &SharedState) -> io::Result<()> {
         self.sync()?;
         self.mark(shared)?;
         let segment = self.segments.back().expect("a log has a segment from the start");
@@ -216,34 +227,34 @@ impl Writer {
     }
 
     /// Does maintenance. The writer calls the completions first, so that no caller waits for the maintenance.
-    fn tidy(&mut self, shared: &Shared) -> io::Result<()> {
-        if let Some(unsealed) = self.unsealed.take() {
-            unsealed.seal();
+    fn maintain(&mut self, shared: &SharedState) -> io::Result<()> {
+        if let Some(pending_footer) = self.pending_footer.take() {
+            pending_footer.seal();
         }
-        if self.end > self.room / 4 {
+        if self.end > self.capacity / 4 {
             self.spares.begin();
         }
         self.remove_segments(shared)
     }
 
-    fn write(&mut self, shared: &Shared, batch: &[Pending]) -> io::Result<()> {
+    fn write(&mut self, shared: &SharedState, batch: &[QueuedOperation]) -> io::Result<()> {
         let mut frame = std::mem::take(&mut self.frame);
         frame::begin(&mut frame);
         self.operations_at.clear();
-        for Pending { group, operation, .. } in batch {
+        for QueuedOperation { group, operation, .. } in batch {
             self.operations_at.push(frame.len());
             frame.reserve(operation.bytes());
             match **operation {
                 // This planted bug loses the truncation: instead of the truncation, the writer writes an operation that changes nothing.
                 Operation::TruncateAfter(_) if planted::is(Bug::ForgetTruncation) => {
-                    let committed = read(&group.trail).checkpoint().committed;
+                    let committed = read(&group.disk_state).checkpoint().committed;
                     Operation::Committed(committed).encode(group.id, &mut frame);
                 }
                 _ => operation.encode(group.id, &mut frame),
             }
         }
         let bytes = frame::padded(frame.len()) as u64;
-        if self.end + bytes > self.room {
+        if self.end + bytes > self.capacity {
             self.rotate(&shared.groups(), bytes)?;
         }
         let frame_at = self.end;
@@ -252,12 +263,12 @@ impl Writer {
         if frame.capacity() <= BUFFER_BYTES_KEPT {
             self.frame = frame;
         }
-        for (Pending { group, operation, append, .. }, at) in batch.iter().zip(&self.operations_at) {
+        for (QueuedOperation { group, operation, append, .. }, at) in batch.iter().zip(&self.operations_at) {
             let entries_at = frame_at + (at + OPERATION_HEADER_BYTES) as u64;
-            write(&group.trail)
+            write(&group.disk_state)
                 .apply(operation, &segment, entries_at)
                 .expect("what is queued has been checked against the same numbering");
-            group.placed(*append, operation);
+            group.mark_written(*append, operation);
         }
         Ok(())
     }
@@ -296,52 +307,52 @@ impl Writer {
         let mut head = BytesMut::new();
         frame::begin(&mut head);
         for group in groups {
-            Operation::Checkpoint(read(&group.trail).checkpoint().clone()).encode(group.id, &mut head);
+            Operation::Checkpoint(read(&group.disk_state).checkpoint().clone()).encode(group.id, &mut head);
         }
         let number = self.segments.back().map_or(1, |last| last.number + 1);
         let header = SegmentHeader { log: self.log, number, stream: self.stream, sequence: self.sequence };
         let need = (SEGMENT_HEADER_BYTES + frame::padded(head.len())) as u64 + bytes;
-        let unsealed = self.segments.back().map(|full| self.unsealed(full.clone(), groups));
+        let pending_footer = self.segments.back().map(|full| self.pending_footer(full.clone(), groups));
 
         let spare = self.spares.take(need.max(self.segment_bytes))?;
         let segment =
             Arc::new(Segment { number, path: segment::path(&self.dir, number), file: spare.file.clone() });
         spare.file.write_at(0, &header.encode()).map_err(|e| failed("written", &segment, e))?;
-        (self.end, self.room) = (SEGMENT_HEADER_BYTES as u64, spare.bytes);
+        (self.end, self.capacity) = (SEGMENT_HEADER_BYTES as u64, spare.bytes);
         self.write_frame(&segment, &mut head)?;
         spare.file.sync_data().map_err(|e| failed("synced", &segment, e))?;
         self.disk.rename(&spare.path, &segment.path).map_err(|e| failed("named", &segment, e))?;
         self.disk.sync_dir(&self.dir).map_err(|e| failed("named", &segment, e))?;
         self.durable = self.stream;
         self.segments.push_back(segment);
-        self.unsealed = unsealed;
+        self.pending_footer = pending_footer;
         Ok(())
     }
 
     /// Creates the footer of a segment that is now full. The writer writes the footer later, after it has called the completions.
-    fn unsealed(&self, segment: Arc<Segment>, groups: &[Arc<Group>]) -> Unsealed {
+    fn pending_footer(&self, segment: Arc<Segment>, groups: &[Arc<Group>]) -> PendingFooter {
         let sealed = SegmentEnd {
             log: self.log,
             number: segment.number,
             stream: self.stream,
             sequence: self.sequence,
         };
-        let trails: Vec<_> = groups.iter().map(|group| (group.id, read(&group.trail))).collect();
-        let trails = trails.iter().map(|(id, trail)| -> (_, &DiskState) { (*id, trail) });
-        let footer = footer::encode(sealed, self.end, trails);
-        Unsealed { segment, at: self.end, footer }
+        let disk_states: Vec<_> = groups.iter().map(|group| (group.id, read(&group.disk_state))).collect();
+        let disk_states = disk_states.iter().map(|(id, disk_state)| -> (_, &DiskState) { (*id, disk_state) });
+        let footer = footer::encode(sealed, self.end, disk_states);
+        PendingFooter { segment, at: self.end, footer }
     }
 
     /// Returns the number of segments that can be removed. These are the oldest segments, and no group needs them.
-    fn removable(&self, shared: &Shared) -> usize {
+    fn removable(&self, shared: &SharedState) -> usize {
         let current = self.segments.back().map_or(0, |segment| segment.number);
         let groups = shared.groups();
-        let needed = groups.iter().filter_map(|group| read(&group.trail).first_segment()).min();
+        let needed = groups.iter().filter_map(|group| read(&group.disk_state).first_segment()).min();
         let needed = needed.unwrap_or(current).min(current);
         self.segments.iter().take_while(|segment| segment.number < needed).count()
     }
 
-    fn remove_segments(&mut self, shared: &Shared) -> io::Result<()> {
+    fn remove_segments(&mut self, shared: &SharedState) -> io::Result<()> {
         // A purge must be durable before the log removes the purged segments. If there are segments to remove, [`Writer::complete`] has
         // already synced the purge.
         let durable = self.durable == self.stream || planted::is(Bug::RemoveSegmentsEarly);
@@ -350,12 +361,12 @@ impl Writer {
                 self.segments.pop_front().into_iter().for_each(|segment| self.removal.add(segment));
             }
         }
-        self.removal.go_on()
+        self.removal.poll()
     }
 }
 
 /// Whether this batch contains a purge or a truncation. After such an operation, the log may be able to remove some segments.
-fn purges(batch: &[Pending]) -> bool {
+fn purges(batch: &[QueuedOperation]) -> bool {
     let frees =
         |operation: &Operation| matches!(operation, Operation::PurgeUpTo(_) | Operation::TruncateAfter(_));
     batch.iter().any(|pending| frees(&pending.operation))
@@ -363,7 +374,7 @@ fn purges(batch: &[Pending]) -> bool {
 
 /// Returns `true` if a planted bug is active for this operation. With this bug, the writer calls the completion before the operation is
 /// durable.
-fn is_told_early(operation: &Operation) -> bool {
+fn bug_skips_sync(operation: &Operation) -> bool {
     match operation {
         Operation::Append(_) => planted::is(Bug::AcknowledgeBeforeSync),
         Operation::Vote(_) => planted::is(Bug::VoteBeforeSync),

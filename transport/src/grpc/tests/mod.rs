@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{GrpcTransport, serve};
-use crate::conformance::{Behavior, Event, Events, Fixture, PATIENCE, Script};
+use crate::conformance::{Behavior, Event, Events, Fixture, ScriptedNode, TIMEOUT};
 use crate::limits::{MESSAGE_BYTES_MAX, SHUTDOWN_GRACE};
 use crate::proto::{self, clients_client::ClientsClient};
 use relay::Relay;
@@ -89,16 +89,16 @@ mod suite {
 }
 
 /// Starts a scripted node behind a relay. Returns a proxy that goes through the relay.
-async fn relayed(act: Behavior) -> (Sockets, Relay, Arc<dyn Endpoint>, Events) {
+async fn relayed(behavior: Behavior) -> (Sockets, Relay, Arc<dyn Endpoint>, Events) {
     let mut sockets = Sockets::new();
-    let (script, events) = Script::new(act);
+    let (script, events) = ScriptedNode::new(behavior);
     let relay = Relay::to(sockets.start(script).await).await;
     let proxy = sockets.transport.endpoint(&relay.address);
     (sockets, relay, proxy, events)
 }
 
-async fn soon<F: Future>(future: F) -> F::Output {
-    runtime::timeout(PATIENCE, future).await.expect("it should have happened by now")
+async fn in_time<F: Future>(future: F) -> F::Output {
+    runtime::timeout(TIMEOUT, future).await.expect("it should have happened by now")
 }
 
 fn is_broken<T>(result: &TransportResult<T>) -> bool {
@@ -110,7 +110,7 @@ async fn all_calls_to_an_address_share_one_connection() {
     let (sockets, relay, proxy, _events) = relayed(Behavior::Answer).await;
     let same = sockets.transport.endpoint(&relay.address);
     let calls = (0..500).map(|group| if group % 2 == 0 { proxy.status(group) } else { same.status(group) });
-    for (group, status) in soon(join_all(calls)).await.into_iter().enumerate() {
+    for (group, status) in in_time(join_all(calls)).await.into_iter().enumerate() {
         assert_eq!(status.unwrap().term, group as u64);
     }
     assert_eq!(relay.connections(), 1);
@@ -119,10 +119,10 @@ async fn all_calls_to_an_address_share_one_connection() {
 #[tokio::test]
 async fn connection_ends_with_the_last_proxy_and_is_made_anew() {
     let (sockets, relay, proxy, _events) = relayed(Behavior::Answer).await;
-    soon(proxy.status(1)).await.unwrap();
+    in_time(proxy.status(1)).await.unwrap();
     drop(proxy);
     let again = sockets.transport.endpoint(&relay.address);
-    soon(again.status(2)).await.unwrap();
+    in_time(again.status(2)).await.unwrap();
     assert_eq!(relay.connections(), 2);
 }
 
@@ -131,12 +131,12 @@ async fn thousands_of_cancelled_calls_leave_the_connection_alone() {
     let (_sockets, relay, proxy, mut events) = relayed(Behavior::Hang).await;
     for _ in 0..3 {
         let calls = join_all((0..1000).map(|group| proxy.status(group)));
-        let asked = async {
+        let arrival = async {
             for _ in 0..1000 {
-                assert!(matches!(events.next().await, Event::Asked(_)));
+                assert!(matches!(events.next().await, Event::Request(_)));
             }
         };
-        match select(calls, std::pin::pin!(asked)).await {
+        match select(calls, std::pin::pin!(arrival)).await {
             Either::Left((replies, _)) => panic!("calls that hang were answered: {replies:?}"),
             Either::Right(((), calls)) => drop(calls),
         }
@@ -152,57 +152,57 @@ async fn late_replies_to_cancelled_calls_leave_the_connection_alone() {
     // Number of cancelled calls. By default, HTTP/2 libraries close the connection after about 1,000 cancelled calls.
     const CALLS: u32 = 1500;
     let (_sockets, relay, proxy, mut events) = relayed(Behavior::Answer).await;
-    soon(proxy.status(0)).await.unwrap();
+    in_time(proxy.status(0)).await.unwrap();
     events.next().await;
     relay.set(true, false);
     let calls = join_all((0..CALLS).map(|group| proxy.status(group)));
-    let asked = async {
+    let arrival = async {
         for _ in 0..CALLS {
             events.next().await;
         }
     };
-    match select(calls, std::pin::pin!(asked)).await {
+    match select(calls, std::pin::pin!(arrival)).await {
         Either::Left((replies, _)) => panic!("replies arrived over a link that carries none: {replies:?}"),
         Either::Right(((), calls)) => drop(calls),
     }
     relay.set(true, true);
-    soon(proxy.status(0)).await.unwrap();
+    in_time(proxy.status(0)).await.unwrap();
     assert_eq!(relay.connections(), 1);
 }
 
 #[tokio::test]
 async fn a_connection_that_does_not_carry_replies_breaks_and_the_next_one_serves() {
     let (_sockets, relay, proxy, mut events) = relayed(Behavior::Answer).await;
-    soon(proxy.status(0)).await.unwrap();
-    events.asked("status", &0).await;
-    let mut stream = soon(proxy.append(route(), pending().boxed())).await.unwrap();
+    in_time(proxy.status(0)).await.unwrap();
+    events.expect_request("status", &0).await;
+    let mut stream = in_time(proxy.append(route(), pending().boxed())).await.unwrap();
     events.next().await;
 
     relay.set(true, false);
-    let status = soon(proxy.status(1)).await;
+    let status = in_time(proxy.status(1)).await;
     assert!(is_broken(&status), "{status:?}");
-    events.asked("status", &1).await;
-    let reply = soon(stream.next()).await.unwrap();
+    events.expect_request("status", &1).await;
+    let reply = in_time(stream.next()).await.unwrap();
     assert!(is_broken(&reply), "{reply:?}");
 
     // A new connection over the same link breaks as well.
-    let status = soon(proxy.status(2)).await;
+    let status = in_time(proxy.status(2)).await;
     assert!(is_broken(&status), "{status:?}");
 
     relay.set(true, true);
-    soon(proxy.status(3)).await.unwrap();
+    in_time(proxy.status(3)).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_connection_that_does_not_carry_requests_ends_at_the_server_too() {
     let (_sockets, relay, proxy, mut events) = relayed(Behavior::Answer).await;
-    let mut stream = soon(proxy.append(route(), pending().boxed())).await.unwrap();
+    let mut stream = in_time(proxy.append(route(), pending().boxed())).await.unwrap();
     events.next().await;
 
     relay.set(false, true);
     // The server gets no answers to its own keep-alive pings, so the server ends the handler.
-    events.dropped().await;
-    let reply = soon(stream.next()).await.unwrap();
+    events.expect_drop().await;
+    let reply = in_time(stream.next()).await.unwrap();
     assert!(is_broken(&reply), "{reply:?}");
 }
 
@@ -215,7 +215,7 @@ async fn a_server_that_accepts_and_hangs_up_is_broken_not_unreachable() {
             drop(listener.accept().await.unwrap());
         }
     });
-    let status = soon(GrpcTransport::new().endpoint(&address).status(1)).await;
+    let status = in_time(GrpcTransport::new().endpoint(&address).status(1)).await;
     assert!(is_broken(&status), "{status:?}");
     hangs_up.abort();
 }
@@ -234,14 +234,14 @@ async fn a_connection_that_cannot_be_made_in_time_is_unreachable() {
         assert!(queue.len() < 100, "the queue of the listener is never full");
     }
     let proxy = GrpcTransport::with_connect_timeout(Duration::from_millis(200)).endpoint(&address);
-    let status = soon(proxy.status(1)).await;
+    let status = in_time(proxy.status(1)).await;
     assert!(matches!(status, Err(TransportError::Unreachable { .. })), "{status:?}");
 }
 
 #[tokio::test]
-async fn an_address_that_is_none_is_unreachable_and_says_so() {
+async fn an_invalid_address_is_unreachable() {
     for address in ["", "a b:1", "host:port"] {
-        match soon(GrpcTransport::new().endpoint(address).status(1)).await {
+        match in_time(GrpcTransport::new().endpoint(address).status(1)).await {
             Err(TransportError::Unreachable { reason, .. }) => {
                 assert!(reason.contains("host:port"), "{reason}")
             }
@@ -251,49 +251,49 @@ async fn an_address_that_is_none_is_unreachable_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_server_ends_in_time_whatever_is_open() {
+async fn open_streams_do_not_block_shutdown() {
     let (mut sockets, relay, proxy, mut events) = relayed(Behavior::Answer).await;
-    let mut stream = soon(proxy.append(route(), pending().boxed())).await.unwrap();
+    let mut stream = in_time(proxy.append(route(), pending().boxed())).await.unwrap();
     events.next().await;
     let address = sockets.servers.keys().next().unwrap().clone();
     let begun = Instant::now();
-    soon(sockets.stop(&address)).await;
+    in_time(sockets.stop(&address)).await;
     let took = begun.until(Instant::now());
     assert!(took < SHUTDOWN_GRACE * 3, "the shutdown took {took:?}");
-    events.dropped().await;
-    let reply = soon(stream.next()).await.unwrap();
+    events.expect_drop().await;
+    let reply = in_time(stream.next()).await.unwrap();
     assert!(is_broken(&reply), "{reply:?}");
     assert_eq!(relay.connections(), 1);
 }
 
 #[tokio::test]
-async fn a_call_under_way_is_answered_during_a_shutdown() {
+async fn a_call_in_flight_is_answered_during_a_shutdown() {
     let mut sockets = Sockets::new();
-    let (script, mut events) = Script::new(Behavior::Gather(2));
+    let (script, mut events) = ScriptedNode::new(Behavior::Gather(2));
     let address = sockets.start(script).await;
     let (requests, source) = mpsc::unbounded_channel();
     let source = unfold(source, |mut source| async move { Some((source.recv().await?, source)) });
     let proxy = sockets.transport.endpoint(&address);
-    let mut replies = soon(proxy.append(route(), source.boxed())).await.unwrap();
+    let mut replies = in_time(proxy.append(route(), source.boxed())).await.unwrap();
     requests.send(append()).unwrap();
     events.next().await;
     events.next().await;
     let (stop, server) = sockets.servers.remove(&address).unwrap();
     drop(stop);
     // When the server refuses new connections, the shutdown has begun. The test waits for this moment.
-    while soon(TcpStream::connect(&address)).await.is_ok() {}
+    while in_time(TcpStream::connect(&address)).await.is_ok() {}
     requests.send(append()).unwrap();
-    assert!(soon(replies.next()).await.unwrap().is_ok());
-    assert!(soon(replies.next()).await.unwrap().is_ok());
+    assert!(in_time(replies.next()).await.unwrap().is_ok());
+    assert!(in_time(replies.next()).await.unwrap().is_ok());
     drop(requests);
-    assert!(soon(replies.next()).await.is_none());
-    soon(server.ended()).await;
+    assert!(in_time(replies.next()).await.is_none());
+    in_time(server.ended()).await;
 }
 
 #[tokio::test]
-async fn what_another_implementation_sends_over_the_limit_is_refused() {
+async fn server_refuses_a_request_over_the_limit() {
     let mut sockets = Sockets::new();
-    let (script, _events) = Script::new(Behavior::Answer);
+    let (script, _events) = ScriptedNode::new(Behavior::Answer);
     let address = sockets.start(script).await;
     let channel =
         tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
@@ -301,8 +301,8 @@ async fn what_another_implementation_sends_over_the_limit_is_refused() {
     let large = proto::ProposeRequest { run: vec![0; MESSAGE_BYTES_MAX].into(), ..Default::default() };
     let large = proto::ProposeMessage { kind: Some(proto::propose_message::Kind::Request(large)) };
     let requests = iter([open, large]);
-    let mut replies = soon(ClientsClient::new(channel).propose(requests)).await.unwrap().into_inner();
-    let status = soon(replies.next()).await.unwrap().unwrap_err();
+    let mut replies = in_time(ClientsClient::new(channel).propose(requests)).await.unwrap().into_inner();
+    let status = in_time(replies.next()).await.unwrap().unwrap_err();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition, "{status}");
 }
 

@@ -11,15 +11,15 @@ use tokio::sync::watch;
 
 /// The directions that are open. The relay does not read from a closed direction, so the bytes stay in the sender's socket.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Open {
-    pub(super) there: bool,
-    pub(super) back: bool,
+pub(super) struct Directions {
+    pub(super) requests: bool,
+    pub(super) replies: bool,
 }
 
 /// Listens on its own port and copies bytes to the server and back.
 pub(super) struct Relay {
     pub(super) address: String,
-    open: watch::Sender<Open>,
+    open: watch::Sender<Directions>,
     connections: Arc<AtomicUsize>,
     task: Task,
 }
@@ -28,7 +28,7 @@ impl Relay {
     pub(super) async fn to(server: String) -> Relay {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (open, opened) = watch::channel(Open { there: true, back: true });
+        let (open, opened) = watch::channel(Directions { requests: true, replies: true });
         let connections = Arc::new(AtomicUsize::new(0));
         let count = connections.clone();
         let task = runtime::spawn(async move {
@@ -39,16 +39,16 @@ impl Relay {
                 let Ok(server) = TcpStream::connect(&server).await else { continue };
                 let ((from_client, to_client), (from_server, to_server)) =
                     (client.into_split(), server.into_split());
-                runtime::spawn(pass(from_client, to_server, opened.clone(), |open| open.there));
-                runtime::spawn(pass(from_server, to_client, opened.clone(), |open| open.back));
+                runtime::spawn(pass(from_client, to_server, opened.clone(), |open| open.requests));
+                runtime::spawn(pass(from_server, to_client, opened.clone(), |open| open.replies));
             }
         });
         Relay { address, open, connections, task }
     }
 
     /// Opens or closes each direction.
-    pub(super) fn set(&self, there: bool, back: bool) {
-        self.open.send_replace(Open { there, back });
+    pub(super) fn set(&self, requests: bool, replies: bool) {
+        self.open.send_replace(Directions { requests, replies });
     }
 
     /// Number of connections so far.
@@ -66,8 +66,8 @@ impl Drop for Relay {
 async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut open: watch::Receiver<Open>,
-    carries: fn(&Open) -> bool,
+    mut open: watch::Receiver<Directions>,
+    carries: fn(&Directions) -> bool,
 ) {
     let mut bytes = vec![0; 1 << 16];
     loop {

@@ -14,8 +14,8 @@ use lovebird_core::ports::transport::{
 };
 use tokio::sync::{mpsc, watch};
 
-use super::{append, route, run, waits};
-use crate::conformance::{Behavior, Event, Events, Script};
+use super::{append, assert_pending, route, run};
+use crate::conformance::{Behavior, Event, Events, ScriptedNode};
 use crate::memory::{Conditions, Fate, MemoryNetwork, Sending};
 
 const NEVER: Option<Duration> = None;
@@ -33,7 +33,7 @@ impl ScriptedConditions {
         self.fates.lock().unwrap().entry(kind).or_default().extend(fates);
     }
 
-    fn pass_to(&self, millis: u64) {
+    fn advance_to(&self, millis: u64) {
         self.now.send_replace(Duration::from_millis(millis));
     }
 }
@@ -62,11 +62,11 @@ fn again(millis: u64) -> Fate {
 }
 
 /// Creates a network with a scripted node, its conditions, and a proxy for the node.
-fn network(act: Behavior) -> (Arc<ScriptedConditions>, MemoryNetwork, Arc<dyn Endpoint>, Events) {
+fn network(behavior: Behavior) -> (Arc<ScriptedConditions>, MemoryNetwork, Arc<dyn Endpoint>, Events) {
     let now = watch::Sender::new(Duration::from_millis(1));
     let conditions = Arc::new(ScriptedConditions { fates: Mutex::default(), seen: Mutex::default(), now });
     let network = MemoryNetwork::under(conditions.clone());
-    let (script, events) = Script::new(act);
+    let (script, events) = ScriptedNode::new(behavior);
     network.register("node", script);
     let proxy = network.transport("client").endpoint("node");
     (conditions, network, proxy, events)
@@ -79,8 +79,8 @@ fn requests() -> (mpsc::UnboundedSender<AppendRequest>, BoxStream<'static, Appen
     (requests, source.boxed())
 }
 
-async fn accepted(replies: &mut Replies<AppendReply>, number: u64) {
-    assert_eq!(replies.next().await, Some(Ok(AppendReply::Accepted(Some(EntryId::new(1, number))))));
+async fn accepted(replies: &mut Replies<AppendReply>, raft_index: u64) {
+    assert_eq!(replies.next().await, Some(Ok(AppendReply::Accepted(Some(EntryId::new(1, raft_index))))));
 }
 
 async fn broken(replies: &mut Replies<AppendReply>) {
@@ -89,8 +89,8 @@ async fn broken(replies: &mut Replies<AppendReply>) {
 }
 
 /// Checks that nothing more happens on the node.
-async fn rests(events: &mut Events) {
-    waits(&mut Box::pin(events.next())).await;
+async fn assert_idle(events: &mut Events) {
+    assert_pending(&mut Box::pin(events.next())).await;
 }
 
 #[test]
@@ -100,43 +100,43 @@ fn calls_overtake_one_another() {
         conditions.next("status", [at(10), at(5)]);
         conditions.next("status reply", [at(7)]);
         let (mut first, mut second) = (proxy.status(1), proxy.status(2));
-        waits(&mut first).await;
-        waits(&mut second).await;
-        conditions.pass_to(5);
-        waits(&mut second).await;
-        events.asked("status", &2).await;
-        conditions.pass_to(7);
+        assert_pending(&mut first).await;
+        assert_pending(&mut second).await;
+        conditions.advance_to(5);
+        assert_pending(&mut second).await;
+        events.expect_request("status", &2).await;
+        conditions.advance_to(7);
         second.await.unwrap();
-        waits(&mut first).await;
-        conditions.pass_to(10);
+        assert_pending(&mut first).await;
+        conditions.advance_to(10);
         first.await.unwrap();
-        events.asked("status", &1).await;
+        events.expect_request("status", &1).await;
     });
 }
 
 #[test]
-fn a_stream_stays_in_order_whatever_its_messages_take() {
+fn a_stream_stays_in_order_despite_delays() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
         // The arrival times must be in a mixed order. Their exact values do not matter.
-        let mess = |factor: u64| (0..100).map(move |number| at(number * factor % 97));
-        conditions.next("append", mess(31));
-        conditions.next("append reply", mess(57));
+        let shuffled = |factor: u64| (0..100).map(move |raft_index| at(raft_index * factor % 97));
+        conditions.next("append", shuffled(31));
+        conditions.next("append reply", shuffled(57));
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
-        (0..100).for_each(|number| requests.send(append(number)).unwrap());
-        let passing = runtime::spawn(async move {
+        (0..100).for_each(|raft_index| requests.send(append(raft_index)).unwrap());
+        let clock = runtime::spawn(async move {
             for millis in 2..100 {
-                conditions.pass_to(millis);
+                conditions.advance_to(millis);
                 runtime::yield_now().await;
             }
         });
-        events.asked("append", &route()).await;
-        for number in 0..100 {
-            accepted(&mut replies, number).await;
-            events.asked("append", &append(number)).await;
+        events.expect_request("append", &route()).await;
+        for raft_index in 0..100 {
+            accepted(&mut replies, raft_index).await;
+            events.expect_request("append", &append(raft_index)).await;
         }
-        passing.ended().await;
+        clock.ended().await;
     });
 }
 
@@ -148,14 +148,14 @@ fn a_message_does_not_arrive_before_its_time() {
         conditions.next("append", [at(9), at(2)]);
         let (requests, source) = requests();
         let mut opening = proxy.append(route(), source);
-        (1..=2).for_each(|number| requests.send(append(number)).unwrap());
-        waits(&mut opening).await;
-        conditions.pass_to(3);
+        (1..=2).for_each(|raft_index| requests.send(append(raft_index)).unwrap());
+        assert_pending(&mut opening).await;
+        conditions.advance_to(3);
         let mut replies = opening.await.unwrap();
-        events.asked("append", &route()).await;
-        conditions.pass_to(8);
-        waits(&mut replies.next()).await;
-        conditions.pass_to(9);
+        events.expect_request("append", &route()).await;
+        conditions.advance_to(8);
+        assert_pending(&mut replies.next()).await;
+        conditions.advance_to(9);
         accepted(&mut replies, 1).await;
         accepted(&mut replies, 2).await;
     });
@@ -169,37 +169,37 @@ fn a_lost_request_stops_its_direction_alone() {
         conditions.next("append reply", [at(20)]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
-        (1..=3).for_each(|number| requests.send(append(number)).unwrap());
-        waits(&mut replies.next()).await;
-        conditions.pass_to(20);
+        (1..=3).for_each(|raft_index| requests.send(append(raft_index)).unwrap());
+        assert_pending(&mut replies.next()).await;
+        conditions.advance_to(20);
         accepted(&mut replies, 1).await;
-        conditions.pass_to(10_000);
-        waits(&mut replies.next()).await;
+        conditions.advance_to(10_000);
+        assert_pending(&mut replies.next()).await;
         drop(replies);
-        events.asked("append", &route()).await;
-        events.asked("append", &append(1)).await;
-        assert!(matches!(events.next().await, Event::Ended | Event::Dropped));
+        events.expect_request("append", &route()).await;
+        events.expect_request("append", &append(1)).await;
+        assert!(matches!(events.next().await, Event::EndOfRequests | Event::Dropped));
     });
 }
 
 #[test]
-fn a_lost_reply_is_to_a_request_that_was_handled() {
+fn a_request_is_handled_even_if_its_reply_is_lost() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
         conditions.next("append reply", [at(1), Fate::Lost]);
         conditions.next("status reply", [Fate::Lost]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
-        (1..=3).for_each(|number| requests.send(append(number)).unwrap());
+        (1..=3).for_each(|raft_index| requests.send(append(raft_index)).unwrap());
         accepted(&mut replies, 1).await;
-        waits(&mut replies.next()).await;
-        events.asked("append", &route()).await;
-        events.asked("append", &append(1)).await;
-        events.asked("append", &append(2)).await;
+        assert_pending(&mut replies.next()).await;
+        events.expect_request("append", &route()).await;
+        events.expect_request("append", &append(1)).await;
+        events.expect_request("append", &append(2)).await;
 
         let mut call = proxy.status(1);
-        waits(&mut call).await;
-        events.asked("status", &1).await;
+        assert_pending(&mut call).await;
+        events.expect_request("status", &1).await;
     });
 }
 
@@ -216,27 +216,27 @@ fn a_reset_is_seen_at_both_ends() {
             accepted(&mut replies, 1).await;
             requests.send(append(2)).unwrap();
             broken(&mut replies).await;
-            events.dropped().await;
+            events.expect_drop().await;
         });
     }
 }
 
 #[test]
-fn a_stream_is_reset_whose_node_takes_nothing() {
+fn an_unread_stream_can_be_reset() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Ignore);
         conditions.next("append", [Fate::Reset]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
-        waits(&mut replies.next()).await;
+        assert_pending(&mut replies.next()).await;
         requests.send(append(1)).unwrap();
         broken(&mut replies).await;
-        events.dropped().await;
+        events.expect_drop().await;
     });
 }
 
 #[test]
-fn a_reset_breaks_a_call_and_may_have_let_it_pass() {
+fn a_reset_call_may_have_been_handled() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
         conditions.next("status", [Fate::Reset]);
@@ -245,22 +245,22 @@ fn a_reset_breaks_a_call_and_may_have_let_it_pass() {
             let reply = proxy.status(group).await;
             assert!(matches!(reply, Err(TransportError::Broken { .. })), "{reply:?}");
         }
-        events.asked("status", &2).await;
-        rests(&mut events).await;
+        events.expect_request("status", &2).await;
+        assert_idle(&mut events).await;
     });
 }
 
 #[test]
-fn a_doubled_call_is_handled_twice_and_answered_once() {
+fn a_duplicate_call_is_handled_twice_and_answered_once() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
         conditions.next("status", [again(50)]);
         proxy.status(1).await.unwrap();
-        events.asked("status", &1).await;
-        rests(&mut events).await;
-        conditions.pass_to(50);
-        events.asked("status", &1).await;
-        rests(&mut events).await;
+        events.expect_request("status", &1).await;
+        assert_idle(&mut events).await;
+        conditions.advance_to(50);
+        events.expect_request("status", &1).await;
+        assert_idle(&mut events).await;
         let replies =
             conditions.seen.lock().unwrap().iter().filter(|(kind, _)| *kind == "status reply").count();
         assert_eq!(replies, 1);
@@ -268,25 +268,25 @@ fn a_doubled_call_is_handled_twice_and_answered_once() {
 }
 
 #[test]
-fn a_doubled_append_stream_begins_once_more() {
+fn a_duplicate_append_stream_repeats_its_first_requests() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
         conditions.next("append opening", [again(50)]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
-        events.asked("append", &route()).await;
-        for number in 1..=6 {
-            requests.send(append(number)).unwrap();
-            accepted(&mut replies, number).await;
-            events.asked("append", &append(number)).await;
+        events.expect_request("append", &route()).await;
+        for raft_index in 1..=6 {
+            requests.send(append(raft_index)).unwrap();
+            accepted(&mut replies, raft_index).await;
+            events.expect_request("append", &append(raft_index)).await;
         }
-        conditions.pass_to(50);
-        events.asked("append", &route()).await;
-        for number in 1..=4 {
-            events.asked("append", &append(number)).await;
+        conditions.advance_to(50);
+        events.expect_request("append", &route()).await;
+        for raft_index in 1..=4 {
+            events.expect_request("append", &append(raft_index)).await;
         }
-        assert_eq!(events.next().await, Event::Ended);
-        events.dropped().await;
+        assert_eq!(events.next().await, Event::EndOfRequests);
+        events.expect_drop().await;
         // The first stream continues as before.
         requests.send(append(7)).unwrap();
         accepted(&mut replies, 7).await;
@@ -294,7 +294,7 @@ fn a_doubled_append_stream_begins_once_more() {
 }
 
 #[test]
-fn what_arrives_again_ends_with_the_life_that_it_was_sent_to() {
+fn duplicates_do_not_reach_a_restarted_node() {
     run(async {
         let (conditions, network, proxy, _events) = network(Behavior::Answer);
         conditions.next("status", [again(50)]);
@@ -302,10 +302,10 @@ fn what_arrives_again_ends_with_the_life_that_it_was_sent_to() {
         proxy.status(1).await.unwrap();
         let replies = proxy.append(route(), pending().boxed()).await.unwrap();
         drop(replies);
-        let (successor, mut events) = Script::new(Behavior::Answer);
+        let (successor, mut events) = ScriptedNode::new(Behavior::Answer);
         network.register("node", successor);
-        conditions.pass_to(50);
-        rests(&mut events).await;
+        conditions.advance_to(50);
+        assert_idle(&mut events).await;
     });
 }
 
@@ -321,12 +321,12 @@ fn commands_and_snapshots_never_arrive_again() {
         let requests = futures_util::stream::iter([request.clone()]).boxed();
         let mut replies = proxy.propose(open, requests).await.unwrap();
         replies.next().await.unwrap().unwrap();
-        events.asked("propose", &open).await;
-        events.asked("propose", &request).await;
+        events.expect_request("propose", &open).await;
+        events.expect_request("propose", &request).await;
         drop(replies);
         while !matches!(events.next().await, Event::Dropped) {}
-        conditions.pass_to(50);
-        rests(&mut events).await;
+        conditions.advance_to(50);
+        assert_idle(&mut events).await;
         let seen = conditions.seen.lock().unwrap();
         assert!(seen.iter().any(|(kind, _)| *kind == "propose"));
         assert!(seen.iter().all(|(_, repeatable)| !repeatable), "{seen:?}");
@@ -342,13 +342,13 @@ fn changes_and_exports_never_arrive_again() {
         let change = Change::Promote { node: 4 };
         let request = ChangeRequest { group: 1, change, expected: None, forwarded: false, incarnation: 0 };
         drop(proxy.change(request.clone()).await.unwrap());
-        events.asked("change", &request).await;
+        events.expect_request("change", &request).await;
         assert_eq!(events.next().await, Event::Dropped);
         drop(proxy.export(1).await.unwrap());
-        events.asked("export", &1).await;
+        events.expect_request("export", &1).await;
         assert_eq!(events.next().await, Event::Dropped);
-        conditions.pass_to(50);
-        rests(&mut events).await;
+        conditions.advance_to(50);
+        assert_idle(&mut events).await;
         let seen = conditions.seen.lock().unwrap();
         let kinds = ["change", "change taken", "export", "export taken"];
         assert_eq!(*seen, kinds.map(|kind| (kind, false)));
@@ -356,17 +356,17 @@ fn changes_and_exports_never_arrive_again() {
 }
 
 #[test]
-fn that_nobody_listens_takes_the_way_there_to_find_out() {
+fn unreachable_is_reported_after_the_link_delay() {
     run(async {
         let (conditions, network, proxy, _events) = network(Behavior::Answer);
         network.unregister("node");
         conditions.next("status", [at(5), Fate::Lost]);
         let (mut call, mut lost) = (proxy.status(1), proxy.status(2));
-        waits(&mut call).await;
-        waits(&mut lost).await;
-        conditions.pass_to(5);
+        assert_pending(&mut call).await;
+        assert_pending(&mut lost).await;
+        conditions.advance_to(5);
         let reply = call.await;
         assert!(matches!(reply, Err(TransportError::Unreachable { .. })), "{reply:?}");
-        waits(&mut lost).await;
+        assert_pending(&mut lost).await;
     });
 }

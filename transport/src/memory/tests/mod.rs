@@ -18,7 +18,7 @@ use lovebird_core::ports::transport::{
 use tokio::sync::mpsc;
 
 use super::MemoryNetwork;
-use crate::conformance::{Behavior, Event, Events, Fixture, Script};
+use crate::conformance::{Behavior, Event, Events, Fixture, ScriptedNode};
 
 /// Nodes on one network.
 struct Nodes {
@@ -71,16 +71,16 @@ mod suite {
 }
 
 /// Creates a network with a scripted node, and a proxy for it.
-fn network(act: Behavior) -> (MemoryNetwork, Arc<dyn Endpoint>, Events) {
+fn network(behavior: Behavior) -> (MemoryNetwork, Arc<dyn Endpoint>, Events) {
     let network = MemoryNetwork::new();
-    let (script, events) = Script::new(act);
+    let (script, events) = ScriptedNode::new(behavior);
     network.register("node", script);
     let proxy = network.transport("client").endpoint("node");
     (network, proxy, events)
 }
 
 /// Lets all other tasks run, and checks that the future is still pending.
-async fn waits<F: Future + Unpin>(future: &mut F) {
+async fn assert_pending<F: Future + Unpin>(future: &mut F) {
     for _ in 0..1000 {
         assert!(future.now_or_never().is_none(), "a message arrived that should be lost or late");
         runtime::yield_now().await;
@@ -91,11 +91,11 @@ fn route() -> Route {
     Route { cluster: ClusterId(1), cluster_key: 0, group: 0, from: RaftId::new(1, 1), to: RaftId::new(2, 2) }
 }
 
-fn append(number: u64) -> AppendRequest {
+fn append(raft_index: u64) -> AppendRequest {
     let vote = Vote { term: 1, node: RaftId::new(1, 1), committed: true };
     AppendRequest {
         vote,
-        previous: Some(EntryId::new(1, number)),
+        previous: Some(EntryId::new(1, raft_index)),
         entries: Vec::new(),
         committed: None,
         acknowledged: None,
@@ -110,11 +110,11 @@ fn a_request_over_a_cut_link_vanishes() {
         let (network, proxy, mut events) = network(Behavior::Answer);
         network.cut("client", "node");
         let mut call = proxy.status(1);
-        waits(&mut call).await;
+        assert_pending(&mut call).await;
         network.heal("client", "node");
-        waits(&mut call).await;
+        assert_pending(&mut call).await;
         proxy.status(2).await.unwrap();
-        events.asked("status", &2).await;
+        events.expect_request("status", &2).await;
     });
 }
 
@@ -124,27 +124,27 @@ fn a_reply_over_a_cut_link_vanishes_though_the_request_was_handled() {
         let (network, proxy, mut events) = network(Behavior::Answer);
         network.cut("node", "client");
         let mut call = proxy.status(1);
-        waits(&mut call).await;
-        events.asked("status", &1).await;
+        assert_pending(&mut call).await;
+        events.expect_request("status", &1).await;
         network.heal("node", "client");
-        waits(&mut call).await;
+        assert_pending(&mut call).await;
         proxy.status(2).await.unwrap();
     });
 }
 
 #[test]
-fn a_cut_is_of_one_direction_and_of_one_pair() {
+fn a_cut_affects_only_one_link() {
     run(async {
         let (network, proxy, _events) = network(Behavior::Answer);
         network.cut("other", "node");
         network.cut("node", "other");
         proxy.status(1).await.unwrap();
-        waits(&mut network.transport("other").endpoint("node").status(1)).await;
+        assert_pending(&mut network.transport("other").endpoint("node").status(1)).await;
     });
 }
 
 #[test]
-fn a_stream_that_lost_a_request_stands_still_for_good() {
+fn a_stream_stalls_after_a_lost_request() {
     run(async {
         let (network, proxy, mut events) = network(Behavior::Answer);
         let (requests, source) = mpsc::unbounded_channel();
@@ -155,16 +155,16 @@ fn a_stream_that_lost_a_request_stands_still_for_good() {
 
         network.cut("client", "node");
         requests.send(append(2)).unwrap();
-        waits(&mut replies.next()).await;
+        assert_pending(&mut replies.next()).await;
         network.heal("client", "node");
         requests.send(append(3)).unwrap();
-        waits(&mut replies.next()).await;
+        assert_pending(&mut replies.next()).await;
 
         drop(replies);
-        events.asked("append", &route()).await;
-        events.asked("append", &append(1)).await;
+        events.expect_request("append", &route()).await;
+        events.expect_request("append", &append(1)).await;
         // Neither the lost request nor the next one arrived.
-        assert!(matches!(events.next().await, Event::Ended | Event::Dropped));
+        assert!(matches!(events.next().await, Event::EndOfRequests | Event::Dropped));
     });
 }
 
@@ -173,11 +173,11 @@ fn a_node_that_replaces_another_breaks_its_connections() {
     run(async {
         let (network, proxy, _events) = network(Behavior::Answer);
         let mut replies = proxy.append(route(), pending().boxed()).await.unwrap();
-        let (successor, mut events) = Script::new(Behavior::Answer);
+        let (successor, mut events) = ScriptedNode::new(Behavior::Answer);
         network.register("node", successor);
         let reply = replies.next().await.unwrap();
         assert!(matches!(reply, Err(TransportError::Broken { .. })), "{reply:?}");
         proxy.status(1).await.unwrap();
-        events.asked("status", &1).await;
+        events.expect_request("status", &1).await;
     });
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_must_be_there_is_named_when_it_lacks() {
+fn a_missing_required_field_is_named() {
     let lacking =
         |proto: proto::VoteRequest| <(Route, VoteRequest)>::from_proto(proto).unwrap_err().to_string();
     let vote = proto::Vote { term: 1, node: Some(proto::RaftId::default()), committed: false };
@@ -13,7 +13,7 @@ fn what_must_be_there_is_named_when_it_lacks() {
 }
 
 #[test]
-fn numbers_that_mean_nothing_are_malformed() {
+fn unknown_enum_values_are_malformed() {
     let codec = ProposeRequest::from_proto(proto::ProposeRequest { codec: 256, ..Default::default() });
     assert_eq!(codec.unwrap_err().to_string(), "malformed: unknown codec 256");
     for model in [2, -1] {
@@ -46,7 +46,7 @@ fn numbers_that_mean_nothing_are_malformed() {
 }
 
 #[test]
-fn what_an_older_node_does_not_say_means_what_it_did() {
+fn fields_that_older_nodes_omit_get_defaults() {
     let node = Some(proto::RaftId::default());
     let hello = Hello::from_proto(proto::HelloRequest { from: node, ..Default::default() });
     let hello = hello.unwrap();
@@ -62,7 +62,7 @@ fn what_an_older_node_does_not_say_means_what_it_did() {
 }
 
 #[test]
-fn a_part_is_of_some_records_and_has_no_parts() {
+fn empty_and_nested_parts_are_malformed() {
     let read = |part| {
         let parts = proto::Parts { parts: vec![part] };
         let outcome = Some(proto::propose_reply::Outcome::Parts(parts));

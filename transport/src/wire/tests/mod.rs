@@ -290,7 +290,7 @@ fn status() -> impl Strategy<Value = Status> {
 }
 
 /// Encodes a message and decodes it again. Then decodes it with one bit flipped, which must not panic.
-fn travels<T: Wire + Clone + PartialEq + Debug>(
+fn check_round_trip<T: Wire + Clone + PartialEq + Debug>(
     message: T,
     flip: prop::sample::Index,
 ) -> Result<(), TestCaseError> {
@@ -307,7 +307,7 @@ fn travels<T: Wire + Clone + PartialEq + Debug>(
 }
 
 /// Decodes arbitrary bytes. The only allowed error is `Malformed`.
-fn survives<T: Wire>(bytes: &Bytes) -> Result<(), TestCaseError> {
+fn check_no_panic<T: Wire>(bytes: &Bytes) -> Result<(), TestCaseError> {
     if let Err(error) = decode::<T::Proto>(bytes.clone()).and_then(T::from_proto) {
         prop_assert!(matches!(error, TransportError::Malformed(_)), "{error}");
     }
@@ -321,7 +321,7 @@ macro_rules! round_trips {
             $(
                 #[test]
                 fn $name(message in $strategy, flip: prop::sample::Index) {
-                    travels(message, flip)?;
+                    check_round_trip(message, flip)?;
                 }
             )*
         }
@@ -364,26 +364,26 @@ round_trips! {
 proptest! {
     #[test]
     fn arbitrary_bytes_are_a_message_or_malformed(bytes in bytes()) {
-        survives::<Frame<Route, AppendRequest>>(&bytes)?;
-        survives::<AppendReply>(&bytes)?;
-        survives::<(Route, VoteRequest)>(&bytes)?;
-        survives::<VoteReply>(&bytes)?;
-        survives::<Frame<(Route, SnapshotOffer), SnapshotChunk>>(&bytes)?;
-        survives::<SnapshotReply>(&bytes)?;
-        survives::<(Route, TransferRequest)>(&bytes)?;
-        survives::<()>(&bytes)?;
-        survives::<Hello>(&bytes)?;
-        survives::<HelloReply>(&bytes)?;
-        survives::<ReadIndexRequest>(&bytes)?;
-        survives::<ReadIndex>(&bytes)?;
-        survives::<Frame<ProposeOpen, ProposeRequest>>(&bytes)?;
-        survives::<ProposeReply>(&bytes)?;
-        survives::<Frame<QueryOpen, QueryRequest>>(&bytes)?;
-        survives::<QueryReply>(&bytes)?;
-        survives::<SubscribeRequest>(&bytes)?;
-        survives::<SubscribeReply>(&bytes)?;
-        survives::<StatusRequest>(&bytes)?;
-        survives::<Status>(&bytes)?;
+        check_no_panic::<Frame<Route, AppendRequest>>(&bytes)?;
+        check_no_panic::<AppendReply>(&bytes)?;
+        check_no_panic::<(Route, VoteRequest)>(&bytes)?;
+        check_no_panic::<VoteReply>(&bytes)?;
+        check_no_panic::<Frame<(Route, SnapshotOffer), SnapshotChunk>>(&bytes)?;
+        check_no_panic::<SnapshotReply>(&bytes)?;
+        check_no_panic::<(Route, TransferRequest)>(&bytes)?;
+        check_no_panic::<()>(&bytes)?;
+        check_no_panic::<Hello>(&bytes)?;
+        check_no_panic::<HelloReply>(&bytes)?;
+        check_no_panic::<ReadIndexRequest>(&bytes)?;
+        check_no_panic::<ReadIndex>(&bytes)?;
+        check_no_panic::<Frame<ProposeOpen, ProposeRequest>>(&bytes)?;
+        check_no_panic::<ProposeReply>(&bytes)?;
+        check_no_panic::<Frame<QueryOpen, QueryRequest>>(&bytes)?;
+        check_no_panic::<QueryReply>(&bytes)?;
+        check_no_panic::<SubscribeRequest>(&bytes)?;
+        check_no_panic::<SubscribeReply>(&bytes)?;
+        check_no_panic::<StatusRequest>(&bytes)?;
+        check_no_panic::<Status>(&bytes)?;
     }
 
     #[test]

@@ -124,16 +124,16 @@ round_trips! {
 proptest! {
     #[test]
     fn arbitrary_bytes_are_a_message_or_malformed(bytes in bytes()) {
-        survives::<Member>(&bytes)?;
-        survives::<ClusterInfo>(&bytes)?;
-        survives::<ChangeRequest>(&bytes)?;
-        survives::<ChangeReply>(&bytes)?;
-        survives::<HandOverRequest>(&bytes)?;
-        survives::<HandOverReply>(&bytes)?;
-        survives::<TakeSnapshotRequest>(&bytes)?;
-        survives::<TakeSnapshotReply>(&bytes)?;
-        survives::<ExportRequest>(&bytes)?;
-        survives::<ExportPiece>(&bytes)?;
+        check_no_panic::<Member>(&bytes)?;
+        check_no_panic::<ClusterInfo>(&bytes)?;
+        check_no_panic::<ChangeRequest>(&bytes)?;
+        check_no_panic::<ChangeReply>(&bytes)?;
+        check_no_panic::<HandOverRequest>(&bytes)?;
+        check_no_panic::<HandOverReply>(&bytes)?;
+        check_no_panic::<TakeSnapshotRequest>(&bytes)?;
+        check_no_panic::<TakeSnapshotReply>(&bytes)?;
+        check_no_panic::<ExportRequest>(&bytes)?;
+        check_no_panic::<ExportPiece>(&bytes)?;
     }
 }
 
@@ -157,7 +157,7 @@ fn replies_without_a_kind_are_malformed() {
 }
 
 #[test]
-fn numbers_that_mean_nothing_are_malformed() {
+fn unknown_enum_values_are_malformed() {
     for standing in [5, -1] {
         let text = format!("malformed: unknown standing {standing}");
         let member = proto::Member { standing, ..Default::default() };
@@ -178,7 +178,7 @@ fn add(standing: i32) -> TransportResult<Change> {
 }
 
 #[test]
-fn a_node_is_added_as_a_voter_or_as_a_learner_and_it_is_said_which() {
+fn an_added_node_must_be_a_voter_or_a_learner() {
     assert!(matches!(add(1), Ok(Change::Add { standing: Standing::Voter, .. })));
     assert!(matches!(add(4), Ok(Change::Add { standing: Standing::Learner, .. })));
     for standing in [0, 2, 3] {
@@ -189,7 +189,7 @@ fn a_node_is_added_as_a_voter_or_as_a_learner_and_it_is_said_which() {
 }
 
 #[test]
-fn a_status_of_an_older_node_is_one_of_voters_in_some_cluster() {
+fn status_of_an_older_node_gets_defaults() {
     let member = proto::Member { id: 3, address: "node-3:7000".to_owned(), ..Default::default() };
     let role = proto::Role::Follower.into();
     let status = proto::StatusReply { role, members: vec![member], ..Default::default() };

@@ -39,7 +39,7 @@ pub(super) fn query_reply() -> impl Strategy<Value = QueryReply> {
 }
 
 #[test]
-fn numbers_of_reads_stay_what_they_were() {
+fn wire_values_of_reads_are_stable() {
     for (read, freshness) in [(1, Freshness::Quorum), (2, Freshness::Any), (3, Freshness::Lease)] {
         let query = QueryPart::from_proto(proto::QueryPart { read, count: 1, ..Default::default() });
         assert_eq!(query.unwrap().freshness, freshness);
@@ -47,7 +47,7 @@ fn numbers_of_reads_stay_what_they_were() {
 }
 
 #[test]
-fn a_client_that_does_not_know_of_panics_reads_a_sentence_and_does_not_ask_again() {
+fn an_older_client_sees_a_panic_as_a_final_error() {
     let panicked = Answers { first: 4, count: 1, outcome: QueryOutcome::Panicked { index: 9 } };
     let Some(proto::answers::Outcome::Answered(mut answered)) = panicked.into_proto().outcome else {
         panic!("older clients take anything else for a reason to ask another node");
@@ -58,7 +58,7 @@ fn a_client_that_does_not_know_of_panics_reads_a_sentence_and_does_not_ask_again
 }
 
 #[test]
-fn what_is_asked_and_what_is_answered_is_of_some_queries() {
+fn empty_query_parts_and_answers_are_malformed() {
     let part = QueryPart::from_proto(proto::QueryPart { read: 1, ..Default::default() });
     assert_eq!(part.unwrap_err().to_string(), "malformed: a part of the request has no queries");
     let outcome = Some(proto::answers::Outcome::Answered(proto::Answered::default()));
