@@ -103,16 +103,25 @@ impl PartialFile {
     /// the gate.
     pub(super) fn rename(&mut self, name: &Path) -> io::Result<()> {
         self.unless_failed(|partial| {
-            if !planted::is(Bug::NameSnapshotBeforeSync) {
-                partial.file.sync_data()?;
-            }
+            partial.sync_content()?;
             partial.disk.rename(&partial.path, name)?;
             partial.is_renamed = true;
-            if planted::is(Bug::PurgeBeforeSnapshot) {
-                return Ok(());
-            }
-            partial.disk.sync_dir(name.parent().unwrap_or(Path::new("")))
+            partial.sync_name(name)
         })
+    }
+
+    fn sync_content(&self) -> io::Result<()> {
+        if planted::is(Bug::NameSnapshotBeforeSync) {
+            return Ok(());
+        }
+        self.file.sync_data()
+    }
+
+    fn sync_name(&self, name: &Path) -> io::Result<()> {
+        if planted::is(Bug::PurgeBeforeSnapshot) {
+            return Ok(());
+        }
+        self.disk.sync_dir(name.parent().unwrap_or(Path::new("")))
     }
 
     fn unless_failed(&mut self, act: impl FnOnce(&mut PartialFile) -> io::Result<()>) -> io::Result<()> {

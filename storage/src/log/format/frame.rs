@@ -102,7 +102,7 @@ impl Frame {
         if end > bytes.len() {
             return FrameState::Invalid;
         }
-        if crc32c::crc32c(&bytes[8..end]) != crc && !planted::is(Bug::TakeTornFrame) {
+        if !checksum_matches(&bytes[8..end], crc) {
             return FrameState::Invalid;
         }
         let header = FrameHeader {
@@ -146,4 +146,8 @@ pub(crate) fn seal(frame: &mut BytesMut, header: FrameHeader) {
 /// Rounds a size up to whole sectors.
 pub(crate) fn padded(bytes: usize) -> usize {
     bytes.next_multiple_of(SECTOR_BYTES)
+}
+
+fn checksum_matches(bytes: &[u8], crc: u32) -> bool {
+    crc32c::crc32c(bytes) == crc || planted::is(Bug::TakeTornFrame)
 }

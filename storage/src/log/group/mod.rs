@@ -312,15 +312,20 @@ impl GroupState {
 
     fn truncate_after(&mut self, last: Option<Point>) {
         let end = last.map_or(self.first, |point| point.id.raft_index + 1);
+        self.truncate_tail(end);
+        self.last = last.or(self.purged);
+        self.written_end = self.written_end.min(end);
+        self.bounds.truncations.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Drops the cached entries from the raft index `end` on.
+    fn truncate_tail(&mut self, end: u64) {
         let dropped = end + u64::from(planted::is(Bug::KeepCutEntry));
         while self.tail.back().is_some_and(|stored| stored.entry().header.raft_index >= dropped) {
             if let Some(stored) = self.tail.pop_back() {
                 self.tail_bytes -= stored.entry().encoded_bytes();
             }
         }
-        self.last = last.or(self.purged);
-        self.written_end = self.written_end.min(end);
-        self.bounds.truncations.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Returns the operation for a purge, or `None` if there is nothing to purge.

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use lovebird_core::planted::{self, Bug};
 
 use crate::disk::SECTOR_BYTES;
-use crate::log::format::frame::{Frame, FrameState};
+use crate::log::format::frame::{Frame, FrameHeader, FrameState};
 use crate::log::format::segment::SEGMENT_HEADER_BYTES;
 
 /// A sector of zeros, to find empty sectors with one comparison. Most sectors of a preallocated segment are empty.
@@ -121,9 +121,7 @@ fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: Seg
             let here = stream + (at - end) as u64;
             match decode_at(bytes, at, expected.log) {
                 FrameState::Frame(Frame { header, .. })
-                    if header.stream == here
-                        && header.durable > stream
-                        && !planted::is(Bug::CutDamagedMiddle) =>
+                    if header.stream == here && proves_sync(&header, stream) =>
                 {
                     return Tail::Damaged { proof: Some(at as u64) };
                 }
@@ -169,4 +167,9 @@ fn decode_at(bytes: &Bytes, at: usize, log: u64) -> FrameState {
         }
         state => state,
     }
+}
+
+/// Whether this header proves that the bytes at the stream offset `stream` had been synced.
+fn proves_sync(header: &FrameHeader, stream: u64) -> bool {
+    header.durable > stream && !planted::is(Bug::CutDamagedMiddle)
 }

@@ -164,13 +164,18 @@ impl Writer {
             shared.poison(&e.to_string(), batch);
             return None;
         }
+        let needs_sync = self.needs_sync(shared, &batch);
+        Some(WrittenFrame { batch, needs_sync })
+    }
+
+    /// Whether the frame with this batch must be synced before the next step.
+    fn needs_sync(&self, shared: &SharedState, batch: &[QueuedOperation]) -> bool {
         // No caller waits until a commit index, a purge or a truncation is durable. So a frame with only such operations needs no sync of
         // its own: the next sync makes the frame durable. But a purge must be durable before the log removes the purged segments.
         let awaited =
             batch.iter().any(|pending| pending.done.is_some() && !bug_skips_sync(&pending.operation));
-        let frees = purges(&batch) && self.removable(shared) > 0 && !planted::is(Bug::RemoveSegmentsEarly);
-        let needs_sync = awaited || frees;
-        Some(WrittenFrame { batch, needs_sync })
+        let frees = purges(batch) && self.removable(shared) > 0 && !planted::is(Bug::RemoveSegmentsEarly);
+        awaited || frees
     }
 
     /// The second half of a step: syncs the frame if necessary and calls the completions.
@@ -208,7 +213,7 @@ impl Writer {
         let durable = self.durable == self.stream && shared.failure().is_none();
         // If the segment has no space for the mark, write no mark. A new segment only for the mark would cost too much.
         if durable && !self.marked && self.end + SECTOR_BYTES as u64 <= self.capacity {
-            let segment = self.segments.back().expect("a log has a segment from the start").clone();
+            let segment = self.active_segment().clone();
             let mut mark = std::mem::take(&mut self.frame);
             frame::begin(&mut mark);
             self.put(&segment, &mut mark)?;
@@ -222,7 +227,7 @@ impl Writer {
     fn close(&mut self, shared: &SharedState) -> io::Result<()> {
         self.sync()?;
         self.mark(shared)?;
-        let segment = self.segments.back().expect("a log has a segment from the start");
+        let segment = self.active_segment();
         segment.file.sync_data().map_err(|e| failed("synced", segment, e))
     }
 
@@ -244,21 +249,14 @@ impl Writer {
         for QueuedOperation { group, operation, .. } in batch {
             self.operations_at.push(frame.len());
             frame.reserve(operation.bytes());
-            match **operation {
-                // This planted bug loses the truncation: instead of the truncation, the writer writes an operation that changes nothing.
-                Operation::TruncateAfter(_) if planted::is(Bug::ForgetTruncation) => {
-                    let committed = read(&group.disk_state).checkpoint().committed;
-                    Operation::Committed(committed).encode(group.id, &mut frame);
-                }
-                _ => operation.encode(group.id, &mut frame),
-            }
+            encode(group, operation, &mut frame);
         }
         let bytes = frame::padded(frame.len()) as u64;
         if self.end + bytes > self.capacity {
             self.rotate(&shared.groups(), bytes)?;
         }
         let frame_at = self.end;
-        let segment = self.segments.back().expect("a log has a segment from the start").clone();
+        let segment = self.active_segment().clone();
         self.write_frame(&segment, &mut frame)?;
         if frame.capacity() <= BUFFER_BYTES_KEPT {
             self.frame = frame;
@@ -291,9 +289,14 @@ impl Writer {
         segment.file.write_at(self.end, frame).map_err(|e| failed("written", segment, e))
     }
 
+    /// The segment to which the writer appends.
+    fn active_segment(&self) -> &Arc<Segment> {
+        self.segments.back().expect("a log always has a segment")
+    }
+
     fn sync(&mut self) -> io::Result<()> {
         if self.durable < self.stream {
-            let segment = self.segments.back().expect("a log has a segment from the start");
+            let segment = self.active_segment();
             segment.file.sync_data().map_err(|e| failed("synced", segment, e))?;
             self.durable = self.stream;
         }
@@ -352,16 +355,31 @@ impl Writer {
         self.segments.iter().take_while(|segment| segment.number < needed).count()
     }
 
+    fn purges_are_durable(&self) -> bool {
+        self.durable == self.stream || planted::is(Bug::RemoveSegmentsEarly)
+    }
+
     fn remove_segments(&mut self, shared: &SharedState) -> io::Result<()> {
         // A purge must be durable before the log removes the purged segments. If there are segments to remove, [`Writer::complete`] has
         // already synced the purge.
-        let durable = self.durable == self.stream || planted::is(Bug::RemoveSegmentsEarly);
-        if self.segments.len() > 1 && durable {
+        if self.segments.len() > 1 && self.purges_are_durable() {
             for _ in 0..self.removable(shared) {
                 self.segments.pop_front().into_iter().for_each(|segment| self.removal.add(segment));
             }
         }
         self.removal.poll()
+    }
+}
+
+/// Appends an operation to a frame.
+fn encode(group: &Group, operation: &Operation, frame: &mut BytesMut) {
+    match operation {
+        // This planted bug replaces the truncation by an operation that changes nothing.
+        Operation::TruncateAfter(_) if planted::is(Bug::ForgetTruncation) => {
+            let committed = read(&group.disk_state).checkpoint().committed;
+            Operation::Committed(committed).encode(group.id, frame);
+        }
+        _ => operation.encode(group.id, frame),
     }
 }
 
