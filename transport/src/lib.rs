@@ -72,6 +72,7 @@ pub mod limits;
 mod memory;
 mod proto;
 mod stream;
+mod sync;
 mod wire;
 
 #[cfg(not(madsim))]

@@ -221,12 +221,7 @@ impl DataDirectory {
             disk.rename(&identity, &removed)?;
             disk.sync_dir(path)?;
         }
-        for dir in [LOG, SNAPSHOTS].map(|name| path.join(name)) {
-            if disk.exists(&dir)? {
-                disk.remove_dir(&dir)?;
-            }
-        }
-        disk.sync_dir(path)?;
+        remove_stores(disk, path)?;
         // Remove the directory itself last. If the deletion is interrupted before that, the next call finds the directory and continues the
         // deletion.
         disk.remove_dir(path)?;
@@ -246,6 +241,16 @@ pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<DiskLock, StartError>
         io::ErrorKind::WouldBlock => StartError::Locked { directory: path.display().to_string() },
         _ => StartError::Storage(error),
     })
+}
+
+/// Deletes the log and the snapshots, and syncs the data directory.
+pub(crate) fn remove_stores(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    for dir in [LOG, SNAPSHOTS].map(|name| path.join(name)) {
+        if disk.exists(&dir)? {
+            disk.remove_dir(&dir)?;
+        }
+    }
+    disk.sync_dir(path)
 }
 
 fn write(disk: &dyn Disk, path: &Path, identity: &Identity) -> Result<(), StartError> {

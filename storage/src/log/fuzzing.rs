@@ -134,7 +134,7 @@ pub fn footer(file: &[u8], number: u64) -> Option<BytesMut> {
         }
         disk_states.push((group, disk_state));
     }
-    let disk_states = disk_states.iter().map(|(group, disk_state)| (*group, disk_state));
+    let disk_states = disk_states.iter().map(|(group, state)| (*group, state.checkpoint(), state.index()));
     Some(footer::encode(footer.sealed, footer.at, disk_states))
 }
 

@@ -26,7 +26,7 @@ use super::error::{RescueError, unusable};
 use super::single_node::{self, write_and_wait};
 use super::{GROUP, open_log};
 use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
-use crate::directory::{self, LOG, SNAPSHOTS};
+use crate::directory::{self, SNAPSHOTS};
 use crate::disk::Disk;
 use crate::log::IfMissing;
 use crate::snapshot::inspect::{Depth, open_file};
@@ -101,7 +101,7 @@ pub fn import(
     let meta = meta(import, old);
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
-        clear(&*disk, path)?;
+        directory::remove_stores(&*disk, path)?;
         copy(&snapshot, &disk, path, &meta)?;
         begin_log(&disk, path, &meta, identity.id)?;
         identity::write(&*disk, path, &done)
@@ -172,16 +172,6 @@ fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
         version_entry: VersionEntry { cluster_key, ..old.version_entry },
         ..old.clone()
     }
-}
-
-/// Deletes the files of an unfinished import.
-fn clear(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    for dir in [LOG, SNAPSHOTS].map(|name| path.join(name)) {
-        if disk.exists(&dir)? {
-            disk.remove_dir(&dir)?;
-        }
-    }
-    disk.sync_dir(path)
 }
 
 /// Copies the content of the old snapshot to a new one. Reading the old snapshot verifies every byte again.

@@ -1,7 +1,9 @@
 //! Prevents all changes in the snapshot directory after the snapshots are closed.
 
 use std::io;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{RwLock, RwLockReadGuard};
+
+use crate::sync::{read, write};
 
 /// A gate that every change must pass. It is open at first. After it was closed, it never opens again.
 #[derive(Default)]
@@ -22,7 +24,7 @@ impl CloseGate {
     /// # Errors
     /// Fails if the gate is closed.
     pub(super) fn permit(&self) -> io::Result<Permit<'_>> {
-        let is_closed = self.is_closed.read().unwrap_or_else(PoisonError::into_inner);
+        let is_closed = read(&self.is_closed);
         if *is_closed {
             return Err(io::Error::other("the snapshots are closed"));
         }
@@ -31,6 +33,6 @@ impl CloseGate {
 
     /// Waits until every [`Permit`] is dropped, then closes the gate permanently.
     pub(super) fn close(&self) {
-        *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
+        *write(&self.is_closed) = true;
     }
 }

@@ -124,11 +124,7 @@ fn rescue_continues_from_a_snapshot_that_is_newer_than_the_log() {
 #[test]
 fn log_that_contradicts_the_snapshot_is_truncated() {
     let (_, disk, path) = disk();
-    let whole = PathBuf::from("/whole");
-    create_directory(&disk, &whole, 1, [history(9), vec![barrier(2, 10)]].concat(), None);
-    let meta = meta_at(&*log(&disk, &whole), 10, &members(&[1, 2, 3], &[]));
-    create_directory(&disk, &path, 2, history(60), Some(id(1, 8)));
-    take_snapshot(&disk, &path, &meta);
+    create_with_conflicting_snapshot(&disk, &path);
     let rescued = rescue(disk.clone(), &path, NEW).unwrap();
     assert_eq!((rescued.entry, rescued.last_index), (id(3, 11), 8));
     assert_rescued(&disk, &path, &rescued);

@@ -190,3 +190,12 @@ pub fn take_snapshot(disk: &Arc<dyn Disk>, path: &Path, meta: &SnapshotMeta) -> 
 pub fn id(term: u64, raft_index: u64) -> EntryId {
     EntryId::new(term, raft_index)
 }
+
+/// Creates the directory of node 2. Entry 10 has term 1 in its log, but term 2 in its snapshot.
+pub fn create_with_conflicting_snapshot(disk: &Arc<dyn Disk>, path: &Path) {
+    let whole = Path::new("/whole");
+    create_directory(disk, whole, 1, [history(9), vec![barrier(2, 10)]].concat(), None);
+    let meta = meta_at(&*log(disk, whole), 10, &members(&[1, 2, 3], &[]));
+    create_directory(disk, path, 2, history(60), Some(id(1, 8)));
+    take_snapshot(disk, path, &meta);
+}

@@ -99,11 +99,7 @@ fn survey_ends_at_the_snapshot_if_that_is_newer_than_the_log() {
 #[test]
 fn log_that_contradicts_the_snapshot_is_ignored() {
     let (_, disk, path) = disk();
-    let whole = PathBuf::from("/whole");
-    create_directory(&disk, &whole, 1, [history(9), vec![barrier(2, 10)]].concat(), None);
-    let meta = meta_at(&*log(&disk, &whole), 10, &members(&[1, 2, 3], &[]));
-    create_directory(&disk, &path, 2, history(60), Some(id(1, 8)));
-    take_snapshot(&disk, &path, &meta);
+    create_with_conflicting_snapshot(&disk, &path);
     let found = survey_of(&disk, &path);
     assert_eq!((found.last, found.last_index), (Some(id(2, 10)), 8));
     assert_eq!((found.committed, found.committed_index), (Some(id(2, 10)), 8));

@@ -5,14 +5,12 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use lovebird_core::format::fence::FenceState;
-use lovebird_core::format::identity::{ClusterId, Membership};
-use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::snapshot_store::{SnapshotMeta, SnapshotStore};
 use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory, inspect_file};
 use lovebird_storage::{Disk, MemoryDisk, SnapshotDirectory, SnapshotOptions};
 
 use crate::hooked_disk::{HookPoint, HookedDisk};
+use crate::support::meta;
 
 const DIR: &str = "/snapshots";
 
@@ -22,16 +20,7 @@ fn store(disk: &MemoryDisk, group: u32) -> Arc<dyn SnapshotStore> {
 }
 
 fn take(store: &dyn SnapshotStore, group: u32, raft_index: u64) {
-    let meta = SnapshotMeta {
-        cluster: ClusterId(1),
-        group,
-        last: (1, raft_index),
-        numbering: FenceState::default(),
-        membership_at: None,
-        membership: Membership::default(),
-        sessions_bytes: 0,
-        version_entry: VersionEntry::default(),
-    };
+    let meta = SnapshotMeta { group, ..meta(raft_index) };
     let mut writer = store.create(&meta).unwrap();
     writer.write_all(&[7; 10_000]).unwrap();
     writer.finish().unwrap();

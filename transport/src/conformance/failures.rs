@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use futures_util::future::{Either, join, select};
+use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use lovebird_core::ports::transport::{Endpoint, TransportError};
 
+use super::assertions::{assert_broken, assert_drop_cancels};
 use super::{
     Behavior, Event, Fixture, ScriptedNode, append, assert_calls_work, in_time, node, route, vote_request,
 };
@@ -15,15 +16,7 @@ use super::{
 pub async fn dropping_a_call_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Hang).await;
     let call = proxy.vote(route(), vote_request(1));
-    {
-        let arrival =
-            std::pin::pin!(async { events.expect_request("vote", &(route(), vote_request(1))).await });
-        match select(call, arrival).await {
-            Either::Left((reply, _)) => panic!("a call that hangs gave {reply:?}"),
-            Either::Right(((), call)) => drop(call),
-        }
-    }
-    assert_eq!(events.next().await, Event::Dropped);
+    assert_drop_cancels(call, &mut events, "vote", &(route(), vote_request(1))).await;
 }
 
 /// If the caller drops the replies of a stream, the handler sees the end of the requests. The node also drops the handler's replies.
@@ -42,14 +35,7 @@ pub async fn dropping_a_stream_cancels_its_handler(fixture: &mut impl Fixture) {
 pub async fn dropping_an_unaccepted_stream_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Hang).await;
     let call = proxy.append(route(), stream::pending().boxed());
-    {
-        let arrival = std::pin::pin!(async { events.expect_request("append", &route()).await });
-        match select(call, arrival).await {
-            Either::Left(_) => panic!("a stream that hangs was taken"),
-            Either::Right(((), call)) => drop(call),
-        }
-    }
-    assert_eq!(events.next().await, Event::Dropped);
+    assert_drop_cancels(call, &mut events, "append", &route()).await;
 }
 
 /// If no node listens, calls and streams fail with `Unreachable`.
@@ -103,15 +89,7 @@ pub async fn a_node_stops_in_the_middle_of_a_stream_and_comes_back(fixture: &mut
     let mut replies = in_time("a stream", proxy.append(route(), requests)).await.expect("the node takes it");
     in_time("a reply", replies.next()).await.expect("the stream goes on").expect("the node answers");
     in_time("the stop", fixture.stop(&address)).await;
-    match in_time("the end of a stream", replies.next()).await {
-        Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
-        other => panic!("the connection broke, yet the stream gave {other:?}"),
-    }
-    assert!(
-        in_time("the end of a stream", replies.next()).await.is_none(),
-        "something came behind the error"
-    );
-    events.expect_drop().await;
+    assert_broken(&mut replies, &mut events, &address).await;
     assert_recovers(fixture, &*proxy, &address, &script).await;
 }
 

@@ -4,6 +4,7 @@
 //! scenario. The scenarios talk to a [`ScriptedNode`]. This is a node that behaves as the test prescribes, and reports every message that
 //! it receives.
 
+mod assertions;
 mod calls;
 mod failures;
 mod script;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 use futures_util::stream::StreamExt;
 use lovebird_core::ports::transport::{
     Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, HandOverReply, HandOverRequest,
     MembershipVersion, Replies, Standing, TransportError,
 };
 
+use super::assertions::{assert_back_pressure, assert_broken, assert_drop_cancels};
 use super::script_replies::{EXPORTED_BYTES, NOT_LEADER, change_replies, export_pieces, pattern};
 use super::streams::{end, next};
 use super::{Behavior, Event, Fixture, ScriptedNode, assert_calls_work, in_time, node};
@@ -169,14 +169,7 @@ pub async fn dropping_a_change_cancels_its_handler(fixture: &mut impl Fixture) {
 pub async fn dropping_an_unaccepted_change_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Hang).await;
     let call = proxy.change(endless_change());
-    {
-        let arrival = std::pin::pin!(async { events.expect_request("change", &endless_change()).await });
-        match select(call, arrival).await {
-            Either::Left(_) => panic!("a change that hangs was taken"),
-            Either::Right(((), call)) => drop(call),
-        }
-    }
-    assert_eq!(events.next().await, Event::Dropped);
+    assert_drop_cancels(call, &mut events, "change", &endless_change()).await;
 }
 
 /// A node stops during a change. The operator gets an error. Without an error, the operator would think that the change is complete.
@@ -186,12 +179,7 @@ pub async fn a_node_stops_in_the_middle_of_a_change(fixture: &mut impl Fixture) 
     let proxy = fixture.transport().endpoint(&address);
     let mut replies = change(&*proxy, &endless_change()).await;
     in_time("the stop", fixture.stop(&address)).await;
-    match in_time("the end of a change", replies.next()).await {
-        Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
-        other => panic!("the connection broke, yet the change gave {other:?}"),
-    }
-    end(&mut replies).await;
-    events.expect_drop().await;
+    assert_broken(&mut replies, &mut events, &address).await;
 }
 
 /// A slow reader of an export does not block other calls. The transport buffers only a limited amount of data. The reader can cancel the
@@ -200,19 +188,5 @@ pub async fn an_export_that_is_not_read_does_not_hold_up_calls(fixture: &mut imp
     let (proxy, mut events) = node(fixture, Behavior::Large(MIB)).await;
     let mut pieces = export(&*proxy).await;
     events.expect_request("export", &7).await;
-    // Three pieces were sent, but not read. The calls below must succeed although this data is still unread.
-    for _ in 0..3 {
-        assert_eq!(events.next().await, Event::ReplySent);
-    }
-    for _ in 0..10 {
-        assert_calls_work(&*proxy).await;
-    }
-    let mut given = 3;
-    while let Some(event) = events.next().now_or_never() {
-        given += usize::from(event == Event::ReplySent);
-    }
-    assert!(given < 200, "{given} MiB were sent to a caller that reads nothing");
-    assert!(next(&mut pieces).await.is_ok(), "the caller can still read what was sent");
-    drop(pieces);
-    events.expect_drop().await;
+    assert_back_pressure(&*proxy, &mut events, pieces).await;
 }

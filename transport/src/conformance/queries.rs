@@ -5,6 +5,7 @@ use futures_util::stream::{self, StreamExt};
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{Freshness, QueryOpen, QueryPart, QueryRequest, TransportError};
 
+use super::assertions::{assert_broken, assert_reply_too_large};
 use super::script_replies::query_replies;
 use super::streams::{end, next};
 use super::{Behavior, Event, Fixture, ScriptedNode, assert_calls_work, in_time, node};
@@ -83,16 +84,7 @@ pub async fn answers_over_the_limit_end_their_stream(fixture: &mut impl Fixture)
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
     let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
     assert!(next(&mut replies).await.is_ok(), "the sign of life fits");
-    match next(&mut replies).await {
-        Err(TransportError::Broken { reason, .. }) => {
-            assert!(reason.contains(&MESSAGE_BYTES_MAX.to_string()), "{reason}");
-        }
-        Err(error) => panic!("the stream counts as broken, not: {error}"),
-        Ok(_) => panic!("answers over the limit arrived"),
-    }
-    end(&mut replies).await;
-    events.expect_drop().await;
-    assert_calls_work(&*proxy).await;
+    assert_reply_too_large(&*proxy, &mut events, &mut replies).await;
 }
 
 /// A client cancels its queries by dropping the replies.
@@ -113,10 +105,5 @@ pub async fn a_node_stops_with_queries_in_flight(fixture: &mut impl Fixture) {
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
     let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
     in_time("the stop", fixture.stop(&address)).await;
-    match in_time("the end of a stream", replies.next()).await {
-        Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
-        other => panic!("the connection broke, yet the stream gave {other:?}"),
-    }
-    end(&mut replies).await;
-    events.expect_drop().await;
+    assert_broken(&mut replies, &mut events, &address).await;
 }

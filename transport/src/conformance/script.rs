@@ -1,7 +1,7 @@
 //! The scripted node.
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
@@ -21,6 +21,7 @@ use super::script_replies::{
     subscription_replies,
 };
 use super::{in_time, text};
+use crate::sync::lock;
 
 /// Behavior of a [`ScriptedNode`].
 #[derive(Clone, Debug)]
@@ -112,11 +113,11 @@ impl ScriptedNode {
 
     /// Changes the behavior from now on.
     pub fn set_behavior(&self, behavior: Behavior) {
-        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
+        *lock(&self.behavior) = behavior;
     }
 
     fn behavior(&self) -> Behavior {
-        self.behavior.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.behavior).clone()
     }
 
     fn report(&self, event: Event) {

@@ -10,6 +10,7 @@ use lovebird_core::ports::transport::{
     SnapshotOffer, SnapshotReply, TransportError, TransportResult,
 };
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::script_replies::pattern;
 use super::{Behavior, Event, Fixture, append, assert_calls_work, in_time, node, route, vote};
@@ -90,7 +91,7 @@ pub async fn an_append_of_20_mib_arrives(fixture: &mut impl Fixture) {
 pub async fn a_snapshot_resumes_at_the_receivers_offset(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
     let (chunks, source) = mpsc::unbounded_channel();
-    let source = stream::unfold(source, |mut source| async move { Some((source.recv().await?, source)) });
+    let source = UnboundedReceiverStream::new(source);
     let length = 4 * MIB as u64;
     let mut replies = in_time("a stream", proxy.snapshot(route(), offer(length), source.boxed()))
         .await

@@ -1,16 +1,16 @@
 //! Scenarios with subscriptions. The client sends one request, and gets replies until it cancels.
 
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
 use futures_util::stream::StreamExt;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{
     Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
 };
 
+use super::assertions::{assert_back_pressure, assert_broken, assert_drop_cancels, assert_reply_too_large};
 use super::script_replies::subscription_replies;
 use super::streams::{end, next};
-use super::{Behavior, Event, Fixture, ScriptedNode, assert_calls_work, in_time, node};
+use super::{Behavior, Fixture, ScriptedNode, assert_calls_work, in_time, node};
 use crate::limits::MESSAGE_BYTES_MAX;
 
 const MIB: usize = 1 << 20;
@@ -67,16 +67,7 @@ pub async fn an_error_is_the_last_reply_to_a_subscription(fixture: &mut impl Fix
 pub async fn a_reply_over_the_limit_ends_its_subscription(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MESSAGE_BYTES_MAX)).await;
     let mut replies = subscribe(&*proxy, IfPurged::Tell).await;
-    match next(&mut replies).await {
-        Err(TransportError::Broken { reason, .. }) => {
-            assert!(reason.contains(&MESSAGE_BYTES_MAX.to_string()), "{reason}");
-        }
-        Err(error) => panic!("the subscription counts as broken, not: {error}"),
-        Ok(_) => panic!("a reply over the limit arrived"),
-    }
-    end(&mut replies).await;
-    events.expect_drop().await;
-    assert_calls_work(&*proxy).await;
+    assert_reply_too_large(&*proxy, &mut events, &mut replies).await;
 }
 
 /// A slow subscriber does not block other calls. The transport buffers only a limited amount of data.
@@ -84,21 +75,7 @@ pub async fn a_subscriber_that_reads_nothing_does_not_hold_up_calls(fixture: &mu
     let (proxy, mut events) = node(fixture, Behavior::Large(MIB)).await;
     let mut replies = subscribe(&*proxy, IfPurged::Tell).await;
     events.expect_request("subscribe", &request(IfPurged::Tell)).await;
-    // Three replies were sent, but not read. The calls below must succeed although this data is still unread.
-    for _ in 0..3 {
-        assert_eq!(events.next().await, Event::ReplySent);
-    }
-    for _ in 0..10 {
-        assert_calls_work(&*proxy).await;
-    }
-    let mut given = 3;
-    while let Some(event) = events.next().now_or_never() {
-        given += usize::from(event == Event::ReplySent);
-    }
-    assert!(given < 200, "{given} MiB were sent to a subscriber that reads nothing");
-    assert!(next(&mut replies).await.is_ok(), "the subscriber can still read what was sent");
-    drop(replies);
-    events.expect_drop().await;
+    assert_back_pressure(&*proxy, &mut events, replies).await;
 }
 
 /// A client cancels its subscription by dropping the replies. This works with and without replies in flight.
@@ -116,15 +93,7 @@ pub async fn dropping_a_subscription_cancels_its_handler(fixture: &mut impl Fixt
 pub async fn dropping_an_unaccepted_subscription_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Hang).await;
     let call = proxy.subscribe(request(IfPurged::Tell));
-    {
-        let arrival =
-            std::pin::pin!(async { events.expect_request("subscribe", &request(IfPurged::Tell)).await });
-        match select(call, arrival).await {
-            Either::Left(_) => panic!("a subscription that hangs was taken"),
-            Either::Right(((), call)) => drop(call),
-        }
-    }
-    assert_eq!(events.next().await, Event::Dropped);
+    assert_drop_cancels(call, &mut events, "subscribe", &request(IfPurged::Tell)).await;
 }
 
 /// A node stops during a subscription. The subscriber gets an error, even if no replies were in flight.
@@ -134,10 +103,5 @@ pub async fn a_node_stops_in_the_middle_of_a_subscription(fixture: &mut impl Fix
     let proxy = fixture.transport().endpoint(&address);
     let mut replies = subscribe(&*proxy, IfPurged::SendState).await;
     in_time("the stop", fixture.stop(&address)).await;
-    match in_time("the end of a subscription", replies.next()).await {
-        Some(Err(TransportError::Broken { address: at, .. })) => assert_eq!(at, address),
-        other => panic!("the connection broke, yet the subscription gave {other:?}"),
-    }
-    end(&mut replies).await;
-    events.expect_drop().await;
+    assert_broken(&mut replies, &mut events, &address).await;
 }

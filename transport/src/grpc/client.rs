@@ -1,7 +1,7 @@
 //! Proxies for remote nodes. A transport has one connection to each address.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,6 +28,7 @@ use crate::proto::clients_client::ClientsClient;
 use crate::proto::operators_client::OperatorsClient;
 use crate::proto::peers_client::PeersClient;
 use crate::stream::{ErrorSlot, Frames, end_with_error, outgoing, read_reply};
+use crate::sync::lock;
 use crate::wire::{
     ExportRequest, Frame, ReadIndexRequest, StatusRequest, TakeSnapshotReply, TakeSnapshotRequest, Wire,
 };
@@ -70,8 +71,7 @@ impl Default for GrpcTransport {
 
 impl Transport for GrpcTransport {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        // No code panics while it holds the lock. So the map is consistent even if the lock is poisoned.
-        let mut proxies = self.proxies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proxies = lock(&self.proxies);
         if let Some(proxy) = proxies.get(address).and_then(Weak::upgrade) {
             return proxy;
         }

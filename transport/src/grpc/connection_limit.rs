@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use lovebird_core::ports::budget::{Account, Budget, Held};
 use lovebird_core::ports::runtime::{self, Instant};
@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 
 use super::router::Services;
 use crate::limits::{CALL_BYTES, FIRST_CALL_TIMEOUT, RESERVED_PEER_CONNECTIONS};
+use crate::sync::lock;
 
 /// The open connections of a server.
 pub(super) struct Registry {
@@ -64,11 +65,6 @@ pub(super) struct Registration {
 pub(super) struct Call {
     caller: Arc<Caller>,
     _held: Held,
-}
-
-/// Locks a mutex that cannot be poisoned.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no code panics while it holds this lock")
 }
 
 impl Registry {

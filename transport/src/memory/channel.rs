@@ -1,6 +1,6 @@
 //! One direction of a stream: a bounded channel of encoded messages, in order.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use super::{Fate, Link};
 use crate::limits::truncate_text;
+use crate::sync::lock;
 use crate::wire::{decode, encode};
 
 /// Number of messages of a stream that may be in flight.
@@ -124,7 +125,7 @@ impl Sender {
 
     fn record(&self, message: &Bytes) {
         if let Some(StreamPrefix(messages)) = &self.prefix {
-            let mut messages = messages.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut messages = lock(messages);
             if messages.len() < REPEATED_MESSAGES {
                 messages.push(message.clone());
             }
@@ -137,7 +138,7 @@ impl StreamPrefix {
     pub(super) fn messages<P: Message + Default + 'static>(
         &self,
     ) -> impl Stream<Item = TransportResult<P>> + Send + 'static {
-        let messages = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let messages = lock(&self.0).clone();
         stream::iter(messages).map(decode)
     }
 }

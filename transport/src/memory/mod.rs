@@ -21,9 +21,10 @@ mod proxy;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::sync::lock;
 use futures_util::FutureExt;
 use futures_util::future::{Map, Shared};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult};
@@ -117,8 +118,7 @@ impl MemoryNetwork {
     }
 
     fn lock(&self) -> MutexGuard<'_, Topology> {
-        // No code panics while it holds the lock. So the data is consistent even if the lock is poisoned.
-        self.0.topology.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.topology)
     }
 
     fn find(&self, address: &str) -> TransportResult<NodeHandle> {

@@ -46,12 +46,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lovebird_core::format::identity::GroupId;
 
 use super::frame::padded;
-use super::index::{Anchor, SegmentIndex};
+use super::index::{Anchor, Index, SegmentIndex};
 use super::operation::{Checkpoint, Operation, get_numbering, get_option, put_numbering, put_option};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::disk::{SECTOR_BYTES, read_exact_at};
 use crate::log::error::OpenError;
-use crate::log::group::disk_state::DiskState;
 
 const HEADER_BYTES: usize = 64;
 const END_BYTES: usize = 16;
@@ -94,14 +93,14 @@ impl Footer {
 pub(crate) fn encode<'a>(
     sealed: SegmentEnd,
     at: u64,
-    disk_states: impl Iterator<Item = (GroupId, &'a DiskState)>,
+    states: impl Iterator<Item = (GroupId, &'a Checkpoint, &'a Index)>,
 ) -> BytesMut {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
     let mut groups = 0;
-    for (group, disk_state) in disk_states {
+    for (group, checkpoint, index) in states {
         groups += 1;
-        Operation::Checkpoint(disk_state.checkpoint().clone()).encode(group, &mut out);
-        let segment_index = disk_state.index().last_segment(sealed.number);
+        Operation::Checkpoint(checkpoint.clone()).encode(group, &mut out);
+        let segment_index = index.last_segment(sealed.number);
         let (anchors, rows) = segment_index
             .map_or((&[][..], &[][..]), |segment_index| (segment_index.anchors(), segment_index.rows()));
         out.put_u32_le(anchors.len() as u32);

@@ -21,7 +21,6 @@ use crate::log::format::frame::{self, FRAME_HEADER_BYTES, FrameHeader};
 use crate::log::format::operation::{OPERATION_HEADER_BYTES, Operation};
 use crate::log::format::segment::{self, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::log::group::Group;
-use crate::log::group::disk_state::DiskState;
 use crate::sync::{read, write};
 
 /// The writer keeps its buffer for the next frame, unless the buffer is larger than this size in bytes.
@@ -341,7 +340,7 @@ impl Writer {
             sequence: self.sequence,
         };
         let disk_states: Vec<_> = groups.iter().map(|group| (group.id, read(&group.disk_state))).collect();
-        let disk_states = disk_states.iter().map(|(id, disk_state)| -> (_, &DiskState) { (*id, disk_state) });
+        let disk_states = disk_states.iter().map(|(id, state)| (*id, state.checkpoint(), state.index()));
         let footer = footer::encode(sealed, self.end, disk_states);
         PendingFooter { segment, at: self.end, footer }
     }

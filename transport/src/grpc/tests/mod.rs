@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::{Either, join_all, select};
-use futures_util::stream::{StreamExt, iter, pending, unfold};
+use futures_util::stream::{StreamExt, iter, pending};
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::runtime::{self, Instant, Task};
@@ -20,6 +20,7 @@ use lovebird_core::ports::transport::{
 };
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{GrpcTransport, serve};
 use crate::conformance::{Behavior, Event, Events, Fixture, ScriptedNode, TIMEOUT};
@@ -272,7 +273,7 @@ async fn a_call_in_flight_is_answered_during_a_shutdown() {
     let (script, mut events) = ScriptedNode::new(Behavior::Gather(2));
     let address = sockets.start(script).await;
     let (requests, source) = mpsc::unbounded_channel();
-    let source = unfold(source, |mut source| async move { Some((source.recv().await?, source)) });
+    let source = UnboundedReceiverStream::new(source);
     let proxy = sockets.transport.endpoint(&address);
     let mut replies = in_time(proxy.append(route(), source.boxed())).await.unwrap();
     requests.send(append()).unwrap();

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::{BoxStream, StreamExt, pending, unfold};
+use futures_util::stream::{BoxStream, StreamExt, pending};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{
@@ -13,6 +13,7 @@ use lovebird_core::ports::transport::{
     Replies, Transport, TransportError,
 };
 use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{append, assert_pending, route, run};
 use crate::conformance::{Behavior, Event, Events, ScriptedNode};
@@ -75,7 +76,7 @@ fn network(behavior: Behavior) -> (Arc<ScriptedConditions>, MemoryNetwork, Arc<d
 /// Creates a stream of requests, and the sender that feeds it.
 fn requests() -> (mpsc::UnboundedSender<AppendRequest>, BoxStream<'static, AppendRequest>) {
     let (requests, source) = mpsc::unbounded_channel();
-    let source = unfold(source, |mut source| async move { Some((source.recv().await?, source)) });
+    let source = UnboundedReceiverStream::new(source);
     (requests, source.boxed())
 }
 

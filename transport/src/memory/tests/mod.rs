@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
-use futures_util::stream::{StreamExt, pending, unfold};
+use futures_util::stream::{StreamExt, pending};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
@@ -16,6 +16,7 @@ use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, Endpoint, Route, Transport, TransportError,
 };
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::MemoryNetwork;
 use crate::conformance::{Behavior, Event, Events, Fixture, ScriptedNode};
@@ -148,7 +149,7 @@ fn a_stream_stalls_after_a_lost_request() {
     run(async {
         let (network, proxy, mut events) = network(Behavior::Answer);
         let (requests, source) = mpsc::unbounded_channel();
-        let source = unfold(source, |mut source| async move { Some((source.recv().await?, source)) });
+        let source = UnboundedReceiverStream::new(source);
         let mut replies = proxy.append(route(), source.boxed()).await.unwrap();
         requests.send(append(1)).unwrap();
         assert_eq!(replies.next().await, Some(Ok(AppendReply::Accepted(Some(EntryId::new(1, 1))))));
