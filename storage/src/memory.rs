@@ -23,8 +23,8 @@ use crate::snapshot::{SnapshotDirectory, SnapshotOptions};
 /// assert!(log.state().last.is_none() && snapshots.latest()?.is_none());
 /// drop((log, snapshots));
 ///
-/// storage.disk().crash(); // what was not durable is gone …
-/// let (log, snapshots) = storage.open(0)?; // … and all the rest is found again
+/// storage.disk().crash(); // Unsynced data is lost.
+/// let (log, snapshots) = storage.open(0)?; // Synced data is still there.
 /// # Ok(())
 /// # }
 /// ```

@@ -148,7 +148,7 @@ fn closed_store_refuses_calls_and_can_be_reopened(mut open: Open<dyn SnapshotSto
     );
     drop(closed);
     writer.finish().expect("finish");
-    assert!(read(&*old) == content(3_000_000), "whoever reads a file may go on");
+    assert!(read(&*old) == content(3_000_000), "an open file stays readable");
     drop(next);
     let latest = open().latest().expect("latest").expect("the newest");
     assert!(latest.meta() == &meta(2) && read(&*latest) == content(2_500_000));
@@ -191,7 +191,10 @@ fn damaged_transfer_is_dropped(to: &dyn SnapshotStore, sent: &dyn SnapshotFile) 
         let mut receiver = to.receive(sent.id()).expect("receive");
         assert_eq!(receiver.offset(), 0, "what was damaged is not kept");
         receiver.write(&damaged).expect("write");
-        let error = receiver.finish().err().unwrap_or_else(|| panic!("byte {at} was damaged, and believed"));
+        let error = receiver
+            .finish()
+            .err()
+            .unwrap_or_else(|| panic!("byte {at} was damaged, but the file was accepted"));
         assert_eq!(error.kind(), ErrorKind::InvalidData, "byte {at}: {error}");
     }
     let mut receiver = to.receive(sent.id()).expect("receive");

@@ -267,7 +267,7 @@ mod tests {
                 .contains("in the chain model, which this build does not know: upgrade")
         );
         let flipped = later.replace("chain", "chair");
-        assert!(decode(&flipped).unwrap_err().contains("damaged"), "what does not verify says nothing");
+        assert!(decode(&flipped).unwrap_err().contains("damaged"), "a wrong checksum means damage");
         for (from, to) in [
             ("model primary-backup", "model"),
             ("model primary-backup\n", "model primary-backup\nmodel primary-backup\n"),

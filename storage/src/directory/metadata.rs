@@ -78,7 +78,7 @@ fn encode(metadata: &Metadata) -> String {
     let Metadata { runs, is_old_copy, peers, cluster_key, claim } = metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
-        writeln!(text, "{line}").expect("a string takes whatever is written to it");
+        writeln!(text, "{line}").expect("writing to a string cannot fail");
     };
     for Run { number, token } in runs {
         line(format_args!("run {number} {token:016x}"));

@@ -118,7 +118,7 @@ impl DataDirectory {
         if new.is_none() && !disk.exists(&path.join(IDENTITY)).map_err(StartError::Storage)? {
             return Err(foreign(
                 path,
-                "does not exist or is empty, so nothing says which cluster it belongs to: choose the directory of a node, or name \
+                "does not exist or is empty, so its cluster is unknown: choose the directory of a node, or name \
                  the initial members of a new cluster",
             ));
         }
@@ -276,7 +276,10 @@ pub(crate) fn check_content(disk: &dyn Disk, path: &Path) -> Result<(), StartErr
     let names = disk.list(path).map_err(StartError::Storage)?;
     let harmless = |name: &String| name == LOCK || name == IDENTITY_NEW;
     if !names.iter().any(|name| name == IDENTITY) && !names.iter().all(harmless) {
-        return Err(foreign(path, "is not empty and is no data directory of a node: choose another one"));
+        return Err(foreign(
+            path,
+            "is not empty and is not the data directory of a node: choose another one",
+        ));
     }
     Ok(())
 }
@@ -516,10 +519,10 @@ mod tests {
         let disk = MemoryDisk::new();
         let found = Expected { origin: Origin::Found, ..expected() };
         let refused = || open(&disk, &found, 7).unwrap_err().to_string();
-        assert!(refused().contains("nothing says which cluster"), "{}", refused());
+        assert!(refused().contains("its cluster is unknown"), "{}", refused());
         assert!(!disk.exists(Path::new("data")).unwrap());
         disk.create_dir(Path::new("data")).unwrap();
-        assert!(refused().contains("nothing says which cluster"), "{}", refused());
+        assert!(refused().contains("its cluster is unknown"), "{}", refused());
         assert_eq!(disk.list(Path::new("data")).unwrap(), [""; 0]);
     }
 

@@ -127,7 +127,7 @@ pub fn read_exact_at(file: &dyn DiskFile, offset: u64, buffer: &mut [u8]) -> io:
 
 /// Holds a lock until it is dropped.
 pub struct DiskLock(
-    #[expect(dead_code, reason = "held for what dropping it does")] Box<dyn Any + Send + Sync>,
+    #[expect(dead_code, reason = "dropping the guard releases the lock")] Box<dyn Any + Send + Sync>,
 );
 
 impl DiskLock {

@@ -36,7 +36,7 @@ pub(crate) fn stable_read<L, D: PartialEq>(
         }
     }
     let path = path.display();
-    Err(io::Error::other(format!("{path} has changed during each of {READS_MAX} looks: try again later")))
+    Err(io::Error::other(format!("{path} has changed during each of {READS_MAX} reads: try again later")))
 }
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ mod tests {
 
     fn after(results: &[io::Result<u8>]) -> io::Result<u8> {
         let mut results = results.iter();
-        let read = || match results.next().expect("no more looks than that") {
+        let read = || match results.next().expect("too many reads") {
             Ok(found) => Ok(*found),
             Err(e) => Err(e.kind().into()),
         };
@@ -76,6 +76,6 @@ mod tests {
             Ok(reads)
         };
         let error = stable_read(Path::new("there"), read, |found| Some(*found)).unwrap_err();
-        assert!(error.to_string().contains("there has changed during each of 100 looks"), "{error}");
+        assert!(error.to_string().contains("there has changed during each of 100 reads"), "{error}");
     }
 }

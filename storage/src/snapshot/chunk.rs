@@ -142,7 +142,7 @@ impl ChunkReader {
         read_exact_at(file, self.at, header)?;
         let fields = ChunkHeader::decode(self.version, header);
         if !fields.is_possible(self.end - self.at - header_bytes as u64) {
-            return Err(self.wrong(&format!("says that it has {fields}")));
+            return Err(self.wrong(&format!("has an invalid length of {fields}")));
         }
         // Do not clear the buffers first, because the read overwrites every byte.
         content.resize(fields.content_bytes, 0);
@@ -157,10 +157,10 @@ impl ChunkReader {
         let crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, header), stored);
         if fields.is_compressed() {
             decompress(&self.stored, content)
-                .map_err(|e| self.wrong(&format!("does not decompress to what it says: {e}")))?;
+                .map_err(|e| self.wrong(&format!("cannot be decompressed: {e}")))?;
         }
         if fields.content_crc.is_some_and(|crc| crc != crc32c::crc32c(content)) {
-            return Err(self.wrong("holds another content than was written"));
+            return Err(self.wrong("fails the content checksum"));
         }
         self.crc = crc;
         self.at += (header_bytes + fields.stored_bytes) as u64;
@@ -177,7 +177,10 @@ impl ChunkReader {
     fn check_end(&self) -> io::Result<()> {
         let found = Footer { content_bytes: self.content_bytes, chunks: self.number, checksum: self.crc };
         if found != self.footer {
-            return Err(invalid(format!("its footer speaks of {:?}, the file holds {found:?}", self.footer)));
+            return Err(invalid(format!(
+                "its footer expects {:?}, but the file contains {found:?}",
+                self.footer
+            )));
         }
         Ok(())
     }

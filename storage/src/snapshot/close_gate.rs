@@ -14,7 +14,7 @@ pub(super) struct CloseGate {
 /// Permission to change the directory. The gate cannot close until this value is dropped. While you hold this value, do not call user code
 /// or [`CloseGate::permit`], because such a call can cause a deadlock.
 pub(super) struct Permit<'a>(
-    #[expect(dead_code, reason = "held for what dropping it does")] RwLockReadGuard<'a, bool>,
+    #[expect(dead_code, reason = "dropping the guard releases the lock")] RwLockReadGuard<'a, bool>,
 );
 
 impl CloseGate {

@@ -136,7 +136,7 @@ impl Header {
         let read = file.read_at(0, &mut fixed)?;
         let magic = read.min(HEADER_MAGIC.len());
         if fixed[..magic] != HEADER_MAGIC[..magic] {
-            return Err(invalid("it is no snapshot file".to_owned()));
+            return Err(invalid("it is not a snapshot file".to_owned()));
         }
         let mut fields = &fixed[HEADER_MAGIC.len()..];
         let (version, meta_bytes) = (fields.get_u32_le(), fields.get_u32_le() as usize);
@@ -145,7 +145,7 @@ impl Header {
             // Perhaps the end of the file is missing. So check the footer first: the error about a missing footer is clearer than the error
             // about the header.
             Footer::read(file, length)?;
-            return Err(invalid(format!("its header says that its meta has {meta_bytes} bytes")));
+            return Err(invalid(format!("its header has an invalid metadata length of {meta_bytes} bytes")));
         }
         let mut header = vec![0; bytes];
         read_exact_at(file, 0, &mut header)?;

@@ -210,12 +210,12 @@ const SNAPSHOT: &str = "group-0/00000000000000000004-00000000000000000003.snapsh
 
 /// The name of each damaged file, and a part of the error that this file must cause.
 const DAMAGED: [(&str, &str); 7] = [
-    ("foreign", "it is no snapshot file"),
+    ("foreign", "it is not a snapshot file"),
     ("cut", "it has no footer, so it was never finished"),
     ("header", "its header does not match its checksum"),
     ("newer", "it has format version 3; this build knows 1 and 2: upgrade this node"),
     ("chunk", "does not match its checksum"),
-    ("lie", "says that it has 1048577 bytes in"),
+    ("lie", "has an invalid length of 1048577 bytes in"),
     ("footer", "its footer does not match its checksum"),
 ];
 

@@ -171,7 +171,7 @@ fn import_state(disk: &Arc<dyn Disk>, meta: &SnapshotMeta, import: &Import) -> I
             assert_imported(disk, path, meta, import);
             ImportState::Imported
         }
-        Err(refused) if refused.contains("nothing says which cluster") => ImportState::Nothing,
+        Err(refused) if refused.contains("its cluster is unknown") => ImportState::Nothing,
         Err(refused) => {
             assert!(refused.contains("run the import again"), "{refused}");
             ImportState::Unfinished

@@ -130,7 +130,7 @@ fn damaged_file_is_refused_and_nothing_is_created() {
     let (file, _) = exported(&disk);
     let whole = contents(&disk, &file);
     let mut cases: Vec<(Vec<u8>, &str)> = vec![
-        (b"a poem".to_vec(), "it is no snapshot file"),
+        (b"a poem".to_vec(), "it is not a snapshot file"),
         (whole[..whole.len() - 1].to_vec(), "it has no footer, so it was never finished"),
         (Vec::new(), "it has no footer"),
     ];
@@ -162,7 +162,7 @@ fn used_directory_is_refused_and_not_changed() {
     disk.create(&path.join("thesis.tex")).unwrap();
     let refused =
         |path: &Path| import(&*disk, &file, disk.clone(), path, &import_options()).unwrap_err().to_string();
-    assert!(refused(path).contains("is not empty and is no data directory"), "{}", refused(path));
+    assert!(refused(path).contains("is not empty and is not the data directory"), "{}", refused(path));
     assert_eq!(disk.list(path).unwrap(), ["thesis.tex"]);
     let before = survey(&*disk, Path::new("/old")).unwrap();
     let text = refused(Path::new("/old"));

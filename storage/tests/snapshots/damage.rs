@@ -55,14 +55,14 @@ fn every_flipped_bit_is_found_and_reported_precisely() {
         let bytes = forged.encode();
         let chunk_header = if compression == Compression::Off { 8 } else { 16 };
         let mut regions = vec![
-            (8, vec!["it is no snapshot file"]),
+            (8, vec!["it is not a snapshot file"]),
             (4, vec![HEADER]),
-            (4, vec![HEADER, "its header says that its meta has"]),
+            (4, vec![HEADER, "its header has an invalid metadata length of"]),
             (forged.header().len() - 16, vec![HEADER]),
         ];
         for number in 0..3 {
             let lengths = if compression == Compression::Off { 4 } else { 8 };
-            regions.push((lengths, vec![CHUNK, "says that it has"]));
+            regions.push((lengths, vec![CHUNK, "has an invalid length of"]));
             regions.push((chunk_header - lengths, vec![CHUNK]));
             regions.push((forged.chunk(number).len() - chunk_header, vec![CHUNK]));
         }
@@ -106,8 +106,8 @@ fn chunks_that_are_missing_or_misplaced_are_found() {
         let table: [(&[usize], &str); 7] = [
             (&[1, 2], CHUNK),
             (&[0, 2], CHUNK),
-            (&[0, 1], "its footer speaks of"),
-            (&[], "its footer speaks of"),
+            (&[0, 1], "its footer expects"),
+            (&[], "its footer expects"),
             (&[1, 0, 2], CHUNK),
             (&[0, 2, 1], CHUNK),
             (&[0, 1, 2, 2], CHUNK),
@@ -123,7 +123,7 @@ fn chunks_that_are_missing_or_misplaced_are_found() {
         other.chunks = noisy.chunks(500).map(|part| ReferenceChunk::of(other.version, part)).collect();
         let other = other.encode();
         let text = error_text(&[&bytes[..bytes.len() - 32], &other[other.len() - 32..]].concat());
-        assert!(text.contains("its footer speaks of"), "{compression:?}: {text}");
+        assert!(text.contains("its footer expects"), "{compression:?}: {text}");
     }
 }
 
@@ -150,17 +150,25 @@ fn damage_is_reported_when_the_damaged_part_is_read() {
 fn compressed_chunk_with_a_false_header_is_refused() {
     type Corruption = fn(&mut ReferenceChunk);
     let table: [(&str, Corruption, &str); 11] = [
-        ("inflates beyond a chunk", |chunk| chunk.content_bytes = MIB as u32 + 1, "says that it has 1048577"),
-        ("inflates to 4 GiB", |chunk| chunk.content_bytes = u32::MAX, "says that it has 4294967295 bytes in"),
-        ("has no content", |chunk| chunk.content_bytes = 0, "says that it has 0 bytes"),
-        ("has nothing stored", |chunk| chunk.stored_bytes = 0, "says that it has 500 bytes in 0"),
-        ("grew", |chunk| chunk.stored_bytes = 501, "says that it has 500 bytes in 501"),
-        ("one byte less", |chunk| chunk.content_bytes -= 1, "does not decompress to what it says"),
-        ("one byte more", |chunk| chunk.content_bytes += 1, "does not decompress to what it says"),
-        ("is no block", |chunk| chunk.stored.fill(0xff), "does not decompress to what it says"),
-        ("reaches back too far", |chunk| chunk.stored.fill(0x11), "does not decompress to what it says"),
-        ("another content", |chunk| chunk.content_crc ^= 1, "holds another content than was written"),
-        ("not compressed", |chunk| chunk.content_bytes = chunk.stored_bytes, "holds another content"),
+        (
+            "inflates beyond a chunk",
+            |chunk| chunk.content_bytes = MIB as u32 + 1,
+            "has an invalid length of 1048577",
+        ),
+        (
+            "inflates to 4 GiB",
+            |chunk| chunk.content_bytes = u32::MAX,
+            "has an invalid length of 4294967295 bytes in",
+        ),
+        ("has no content", |chunk| chunk.content_bytes = 0, "has an invalid length of 0 bytes"),
+        ("has nothing stored", |chunk| chunk.stored_bytes = 0, "has an invalid length of 500 bytes in 0"),
+        ("grew", |chunk| chunk.stored_bytes = 501, "has an invalid length of 500 bytes in 501"),
+        ("one byte less", |chunk| chunk.content_bytes -= 1, "cannot be decompressed"),
+        ("one byte more", |chunk| chunk.content_bytes += 1, "cannot be decompressed"),
+        ("is no block", |chunk| chunk.stored.fill(0xff), "cannot be decompressed"),
+        ("reaches back too far", |chunk| chunk.stored.fill(0x11), "cannot be decompressed"),
+        ("another content", |chunk| chunk.content_crc ^= 1, "fails the content checksum"),
+        ("not compressed", |chunk| chunk.content_bytes = chunk.stored_bytes, "fails the content checksum"),
     ];
     for (lie, tell, words) in table {
         for number in 0..3 {
@@ -174,17 +182,17 @@ fn compressed_chunk_with_a_false_header_is_refused() {
     let mut forged = small(Compression::Lz4);
     forged.chunks[2].stored_bytes += 1;
     let text = error_text(&forged.encode());
-    assert!(text.contains("says that it has"), "{text}");
+    assert!(text.contains("has an invalid length of"), "{text}");
 }
 
 #[test]
 fn plain_chunk_with_a_false_header_is_refused() {
     for (bytes, words) in [
-        (0, "says that it has 0 bytes"),
+        (0, "has an invalid length of 0 bytes"),
         (499, CHUNK),
         (501, CHUNK),
-        (MIB as u32 + 1, "says that it has 1048577 bytes"),
-        (u32::MAX, "says that it has 4294967295 bytes"),
+        (MIB as u32 + 1, "has an invalid length of 1048577 bytes"),
+        (u32::MAX, "has an invalid length of 4294967295 bytes"),
     ] {
         let mut forged = small(Compression::Off);
         forged.chunks[1].content_bytes = bytes;
@@ -248,7 +256,7 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
 fn foreign_file_with_the_name_of_a_snapshot_is_refused() {
     for foreign in [b"PK\x03\x04".to_vec(), vec![0; 500], b"LBIRDSNAPSHOT".to_vec(), vec![0xff; 2 * MIB]] {
         let text = error_text(&foreign);
-        assert!(text.contains("it is no snapshot file"), "{text}");
+        assert!(text.contains("it is not a snapshot file"), "{text}");
     }
 }
 

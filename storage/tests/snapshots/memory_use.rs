@@ -102,7 +102,7 @@ fn false_length_in_a_header_causes_no_large_allocation() {
     let peak = measure(|| {
         let opened = try_open_at(disk, Path::new("/snapshots"), Compression::Lz4);
         let error = opened.err().unwrap().to_string();
-        assert!(error.contains("its header says that its meta has 15728640 bytes"), "{error}");
+        assert!(error.contains("its header has an invalid metadata length of 15728640 bytes"), "{error}");
     });
     assert!(peak.bytes_max < 100_000, "{} bytes were allocated", peak.bytes_max);
 }

@@ -147,7 +147,7 @@ fn check_confirmed(name: &str, confirm: Option<&str>) -> Result<(), Failure> {
         }
         None => {
             return Err(Failure::Offline(format!(
-                "nothing has been done: to go on like this, confirm it with --confirm {name:?}, the name of the cluster"
+                "nothing has been done: to run the rescue, confirm it with --confirm {name:?}, the name of the cluster"
             )));
         }
     };

@@ -138,7 +138,7 @@ fn progress(catching_up: &CatchingUp) -> Answer {
     let behind = last.saturating_sub(following.held);
     let what = match following.snapshot {
         Some(snapshot) => format!(
-            "is sent a snapshot, {} of {} ({} %)",
+            "is receiving a snapshot, {} of {} ({} %)",
             render::bytes(snapshot.sent),
             render::bytes(snapshot.length),
             render::percent(snapshot.sent, snapshot.length)
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(heard(0, None, None, None).text, "node 4 is 1000 records behind, no contact yet");
         let sending = Sending { sent: 3 << 20, length: 64 << 20 };
         let sent = told(0, Some(sending), Some(125_000));
-        assert_eq!(sent.text, "node 4 is sent a snapshot, 3.0 MiB of 64.0 MiB (4 %), about 2 min to go");
+        assert_eq!(sent.text, "node 4 is receiving a snapshot, 3.0 MiB of 64.0 MiB (4 %), about 2 min to go");
         assert_eq!(
             sent.json.to_string(),
             r#"{"node":4,"held":0,"behind":1000,"silent_ms":7,"snapshot":{"sent":3145728,"length":67108864,"percent":4},"remaining_ms":125000}"#

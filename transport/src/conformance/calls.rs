@@ -101,7 +101,7 @@ pub async fn a_request_over_the_limit_is_refused(fixture: &mut impl Fixture) {
         Err(TransportError::Refused(text)) => {
             assert!(text.contains(&MESSAGE_BYTES_MAX.to_string()), "{text}")
         }
-        Err(error) => panic!("a refusal was due, not: {error}"),
+        Err(error) => panic!("expected a refusal, got: {error}"),
         Ok(_) => panic!("a request over the limit was answered"),
     }
     assert_calls_work(&*proxy).await;

@@ -23,7 +23,8 @@ pub async fn dropping_a_call_cancels_its_handler(fixture: &mut impl Fixture) {
 pub async fn dropping_a_stream_cancels_its_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
     let requests = stream::iter([append(1, Default::default())]).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.append(route(), requests)).await.expect("the node takes it");
+    let mut replies =
+        in_time("a stream", proxy.append(route(), requests)).await.expect("the node accepts it");
     in_time("a reply", replies.next()).await.expect("the stream goes on").expect("the node answers");
     assert_eq!(replies.next().now_or_never().map(drop), None, "nothing more was asked");
     drop(replies);
@@ -86,7 +87,8 @@ pub async fn a_node_stops_in_the_middle_of_a_stream_and_comes_back(fixture: &mut
     let address = fixture.start(script.clone()).await;
     let proxy = fixture.transport().endpoint(&address);
     let requests = stream::iter([append(1, Default::default())]).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.append(route(), requests)).await.expect("the node takes it");
+    let mut replies =
+        in_time("a stream", proxy.append(route(), requests)).await.expect("the node accepts it");
     in_time("a reply", replies.next()).await.expect("the stream goes on").expect("the node answers");
     in_time("the stop", fixture.stop(&address)).await;
     assert_broken(&mut replies, &mut events, &address).await;

@@ -34,11 +34,11 @@ fn endless_change() -> ChangeRequest {
 }
 
 async fn change(proxy: &dyn Endpoint, request: &ChangeRequest) -> Replies<ChangeReply> {
-    in_time("a change", proxy.change(request.clone())).await.expect("the node takes it")
+    in_time("a change", proxy.change(request.clone())).await.expect("the node accepts it")
 }
 
 async fn export(proxy: &dyn Endpoint) -> Replies<ExportPiece> {
-    in_time("an export", proxy.export(7)).await.expect("the node takes it")
+    in_time("an export", proxy.export(7)).await.expect("the node accepts it")
 }
 
 /// The node gets every kind of change request as the operator sent it. The operator gets all replies as the node sent them.
@@ -186,7 +186,7 @@ pub async fn a_node_stops_in_the_middle_of_a_change(fixture: &mut impl Fixture) 
 /// export.
 pub async fn an_export_that_is_not_read_does_not_hold_up_calls(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MIB)).await;
-    let mut pieces = export(&*proxy).await;
+    let pieces = export(&*proxy).await;
     events.expect_request("export", &7).await;
     assert_back_pressure(&*proxy, &mut events, pieces).await;
 }

@@ -29,10 +29,13 @@ fn request(id: u64) -> QueryRequest {
 pub async fn queries_are_answered_part_by_part(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Gather(3)).await;
     let requests = stream::iter((0..6).map(request)).boxed();
-    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");
     for id in [2, 1, 0, 5, 4, 3] {
         let expected = query_replies(request(id), None);
-        assert!(expected.len() == 5 && expected[0].answers.is_empty(), "a sign of life, and each part");
+        assert!(
+            expected.len() == 5 && expected[0].answers.is_empty(),
+            "one empty reply, and one for each part"
+        );
         for reply in expected {
             assert_eq!(next(&mut replies).await, Ok(reply));
         }
@@ -50,7 +53,7 @@ pub async fn queries_are_pipelined(fixture: &mut impl Fixture) {
     const COUNT: u64 = 300;
     let (proxy, _events) = node(fixture, Behavior::Gather(COUNT as usize)).await;
     let requests = stream::iter((0..COUNT).map(request)).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");
     for id in (0..COUNT).rev() {
         for reply in query_replies(request(id), None) {
             assert_eq!(next(&mut replies).await, Ok(reply));
@@ -69,7 +72,7 @@ pub async fn queries_may_be_refused_at_once_or_later(fixture: &mut impl Fixture)
     let error = TransportError::Refused("this node is shutting down".to_owned());
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let requests = stream::iter([request(1), request(2)]).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");
     for reply in query_replies(request(1), None) {
         assert_eq!(next(&mut replies).await, Ok(reply));
     }
@@ -82,8 +85,8 @@ pub async fn queries_may_be_refused_at_once_or_later(fixture: &mut impl Fixture)
 pub async fn answers_over_the_limit_end_their_stream(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MESSAGE_BYTES_MAX)).await;
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
-    assert!(next(&mut replies).await.is_ok(), "the sign of life fits");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");
+    assert!(next(&mut replies).await.is_ok(), "the empty reply fits");
     assert_reply_too_large(&*proxy, &mut events, &mut replies).await;
 }
 
@@ -91,7 +94,7 @@ pub async fn answers_over_the_limit_end_their_stream(fixture: &mut impl Fixture)
 pub async fn dropping_queries_cancels_their_handler(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Ignore).await;
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
-    let replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");
     drop(replies);
     events.expect_drop().await;
     assert_calls_work(&*proxy).await;
@@ -103,7 +106,7 @@ pub async fn a_node_stops_with_queries_in_flight(fixture: &mut impl Fixture) {
     let address = fixture.start(script).await;
     let proxy = fixture.transport().endpoint(&address);
     let requests = stream::iter([request(1)]).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.query(OPEN, requests)).await.expect("the node accepts it");
     in_time("the stop", fixture.stop(&address)).await;
     assert_broken(&mut replies, &mut events, &address).await;
 }

@@ -52,7 +52,7 @@ pub async fn appends_are_answered_in_order(fixture: &mut impl Fixture) {
     let requests =
         stream::iter((0..COUNT).map(|raft_index| append(raft_index, pattern(raft_index as usize))));
     let mut replies =
-        in_time("a stream", proxy.append(route(), requests.boxed())).await.expect("the node takes it");
+        in_time("a stream", proxy.append(route(), requests.boxed())).await.expect("the node accepts it");
     events.expect_request("append", &route()).await;
     for raft_index in 0..COUNT {
         assert_eq!(next(&mut replies).await, accepted(raft_index));
@@ -68,7 +68,7 @@ pub async fn appends_are_pipelined(fixture: &mut impl Fixture) {
     let requests =
         stream::iter((0..COUNT).map(|raft_index| append(raft_index, pattern(100)))).chain(stream::pending());
     let mut replies =
-        in_time("a stream", proxy.append(route(), requests.boxed())).await.expect("the node takes it");
+        in_time("a stream", proxy.append(route(), requests.boxed())).await.expect("the node accepts it");
     for raft_index in (0..COUNT).rev() {
         assert_eq!(next(&mut replies).await, accepted(raft_index));
     }
@@ -79,7 +79,8 @@ pub async fn an_append_of_20_mib_arrives(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
     let request = append(1, pattern(20 * MIB));
     let requests = stream::iter([request.clone()]).boxed();
-    let mut replies = in_time("a stream", proxy.append(route(), requests)).await.expect("the node takes it");
+    let mut replies =
+        in_time("a stream", proxy.append(route(), requests)).await.expect("the node accepts it");
     assert_eq!(next(&mut replies).await, accepted(1));
     events.expect_request("append", &route()).await;
     // Checks only the length of the entry, because the transport has already verified the entry's checksum.
@@ -95,7 +96,7 @@ pub async fn a_snapshot_resumes_at_the_receivers_offset(fixture: &mut impl Fixtu
     let length = 4 * MIB as u64;
     let mut replies = in_time("a stream", proxy.snapshot(route(), offer(length), source.boxed()))
         .await
-        .expect("the node takes it before any chunk is there");
+        .expect("the node accepts the stream before the first chunk");
     events.expect_request("snapshot", &(route(), offer(length))).await;
     assert_eq!(next(&mut replies).await, Ok(SnapshotReply::Received(length / 2)));
     for offset in [length / 2, length / 2 + MIB as u64] {
@@ -116,7 +117,7 @@ pub async fn outcomes_come_in_any_order(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Gather(3)).await;
     let open = ProposeOpen { cluster: ClusterName(3), group: 7, forwarded: true, incarnation: 0 };
     let requests = stream::iter((0..6).map(propose)).boxed();
-    let mut replies = in_time("a stream", proxy.propose(open, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.propose(open, requests)).await.expect("the node accepts it");
     for id in [2, 1, 0, 5, 4, 3] {
         let reply = next(&mut replies).await.expect("the node answers");
         let outcome = Outcome::Committed { first_index: 1000 + id, replies: Bytes::from_static(b"run") };
@@ -135,7 +136,7 @@ pub async fn outcomes_come_in_parts(fixture: &mut impl Fixture) {
     let open = ProposeOpen::default();
     let request = ProposeRequest { kind: ProposalKind::Openings, ..propose(9) };
     let requests = stream::iter([request.clone()]).boxed();
-    let mut replies = in_time("a stream", proxy.propose(open, requests)).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.propose(open, requests)).await.expect("the node accepts it");
     let reason = "this node does not lead – ask 3".to_owned();
     let outcomes = [
         Outcome::Committed { first_index: 1009, replies: Bytes::from_static(b"run") },
@@ -155,8 +156,9 @@ pub async fn outcomes_come_in_parts(fixture: &mut impl Fixture) {
 /// The handler sees the end of the requests, sends the remaining replies, and ends without an error.
 pub async fn a_stream_ends_when_its_requests_do(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Answer).await;
-    let mut replies =
-        in_time("a stream", proxy.append(route(), stream::empty().boxed())).await.expect("the node takes it");
+    let mut replies = in_time("a stream", proxy.append(route(), stream::empty().boxed()))
+        .await
+        .expect("the node accepts it");
     end(&mut replies).await;
     events.expect_request("append", &route()).await;
     assert_eq!(events.next().await, Event::EndOfRequests);
@@ -182,7 +184,8 @@ pub async fn an_error_is_the_last_reply(fixture: &mut impl Fixture) {
     let error = TransportError::Refused("this node is shutting down".to_owned());
     let (proxy, mut events) = node(fixture, Behavior::FailLater(error.clone())).await;
     let requests = stream::iter([append(1, Bytes::new())]).chain(stream::pending()).boxed();
-    let mut replies = in_time("a stream", proxy.append(route(), requests)).await.expect("the node takes it");
+    let mut replies =
+        in_time("a stream", proxy.append(route(), requests)).await.expect("the node accepts it");
     assert_eq!(next(&mut replies).await, accepted(1));
     assert_eq!(next(&mut replies).await, Err(error));
     end(&mut replies).await;
@@ -197,14 +200,14 @@ pub async fn a_stream_ends_before_a_request_over_the_limit(fixture: &mut impl Fi
     let chunks =
         stream::iter([chunk(7), chunk(MESSAGE_BYTES_MAX), chunk(8)]).chain(stream::pending()).boxed();
     let mut replies =
-        in_time("a stream", proxy.snapshot(route(), offer(10), chunks)).await.expect("the node takes it");
+        in_time("a stream", proxy.snapshot(route(), offer(10), chunks)).await.expect("the node accepts it");
     assert_eq!(next(&mut replies).await, Ok(SnapshotReply::Received(5)));
     assert_eq!(next(&mut replies).await, Ok(SnapshotReply::Received(7)));
     match next(&mut replies).await {
         Err(TransportError::Refused(text)) => {
             assert!(text.contains(&MESSAGE_BYTES_MAX.to_string()), "{text}")
         }
-        other => panic!("a refusal was due, not {other:?}"),
+        other => panic!("expected a refusal, got {other:?}"),
     }
     end(&mut replies).await;
     assert_calls_work(&*proxy).await;
@@ -221,7 +224,7 @@ pub async fn a_stream_that_is_not_read_does_not_hold_up_calls(fixture: &mut impl
     });
     let mut replies = in_time("a stream", proxy.snapshot(route(), offer(10), chunks.boxed()))
         .await
-        .expect("the node takes it");
+        .expect("the node accepts it");
     assert_eq!(next(&mut replies).await, Ok(SnapshotReply::Received(5)));
     // Three chunks were sent, but not read. The calls below must succeed although this data is still unread.
     for _ in 0..3 {

@@ -20,7 +20,7 @@ fn request(if_purged: IfPurged) -> SubscribeRequest {
 }
 
 async fn subscribe(proxy: &dyn Endpoint, if_purged: IfPurged) -> Replies<SubscribeReply> {
-    in_time("a subscription", proxy.subscribe(request(if_purged))).await.expect("the node takes it")
+    in_time("a subscription", proxy.subscribe(request(if_purged))).await.expect("the node accepts it")
 }
 
 /// All kinds of replies arrive unchanged and in order. One stream ends by itself; the other stays open without new replies.
@@ -73,7 +73,7 @@ pub async fn a_reply_over_the_limit_ends_its_subscription(fixture: &mut impl Fix
 /// A slow subscriber does not block other calls. The transport buffers only a limited amount of data.
 pub async fn a_subscriber_that_reads_nothing_does_not_hold_up_calls(fixture: &mut impl Fixture) {
     let (proxy, mut events) = node(fixture, Behavior::Large(MIB)).await;
-    let mut replies = subscribe(&*proxy, IfPurged::Tell).await;
+    let replies = subscribe(&*proxy, IfPurged::Tell).await;
     events.expect_request("subscribe", &request(IfPurged::Tell)).await;
     assert_back_pressure(&*proxy, &mut events, replies).await;
 }

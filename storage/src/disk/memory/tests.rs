@@ -129,7 +129,7 @@ fn sync_in_which_power_is_lost_makes_some_of_it_durable() {
 fn crash_cancels_planned_faults() {
     for end in [MemoryDisk::crash, MemoryDisk::kill, MemoryDisk::wipe] {
         let (disk, _) = disk();
-        disk.crash_at(1, || true, || panic!("another life was hit"));
+        disk.crash_at(1, || true, || panic!("the power loss was not cancelled"));
         disk.fail(Fault::Create, 1, io::ErrorKind::Other);
         end(&disk);
         assert_eq!(disk.pending_failures(), 0);
@@ -151,7 +151,7 @@ fn unsynced_data_survives_a_kill_but_not_a_later_crash() {
     assert!(disk.exists(&path("b")).unwrap());
     let again = disk.lock(&path("lock")).unwrap();
     drop(lock);
-    disk.lock(&path("lock")).expect_err("the lock of the dead is not that of the living");
+    disk.lock(&path("lock")).expect_err("the old guard must not release the new lock");
     drop(again);
     disk.crash();
     assert_eq!(firsts(&disk, "a")[0], 1);
@@ -236,7 +236,7 @@ fn flip_bit_durably_changes_one_written_bit() {
         ready.write_at(0, &[0; 8 * SECTOR_BYTES]).unwrap();
         ready.sync_data().unwrap();
         let (hit, offset) = disk.flip_bit(choice, |_| true).unwrap();
-        assert_eq!(hit, path("a"), "files that are merely ready are spared");
+        assert_eq!(hit, path("a"), "files with only zeros are not damaged");
         let after = contents(&disk, "a");
         disk.crash();
         assert_eq!(contents(&disk, "a"), after);
@@ -245,7 +245,7 @@ fn flip_bit_durably_changes_one_written_bit() {
         assert_eq!((before[changed[0]] ^ after[changed[0]]).count_ones(), 1);
         *bytes_hit.entry(offset / SECTOR).or_insert(0) += 1;
     }
-    assert_eq!(bytes_hit.len(), 4, "every sector has its turn");
+    assert_eq!(bytes_hit.len(), 4, "every sector is hit");
 }
 
 #[test]

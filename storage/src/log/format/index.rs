@@ -195,7 +195,7 @@ impl SegmentIndex {
     /// Removes all entries from `end` on. At least one entry must remain.
     fn truncate(&mut self, end: u64) {
         let mut cursor = self.cursor(end - 1);
-        let last = cursor.take().expect("an entry before the end of what is kept");
+        let last = cursor.take().expect("at least one entry remains");
         let (at, anchor) = (cursor.at, cursor.anchor);
         self.rows.truncate(at);
         self.anchors.truncate(anchor);
@@ -340,7 +340,7 @@ impl Index {
             }
             self.segments.push_back(SegmentIndex::new(segment.clone()));
         }
-        let segment_index = self.segments.back_mut().expect("a run was just found or made");
+        let segment_index = self.segments.back_mut().expect("the segment has an index");
         segment_index.push(position, before, after);
     }
 

@@ -81,7 +81,7 @@ impl CachedEntry {
     fn entry(&self) -> &Entry {
         match &*self.operation {
             Operation::Append(entries) => &entries[self.at],
-            other => unreachable!("entries are held of appends alone, not of {other:?}"),
+            other => unreachable!("a cached entry must come from an append, not from {other:?}"),
         }
     }
 }
@@ -243,7 +243,7 @@ impl GroupState {
             let (first, end) = (self.first, self.end());
             assert_eq!(entry.header.raft_index, end, "entries {first}..{end} are held: {entry} leaves a gap");
             let (numbering, _) = advance_numbering(self.end_numbering(), &entry.header)
-                .expect("entries are stamped before they are appended");
+                .expect("log indexes are assigned before the append");
             self.last = Some(Point { id: entry.id(), numbering });
             self.tail_bytes += entry.encoded_bytes();
             let (operation, append) = (operation.clone(), self.append);
@@ -403,7 +403,7 @@ impl GroupState {
             Operation::Vote(vote) => self.vote = Some(*vote),
             Operation::Committed(committed) => self.committed = *committed,
             Operation::Checkpoint(_) => {
-                unreachable!("a checkpoint is made by the writer, of what the stream has")
+                unreachable!("only the writer creates checkpoints")
             }
         }
         self.publish();

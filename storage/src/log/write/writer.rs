@@ -264,7 +264,7 @@ impl Writer {
             let entries_at = frame_at + (at + OPERATION_HEADER_BYTES) as u64;
             write(&group.disk_state)
                 .apply(operation, &segment, entries_at)
-                .expect("what is queued has been checked against the same numbering");
+                .expect("queued operations were checked against the same numbering");
             group.mark_written(*append, operation);
         }
         Ok(())
