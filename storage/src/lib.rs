@@ -68,7 +68,7 @@ mod memory;
 pub mod conformance;
 
 pub use directory::metadata::MetadataFile;
-pub use directory::{DataDirectory, Expected, Origin};
+pub use directory::{DataDirectory, ExpectedIdentity, Origin};
 pub use disk::{Disk, DiskFile, MemoryDisk, ReadOnlyDisk, RealDisk};
 pub use log::{Log, Options as LogOptions};
 pub use memory::MemoryStorage;

@@ -77,4 +77,4 @@ mod wire;
 
 #[cfg(not(madsim))]
 pub use grpc::{GrpcTransport, serve};
-pub use memory::{Conditions, Fate, Host, MemoryNetwork, MemoryTransport, Sending};
+pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};

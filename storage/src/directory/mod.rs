@@ -47,7 +47,7 @@ const KNOWN_NAMES: [&str; 8] =
 
 /// The node and the cluster to which a data directory must belong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expected {
+pub struct ExpectedIdentity {
     /// The cluster's name, without control characters.
     pub cluster_name: String,
     /// The node.
@@ -66,24 +66,24 @@ pub enum Origin {
     /// cluster id.
     Initial(BTreeSet<NodeId>),
     /// Compare the cluster's id, which the node has received from a member of the cluster. An existing directory must have the same id.
-    Told {
+    FromMember {
         /// The cluster's id.
         cluster: ClusterId,
         /// The initial members of the cluster. There must be at least one initial member.
         initial_members: BTreeSet<NodeId>,
     },
     /// Accept the cluster to which the directory already belongs. The directory must exist.
-    Found,
+    FromDirectory,
 }
 
 impl Origin {
-    /// Returns the cluster id and the initial members for creating a new directory. Returns `None` for `Origin::Found`, because this
-    /// directory must already exist.
+    /// Returns the cluster id and the initial members for creating a new directory. Returns `None` for `Origin::FromDirectory`, because
+    /// this directory must already exist.
     fn of_new(&self, cluster_name: &str) -> Option<(ClusterId, BTreeSet<NodeId>)> {
         match self {
             Origin::Initial(members) => Some((ClusterId::of(cluster_name, members), members.clone())),
-            Origin::Told { cluster, initial_members } => Some((*cluster, initial_members.clone())),
-            Origin::Found => None,
+            Origin::FromMember { cluster, initial_members } => Some((*cluster, initial_members.clone())),
+            Origin::FromDirectory => None,
         }
     }
 }
@@ -106,7 +106,7 @@ impl DataDirectory {
     pub fn open(
         disk: Arc<dyn Disk>,
         path: &Path,
-        expected: &Expected,
+        expected: &ExpectedIdentity,
         incarnation: u64,
     ) -> Result<Self, StartError> {
         let new = expected.origin.of_new(&expected.cluster_name);
@@ -285,7 +285,7 @@ pub(crate) fn check_content(disk: &dyn Disk, path: &Path) -> Result<(), StartErr
 }
 
 /// Checks that the identity in the directory matches the expected one.
-fn check(path: &Path, found: &Identity, expected: &Expected) -> Result<(), StartError> {
+fn check(path: &Path, found: &Identity, expected: &ExpectedIdentity) -> Result<(), StartError> {
     if found.cluster_name != expected.cluster_name {
         return Err(foreign(
             path,
@@ -328,7 +328,7 @@ fn check_origin(path: &Path, found: &Identity, origin: &Origin) -> Result<(), St
                 found.initial_members, members
             ),
         )),
-        Origin::Told { cluster, .. } if found.cluster != *cluster => Err(foreign(
+        Origin::FromMember { cluster, .. } if found.cluster != *cluster => Err(foreign(
             path,
             format!(
                 "belongs to the cluster {:?} with the id {}, but a member says that its cluster has the id {cluster}: these \
@@ -347,8 +347,8 @@ mod tests {
     use crate::directory::identity::UnfinishedTask;
     use crate::disk::MemoryDisk;
 
-    fn expected() -> Expected {
-        Expected {
+    fn expected() -> ExpectedIdentity {
+        ExpectedIdentity {
             cluster_name: "doves".to_owned(),
             node: 2,
             origin: Origin::Initial(BTreeSet::from([1, 2, 3])),
@@ -356,7 +356,11 @@ mod tests {
         }
     }
 
-    fn open(disk: &MemoryDisk, expected: &Expected, incarnation: u64) -> Result<DataDirectory, StartError> {
+    fn open(
+        disk: &MemoryDisk,
+        expected: &ExpectedIdentity,
+        incarnation: u64,
+    ) -> Result<DataDirectory, StartError> {
         DataDirectory::open(Arc::new(disk.clone()), Path::new("data"), expected, incarnation)
     }
 
@@ -389,10 +393,11 @@ mod tests {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         let before = identity::read(&disk, Path::new("data")).unwrap();
-        let other_name = Expected { cluster_name: "hawks".to_owned(), ..expected() };
-        let other_node = Expected { node: 3, ..expected() };
-        let other_members = Expected { origin: Origin::Initial(BTreeSet::from([2, 3])), ..expected() };
-        let other_model = Expected { model: Model::PrimaryBackup, ..expected() };
+        let other_name = ExpectedIdentity { cluster_name: "hawks".to_owned(), ..expected() };
+        let other_node = ExpectedIdentity { node: 3, ..expected() };
+        let other_members =
+            ExpectedIdentity { origin: Origin::Initial(BTreeSet::from([2, 3])), ..expected() };
+        let other_model = ExpectedIdentity { model: Model::PrimaryBackup, ..expected() };
         for (other, words) in [
             (other_name, "\"doves\", not to \"hawks\""),
             (other_node, "node 2, not to node 3"),
@@ -470,7 +475,7 @@ mod tests {
     #[test]
     fn a_directory_stays_in_the_model_that_it_was_made_for() {
         let disk = MemoryDisk::new();
-        let primary = Expected { model: Model::PrimaryBackup, ..expected() };
+        let primary = ExpectedIdentity { model: Model::PrimaryBackup, ..expected() };
         open(&disk, &primary, 7).unwrap().count_start().unwrap();
         disk.crash();
         let error = open(&disk, &expected(), 8).unwrap_err().to_string();
@@ -487,13 +492,13 @@ mod tests {
         let disk = MemoryDisk::new();
         let from_member = |cluster| {
             let initial_members = BTreeSet::from([7]);
-            Expected { origin: Origin::Told { cluster, initial_members }, ..expected() }
+            ExpectedIdentity { origin: Origin::FromMember { cluster, initial_members }, ..expected() }
         };
         open(&disk, &from_member(ClusterId(5)), 7).unwrap().count_start().unwrap();
         for again in [
             from_member(ClusterId(5)),
-            Expected { origin: Origin::Found, ..expected() },
-            Expected { origin: Origin::Initial(BTreeSet::from([7])), ..expected() },
+            ExpectedIdentity { origin: Origin::FromDirectory, ..expected() },
+            ExpectedIdentity { origin: Origin::Initial(BTreeSet::from([7])), ..expected() },
         ] {
             let directory = open(&disk, &again, 8).unwrap();
             let Identity { cluster, initial_members, starts, .. } = directory.identity();
@@ -509,15 +514,15 @@ mod tests {
         let disk = MemoryDisk::new();
         drop(open(&disk, &expected(), 7).unwrap());
         let cluster = ClusterId::of("doves", &BTreeSet::from([1, 2, 3]));
-        let origin = Origin::Told { cluster, initial_members: BTreeSet::from([9]) };
-        let directory = open(&disk, &Expected { origin, ..expected() }, 8).unwrap();
+        let origin = Origin::FromMember { cluster, initial_members: BTreeSet::from([9]) };
+        let directory = open(&disk, &ExpectedIdentity { origin, ..expected() }, 8).unwrap();
         assert_eq!(directory.identity().initial_members, BTreeSet::from([1, 2, 3]));
     }
 
     #[test]
     fn directory_is_not_created_if_it_must_exist() {
         let disk = MemoryDisk::new();
-        let found = Expected { origin: Origin::Found, ..expected() };
+        let found = ExpectedIdentity { origin: Origin::FromDirectory, ..expected() };
         let refused = || open(&disk, &found, 7).unwrap_err().to_string();
         assert!(refused().contains("its cluster is unknown"), "{}", refused());
         assert!(!disk.exists(Path::new("data")).unwrap());
@@ -531,9 +536,9 @@ mod tests {
         let disk = MemoryDisk::new();
         for origin in [
             Origin::Initial(BTreeSet::new()),
-            Origin::Told { cluster: ClusterId(1), initial_members: BTreeSet::new() },
+            Origin::FromMember { cluster: ClusterId(1), initial_members: BTreeSet::new() },
         ] {
-            let error = open(&disk, &Expected { origin, ..expected() }, 7).unwrap_err();
+            let error = open(&disk, &ExpectedIdentity { origin, ..expected() }, 7).unwrap_err();
             assert!(matches!(error, StartError::Config(_)), "{error}");
         }
         assert!(!disk.exists(Path::new("data")).unwrap());

@@ -27,7 +27,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-pub use memory::{Call, Fault, Lost, MemoryDisk, Space};
+pub use memory::{Call, Fault, LostSector, MemoryDisk, Space};
 pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
 

@@ -86,7 +86,7 @@ use write::queue::SharedState;
 pub use error::{LostRange, OpenError};
 pub use write::manual_writer::{ManualWriter, NextStep};
 
-/// Selects the thread that writes to disk. Simulators use [`Log::open_in_turns`] instead.
+/// Selects the thread that writes to disk. Simulators use [`Log::open_manual`] instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Drive {
@@ -207,7 +207,7 @@ impl Log {
     /// # use lovebird_storage::{Log, LogOptions, MemoryDisk, log::NextStep};
     /// # fn main() -> std::io::Result<()> {
     /// let disk = Arc::new(MemoryDisk::new());
-    /// let (log, writer) = Log::open_in_turns(disk, Path::new("/log"), &LogOptions::default(), || ())?;
+    /// let (log, writer) = Log::open_manual(disk, Path::new("/log"), &LogOptions::default(), || ())?;
     /// # let vote = Vote { term: 1, node: RaftId::new(1, 1), committed: false };
     /// log.group(0).save_vote(vote, Box::new(|result| assert!(result.is_ok())))?;
     /// while writer.write() == NextStep::Sync {
@@ -220,7 +220,7 @@ impl Log {
     ///
     /// # Errors
     /// Returns the same errors as [`Log::open`].
-    pub fn open_in_turns(
+    pub fn open_manual(
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: &Options,

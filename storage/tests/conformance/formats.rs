@@ -19,7 +19,7 @@ use lovebird_core::ports::snapshot_store::{SnapshotMeta, SnapshotStore};
 use lovebird_core::service::Model;
 use lovebird_storage::log::Drive;
 use lovebird_storage::{
-    Compression, DataDirectory, Disk, Expected, Log, LogOptions, MemoryDisk, Origin, RealDisk,
+    Compression, DataDirectory, Disk, ExpectedIdentity, Log, LogOptions, MemoryDisk, Origin, RealDisk,
     SnapshotDirectory, SnapshotOptions,
 };
 
@@ -55,8 +55,8 @@ fn options() -> LogOptions {
     LogOptions { segment_bytes: 4 << 10, drive: Drive::InPlace, ..LogOptions::default() }
 }
 
-fn expected() -> Expected {
-    Expected {
+fn expected() -> ExpectedIdentity {
+    ExpectedIdentity {
         cluster_name: "doves".to_owned(),
         node: 2,
         origin: Origin::Initial(BTreeSet::from([1, 2, 3])),

@@ -28,7 +28,7 @@ impl ManualLog {
             counter.fetch_add(1, Ordering::Relaxed);
         };
         let (log, writer) =
-            Log::open_in_turns(Arc::new(disk.mount()), Path::new(DIR), &options(), wake).unwrap();
+            Log::open_manual(Arc::new(disk.mount()), Path::new(DIR), &options(), wake).unwrap();
         ManualLog { disk: disk.clone(), log, writer, wakes }
     }
 
@@ -59,7 +59,7 @@ fn writes_are_acknowledged_only_after_the_sync() {
     let turned = ManualLog::open(&MemoryDisk::new());
     let (group, ends) = (turned.group(), Completions::default());
     turned.disk.start_recording();
-    assert_eq!(turned.writer.write(), NextStep::Rest);
+    assert_eq!(turned.writer.write(), NextStep::Idle);
     assert_eq!(turned.wakes(), 0);
     turned.disk.take_calls();
 
@@ -95,7 +95,7 @@ fn entries_queued_between_write_and_sync_form_the_next_frame() {
     turned.writer.sync();
     assert_eq!(turned.calls(), (1, 1), "fifty writes share one sync");
     assert_eq!(ends.all(), (0..=50).map(|write| (write, Ok(()))).collect::<Vec<_>>());
-    assert_eq!(turned.writer.write(), NextStep::Rest);
+    assert_eq!(turned.writer.write(), NextStep::Idle);
     assert_eq!(turned.calls(), (1, 0), "an idle log must write its mark");
 }
 
@@ -109,7 +109,7 @@ fn commit_points_and_purges_need_no_sync() {
     group.save_committed(Some(id(1, 3))).unwrap();
     assert_eq!(turned.wakes(), wakes, "a commit point alone must not report new work");
     group.purge(id(1, 2)).unwrap();
-    assert_eq!((turned.writer.write(), turned.wakes()), (NextStep::Rest, wakes + 1));
+    assert_eq!((turned.writer.write(), turned.wakes()), (NextStep::Idle, wakes + 1));
     drop((group, turned.log));
     assert_eq!(open(&turned.disk).group(0).state().committed, Some(id(1, 3)));
 }
@@ -128,7 +128,7 @@ fn power_loss_between_write_and_sync_may_lose_the_frame_but_it_was_not_acknowled
         turned.writer.sync();
         let ends = ends.all();
         assert!(ends.len() == 2 && ends.iter().all(|(_, end)| end.is_err()), "{ends:?}");
-        assert_eq!(turned.writer.write(), NextStep::Rest, "nothing may be written after an error");
+        assert_eq!(turned.writer.write(), NextStep::Idle, "nothing may be written after an error");
         drop((group, turned.log));
         assert_eq!(open(&turned.disk).group(0).state().last, Some(id(1, last)));
     }
@@ -187,7 +187,7 @@ fn failed_sync_stops_the_log() {
     );
     assert!(group.failure().is_some());
     group.append(vec![blank(1, 2)], Box::new(|_| ())).unwrap_err();
-    assert_eq!(turned.writer.write(), NextStep::Rest);
+    assert_eq!(turned.writer.write(), NextStep::Idle);
 }
 
 #[test]

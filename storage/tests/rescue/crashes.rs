@@ -11,7 +11,7 @@ use lovebird_core::ports::snapshot_store::SnapshotMeta;
 use lovebird_core::service::Model;
 use lovebird_storage::disk::Fault;
 use lovebird_storage::rescue::{Import, import, rescue, survey};
-use lovebird_storage::{DataDirectory, Disk, Expected, MemoryDisk, Origin};
+use lovebird_storage::{DataDirectory, Disk, ExpectedIdentity, MemoryDisk, Origin};
 
 use super::imports::{assert_imported, exported, import_options};
 use super::support::*;
@@ -159,7 +159,7 @@ enum ImportState {
 
 fn import_state(disk: &Arc<dyn Disk>, meta: &SnapshotMeta, import: &Import) -> ImportState {
     let path = Path::new(PATH);
-    let expected = Expected {
+    let expected = ExpectedIdentity {
         cluster_name: "hawks".to_owned(),
         node: 9,
         origin: Origin::RescueState,

@@ -13,7 +13,7 @@ use lovebird_storage::disk::Fault;
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::rescue::{Import, ImportReport, RescueError, import, survey};
 use lovebird_storage::{
-    DataDirectory, Disk, Expected, MemoryDisk, Origin, ReadOnlyDisk, RealDisk, SnapshotDirectory,
+    DataDirectory, Disk, ExpectedIdentity, MemoryDisk, Origin, ReadOnlyDisk, RealDisk, SnapshotDirectory,
     SnapshotOptions,
 };
 
@@ -50,7 +50,8 @@ fn export(disk: &Arc<dyn Disk>, raft_index: u64) -> (PathBuf, SnapshotMeta) {
 /// Checks that the directory is the correct result of an import.
 pub fn assert_imported(disk: &Arc<dyn Disk>, path: &Path, old: &SnapshotMeta, import: &Import) {
     let origin = Origin::Initial(BTreeSet::from([9]));
-    let expected = Expected { cluster_name: "hawks".to_owned(), node: 9, origin, model: Model::StateMachine };
+    let expected =
+        ExpectedIdentity { cluster_name: "hawks".to_owned(), node: 9, origin, model: Model::StateMachine };
     let directory = DataDirectory::open(disk.clone(), path, &expected, 1).unwrap();
     assert_eq!(directory.missing_log(), IfMissing::Refuse, "a missing log must be noticed");
     let identity = Identity {

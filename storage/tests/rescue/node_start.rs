@@ -16,7 +16,7 @@ use lovebird_core::service::state_machine::StateMachine;
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::rescue::{Import, import, rescue};
 use lovebird_storage::{
-    DataDirectory, Disk, Expected, Log, Origin, RealDisk, SnapshotDirectory, SnapshotOptions,
+    DataDirectory, Disk, ExpectedIdentity, Log, Origin, RealDisk, SnapshotDirectory, SnapshotOptions,
 };
 
 use super::support::*;
@@ -64,7 +64,7 @@ impl Transport for NoNetwork {
 }
 
 /// Starts a node on the directory in the usual way.
-async fn start(path: &Path, expected: &Expected) -> Node<RandomMachine> {
+async fn start(path: &Path, expected: &ExpectedIdentity) -> Node<RandomMachine> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let mut directory = DataDirectory::open(disk.clone(), path, expected, 0xbad).unwrap();
     assert_eq!(directory.missing_log(), IfMissing::Refuse);
@@ -129,7 +129,7 @@ async fn rescued_node_elects_itself_and_its_state_machine_draws_the_same_numbers
     create_directory(&disk, &path, 2, entries, Some(id(1, 5)));
     rescue(disk.clone(), &path, NEW).unwrap();
 
-    let expected = Expected { origin: Origin::Found, ..expected(2) };
+    let expected = ExpectedIdentity { origin: Origin::FromDirectory, ..expected(2) };
     let node = start(&path, &expected).await;
     let numbers = [2, 3, 4, 5, 6, 7, 8, 10];
     let mut all: DrawHistory =
@@ -159,7 +159,7 @@ async fn imported_node_continues_with_its_state_sessions_and_log_indexes() {
     let (disk, old_path): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), temp.path().join("old"));
     create_directory(&disk, &old_path, 2, history(5), Some(id(1, 5)));
     rescue(disk.clone(), &old_path, NEW).unwrap();
-    let node = start(&old_path, &Expected { origin: Origin::Found, ..expected(2) }).await;
+    let node = start(&old_path, &ExpectedIdentity { origin: Origin::FromDirectory, ..expected(2) }).await;
     let client = node.client();
     let key = Key { name: "a caller".to_owned(), number: 1 };
     let first = client.propose_as(&key, 500).await.unwrap();
@@ -185,7 +185,8 @@ async fn imported_node_continues_with_its_state_sessions_and_log_indexes() {
     assert!(imported.last_index > first.index);
 
     let origin = Origin::Initial([9].into());
-    let hawk = Expected { cluster_name: "hawks".to_owned(), node: 9, origin, model: Model::StateMachine };
+    let hawk =
+        ExpectedIdentity { cluster_name: "hawks".to_owned(), node: 9, origin, model: Model::StateMachine };
     let node = start(&path, &hawk).await;
     let mut all = before;
     all.retain(|(index, ..)| *index <= imported.last_index);

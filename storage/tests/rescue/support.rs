@@ -17,7 +17,7 @@ use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotMeta};
 use lovebird_core::service::Model;
 use lovebird_storage::log::{Drive, IfMissing, Prepare};
 use lovebird_storage::{
-    DataDirectory, Disk, Expected, Log, LogOptions, Origin, SnapshotDirectory, SnapshotOptions,
+    DataDirectory, Disk, ExpectedIdentity, Log, LogOptions, Origin, SnapshotDirectory, SnapshotOptions,
 };
 
 pub const NAME: &str = "doves";
@@ -60,9 +60,9 @@ pub fn single_member(node: u64) -> Membership {
     }
 }
 
-pub fn expected(node: u64) -> Expected {
+pub fn expected(node: u64) -> ExpectedIdentity {
     let origin = Origin::Initial(initial_members());
-    Expected { cluster_name: NAME.to_owned(), node, origin, model: Model::StateMachine }
+    ExpectedIdentity { cluster_name: NAME.to_owned(), node, origin, model: Model::StateMachine }
 }
 
 fn token(term: u64) -> Token {

@@ -19,7 +19,7 @@ use lovebird_core::ports::snapshot_store::SnapshotMeta;
 use lovebird_core::service::Model;
 use lovebird_storage::log::{Drive, Log, Options, Prepare};
 use lovebird_storage::{
-    Compression, DataDirectory, Disk, Expected, Origin, RealDisk, SnapshotDirectory, SnapshotOptions,
+    Compression, DataDirectory, Disk, ExpectedIdentity, Origin, RealDisk, SnapshotDirectory, SnapshotOptions,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -32,8 +32,8 @@ pub fn options() -> Options {
     Options { drive: Drive::InPlace, prepare: Prepare::Reserve, segment_bytes: 8 << 10, ..Options::default() }
 }
 
-pub fn expected() -> Expected {
-    Expected {
+pub fn expected() -> ExpectedIdentity {
+    ExpectedIdentity {
         cluster_name: "doves".to_owned(),
         node: 2,
         origin: Origin::Initial(BTreeSet::from([1, 2, 3])),

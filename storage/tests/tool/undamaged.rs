@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use lovebird_core::service::Model;
-use lovebird_storage::{DataDirectory, Expected, Log, RealDisk};
+use lovebird_storage::{DataDirectory, ExpectedIdentity, Log, RealDisk};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -163,7 +163,7 @@ fn dump_shows_only_the_selected_records() {
 fn sessions_and_the_primary_backup_model_are_shown_correctly() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path();
-    let primary = Expected { model: Model::PrimaryBackup, ..expected() };
+    let primary = ExpectedIdentity { model: Model::PrimaryBackup, ..expected() };
     let mut directory = DataDirectory::open(Arc::new(RealDisk), dir, &primary, 7).unwrap();
     let log = Log::open(Arc::new(RealDisk), &dir.join("log"), &options()).unwrap().group(0);
     directory.count_start().unwrap();

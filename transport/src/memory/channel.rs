@@ -9,7 +9,7 @@ use lovebird_core::ports::transport::{TransportError, TransportResult};
 use prost::Message;
 use tokio::sync::mpsc;
 
-use super::{Fate, Link};
+use super::{Delivery, Link};
 use crate::limits::truncate_text;
 use crate::sync::lock;
 use crate::wire::{decode, encode};
@@ -105,8 +105,8 @@ impl Sender {
             Item::Failed(_) => ("failure", 0),
             Item::End => ("end", 0),
         };
-        match self.link.fate(kind, bytes, self.last, false) {
-            Fate::Arrives { at, .. } => {
+        match self.link.delivery(kind, bytes, self.last, false) {
+            Delivery::Arrives { at, .. } => {
                 self.last = self.last.max(at);
                 if let Item::Message(bytes) = &item {
                     self.record(bytes);
@@ -114,8 +114,8 @@ impl Sender {
                 self.items.send((self.last, item)).await.is_ok()
             }
             // After a lost message, a stream delivers nothing more.
-            Fate::Lost => std::future::pending().await,
-            Fate::Reset => {
+            Delivery::Lost => std::future::pending().await,
+            Delivery::Reset => {
                 lovebird_core::sometimes!("a connection is reset under a stream");
                 self.reset.abort();
                 false

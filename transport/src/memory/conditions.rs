@@ -7,7 +7,7 @@ use lovebird_core::ports::runtime;
 
 /// A message that is about to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sending<'a> {
+pub struct Envelope<'a> {
     /// Address of the sender.
     pub from: &'a str,
     /// Address of the receiver.
@@ -18,13 +18,13 @@ pub struct Sending<'a> {
     pub bytes: usize,
     /// Earliest possible arrival time. On a stream, this is the arrival time of the previous message. For all other messages, it is zero.
     pub earliest: Duration,
-    /// True if the message may be delivered twice; see [`Fate::Arrives`].
+    /// True if the message may be delivered twice; see [`Delivery::Arrives`].
     pub repeatable: bool,
 }
 
-/// Fate of a message.
+/// Says whether a message arrives, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The message arrives.
     Arrives {
         /// Arrival time. If this time has passed, the message arrives at once. A message on a stream also waits until all earlier messages
@@ -42,14 +42,14 @@ pub enum Fate {
     Reset,
 }
 
-/// Decides the fate of each message of a [`MemoryNetwork`](super::MemoryNetwork).
+/// Decides the delivery of each message of a [`MemoryNetwork`](super::MemoryNetwork).
 ///
 /// All times are measured on the network's own clock. This clock may start at any value. The clocks of the nodes are not used, because they
 /// may differ.
 pub trait Conditions: Send + Sync + 'static {
-    /// Decides the fate of a message. The network calls this once for each message, in the order of sending. The call runs in the sender's
-    /// task, so the implementation can use the random numbers of that task. The implementation must not block.
-    fn fate(&self, sending: &Sending<'_>) -> Fate;
+    /// Decides the delivery of a message. The network calls this once for each message, in the order of sending. The call runs in the
+    /// sender's task, so the implementation can use the random numbers of that task. The implementation must not block.
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery;
 
     /// Resolves at `time`, or at once if `time` has passed. The receiver's task awaits this future, so that the task continues when the
     /// message arrives.

@@ -4,9 +4,10 @@
 //! [`MemoryNetwork::cut`], messages over the cut link are lost without an error. A call over this link then waits until its caller gives
 //! up, and a stream delivers nothing more. A real connection that has failed in one direction behaves in the same way.
 //!
-//! A network created with [`MemoryNetwork::under`] asks its [`Conditions`] for the [`Fate`] of every message. This includes replies, and
-//! the opening and the end of each stream. Conditions can do only what TCP and HTTP/2 allow. A stream keeps its order, and loses no message
-//! while its connection works. Calls may overtake one another. A message on an abandoned connection may be handled much later.
+//! A network created with [`MemoryNetwork::with_conditions`] asks its [`Conditions`] for the [`Delivery`] of every message. This includes
+//! replies, and the opening and the end of each stream. Conditions can do only what TCP and HTTP/2 allow. A stream keeps its order, and
+//! loses no message while its connection works. Calls may overtake one another. A message on an abandoned connection may be handled much
+//! later.
 //!
 //! Streams never skip a message. So a stream that has lost a message does not continue, even after its link is healed. There is one
 //! difference from a real network: if a caller gives up, this network cancels the handler at once, even if the link is cut. On a real
@@ -31,7 +32,7 @@ use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, Trans
 use tokio::sync::oneshot;
 
 use conditions::TaskSpawner;
-pub use conditions::{Conditions, Fate, Host, Sending};
+pub use conditions::{Conditions, Delivery, Envelope, Host};
 use proxy::Proxy;
 
 /// A network of nodes. Clones share the same network.
@@ -41,7 +42,7 @@ pub struct MemoryNetwork(Arc<Network>);
 #[derive(Default)]
 struct Network {
     topology: Mutex<Topology>,
-    /// Decides the fate of messages. With `None`, all messages arrive at once.
+    /// Decides the delivery of messages. With `None`, all messages arrive at once.
     conditions: Option<Arc<dyn Conditions>>,
 }
 
@@ -76,7 +77,7 @@ impl MemoryNetwork {
     }
 
     /// Creates an empty network with these conditions.
-    pub fn under(conditions: Arc<dyn Conditions>) -> Self {
+    pub fn with_conditions(conditions: Arc<dyn Conditions>) -> Self {
         MemoryNetwork(Arc::new(Network { conditions: Some(conditions), ..Network::default() }))
     }
 
@@ -146,15 +147,17 @@ struct Link {
 }
 
 impl Link {
-    /// Decides the fate of a message that is sent now.
-    fn fate(&self, kind: &'static str, bytes: usize, earliest: Duration, repeatable: bool) -> Fate {
+    /// Decides the delivery of a message that is sent now.
+    fn delivery(&self, kind: &'static str, bytes: usize, earliest: Duration, repeatable: bool) -> Delivery {
         if self.is_cut() {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         let (from, to) = (&*self.from, &*self.to);
         match &self.network.0.conditions {
-            Some(conditions) => conditions.fate(&Sending { from, to, kind, bytes, earliest, repeatable }),
-            None => Fate::Arrives { at: Duration::ZERO, again: None },
+            Some(conditions) => {
+                conditions.delivery(&Envelope { from, to, kind, bytes, earliest, repeatable })
+            }
+            None => Delivery::Arrives { at: Duration::ZERO, again: None },
         }
     }
 

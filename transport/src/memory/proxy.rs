@@ -24,7 +24,7 @@ use super::message_kinds::{
     STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
-use super::{Fate, Link, MemoryNetwork, NodeHandle};
+use super::{Delivery, Link, MemoryNetwork, NodeHandle};
 use crate::limits::check_size;
 use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming, outgoing, read_reply};
 use crate::wire::{
@@ -174,8 +174,8 @@ impl Proxy {
         message: Bytes,
         repeatable: bool,
     ) -> TransportResult<InFlight> {
-        match self.outbound.fate(kind, message.len(), Duration::ZERO, repeatable) {
-            Fate::Arrives { at, again } => match self.outbound.network.find(self.address()) {
+        match self.outbound.delivery(kind, message.len(), Duration::ZERO, repeatable) {
+            Delivery::Arrives { at, again } => match self.outbound.network.find(self.address()) {
                 Ok(node) => {
                     let again = again.filter(|_| repeatable).map(|again| again.max(at));
                     Ok(InFlight { message, node, at, again })
@@ -186,8 +186,8 @@ impl Proxy {
                     Err(error)
                 }
             },
-            Fate::Lost => std::future::pending().await,
-            Fate::Reset => {
+            Delivery::Lost => std::future::pending().await,
+            Delivery::Reset => {
                 lovebird_core::sometimes!("a connection is reset before a call arrives");
                 Err(broken(self.address(), "the connection was reset".to_owned()))
             }
@@ -264,10 +264,10 @@ async fn dispatch<Q: Wire, T>(
 /// Sends a reply that does not have to wait for earlier replies. Calls `send` with the arrival time of the reply. If the connection breaks,
 /// `send` is not called. If the reply is lost, this function never returns.
 async fn reply_to(inbound: &Link, kind: &'static str, bytes: usize, send: impl FnOnce(Duration)) {
-    match inbound.fate(kind, bytes, Duration::ZERO, false) {
-        Fate::Arrives { at, .. } => send(at),
-        Fate::Lost => std::future::pending().await,
-        Fate::Reset => {}
+    match inbound.delivery(kind, bytes, Duration::ZERO, false) {
+        Delivery::Arrives { at, .. } => send(at),
+        Delivery::Lost => std::future::pending().await,
+        Delivery::Reset => {}
     }
 }
 

@@ -11,7 +11,7 @@ use crate::disk::SECTOR_BYTES;
 
 /// Content of a lost sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum LostSector {
     /// All zeros.
     Zeros,
     /// Random bytes, derived from the number that selected the sector.
@@ -48,14 +48,14 @@ impl MemoryDisk {
     pub fn lose_sector(
         &self,
         choice: u64,
-        lost: Lost,
+        lost: LostSector,
         which: impl Fn(&Path) -> bool,
     ) -> Option<(PathBuf, u64)> {
         let mut state = self.state();
         let (location, choice) = state.choose(choice, which)?;
         state.file(location.file).damage(location.sector, |sector| match lost {
-            Lost::Zeros => sector.fill(0),
-            Lost::Garbage => {
+            LostSector::Zeros => sector.fill(0),
+            LostSector::Garbage => {
                 for (at, bytes) in (1..).zip(sector.chunks_mut(8)) {
                     let word = mix(choice.wrapping_add(at)).to_le_bytes();
                     bytes.copy_from_slice(&word[..bytes.len()]);

@@ -21,7 +21,7 @@ use fault::FaultPlan;
 use names::{NameChange, Names};
 use sectors::File;
 
-pub use damage::Lost;
+pub use damage::LostSector;
 pub use fault::{Fault, Space};
 
 /// A recorded call of the disk.

@@ -267,7 +267,7 @@ fn damage_hits_only_clean_sectors_of_selected_files() {
 fn damage_is_deterministic() {
     let run = |choice| {
         let (disk, _) = disk();
-        let hits = (disk.flip_bit(choice, |_| true), disk.lose_sector(choice, Lost::Garbage, |_| true));
+        let hits = (disk.flip_bit(choice, |_| true), disk.lose_sector(choice, LostSector::Garbage, |_| true));
         (hits, contents(&disk, "a"))
     };
     assert_eq!(run(77), run(77));
@@ -276,13 +276,13 @@ fn damage_is_deterministic() {
 
 #[test]
 fn lost_sector_reads_as_zeros_or_as_garbage() {
-    for lost in [Lost::Zeros, Lost::Garbage] {
+    for lost in [LostSector::Zeros, LostSector::Garbage] {
         let (disk, file) = disk();
         let (hit, offset) = disk.lose_sector(6, lost, |_| true).unwrap();
         assert_eq!((hit, offset), (path("a"), 2 * SECTOR));
         let mut sector = [9; SECTOR_BYTES];
         file.read_at(offset, &mut sector).unwrap();
-        assert_eq!(sector.iter().all(|byte| *byte == 0), lost == Lost::Zeros);
+        assert_eq!(sector.iter().all(|byte| *byte == 0), lost == LostSector::Zeros);
         disk.crash();
         let mut after = contents(&disk, "a");
         assert_eq!(after[offset as usize..][..SECTOR_BYTES], sector);

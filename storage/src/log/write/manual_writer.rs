@@ -11,7 +11,7 @@ use super::queue::SharedState;
 use super::writer::{Writer, WrittenFrame};
 use crate::sync::lock;
 
-/// Runs the writer of a log. See [`crate::log::Log::open_in_turns`].
+/// Runs the writer of a log. See [`crate::log::Log::open_manual`].
 ///
 /// If you drop the `ManualWriter`, the log still accepts operations. But the log writes these operations only when you close the log.
 pub struct ManualWriter {
@@ -25,7 +25,7 @@ pub enum NextStep {
     /// A frame is written but not synced. Call [`ManualWriter::sync`] when the simulated disk has finished the sync.
     Sync,
     /// Nothing is queued. Call [`ManualWriter::write`] when there is something to write.
-    Rest,
+    Idle,
     /// The log is closed, and all queued operations are written.
     End,
 }
@@ -49,7 +49,7 @@ impl ManualWriter {
         let ManualWriterState { writer: Some(writer), written } = &mut *state else { return NextStep::End };
         while written.is_none() {
             match writer.begin(&self.shared) {
-                None => return NextStep::Rest,
+                None => return NextStep::Idle,
                 Some(frame) if frame.needs_sync => *written = Some(frame),
                 Some(frame) => writer.complete(&self.shared, frame),
             }

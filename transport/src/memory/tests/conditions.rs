@@ -1,4 +1,4 @@
-//! Tests of the network conditions. Each test sets the fate of some messages, and moves the clock.
+//! Tests of the network conditions. Each test sets the delivery of some messages, and moves the clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -17,21 +17,21 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{append, assert_pending, route, run};
 use crate::conformance::{Behavior, Event, Events, ScriptedNode};
-use crate::memory::{Conditions, Fate, MemoryNetwork, Sending};
+use crate::memory::{Conditions, Delivery, Envelope, MemoryNetwork};
 
 const NEVER: Option<Duration> = None;
 
-/// Conditions with a fixed list of fates for each message kind, and a clock that the test moves.
+/// Conditions with a fixed list of deliveries for each message kind, and a clock that the test moves.
 struct ScriptedConditions {
-    fates: Mutex<BTreeMap<&'static str, VecDeque<Fate>>>,
+    deliveries: Mutex<BTreeMap<&'static str, VecDeque<Delivery>>>,
     seen: Mutex<Vec<(&'static str, bool)>>,
     now: watch::Sender<Duration>,
 }
 
 impl ScriptedConditions {
-    /// Sets the fates of the next messages of a kind. All others arrive at once.
-    fn next(&self, kind: &'static str, fates: impl IntoIterator<Item = Fate>) {
-        self.fates.lock().unwrap().entry(kind).or_default().extend(fates);
+    /// Sets the deliveries of the next messages of a kind. All others arrive at once.
+    fn next(&self, kind: &'static str, deliveries: impl IntoIterator<Item = Delivery>) {
+        self.deliveries.lock().unwrap().entry(kind).or_default().extend(deliveries);
     }
 
     fn advance_to(&self, millis: u64) {
@@ -40,10 +40,10 @@ impl ScriptedConditions {
 }
 
 impl Conditions for ScriptedConditions {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        self.seen.lock().unwrap().push((sending.kind, sending.repeatable));
-        let fate = self.fates.lock().unwrap().get_mut(sending.kind).and_then(VecDeque::pop_front);
-        fate.unwrap_or(Fate::Arrives { at: *self.now.borrow(), again: None })
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        self.seen.lock().unwrap().push((envelope.kind, envelope.repeatable));
+        let delivery = self.deliveries.lock().unwrap().get_mut(envelope.kind).and_then(VecDeque::pop_front);
+        delivery.unwrap_or(Delivery::Arrives { at: *self.now.borrow(), again: None })
     }
 
     fn until(&self, time: Duration) -> BoxFuture<'static, ()> {
@@ -54,19 +54,20 @@ impl Conditions for ScriptedConditions {
     }
 }
 
-fn at(millis: u64) -> Fate {
-    Fate::Arrives { at: Duration::from_millis(millis), again: NEVER }
+fn at(millis: u64) -> Delivery {
+    Delivery::Arrives { at: Duration::from_millis(millis), again: NEVER }
 }
 
-fn again(millis: u64) -> Fate {
-    Fate::Arrives { at: Duration::ZERO, again: Some(Duration::from_millis(millis)) }
+fn again(millis: u64) -> Delivery {
+    Delivery::Arrives { at: Duration::ZERO, again: Some(Duration::from_millis(millis)) }
 }
 
 /// Creates a network with a scripted node, its conditions, and a proxy for the node.
 fn network(behavior: Behavior) -> (Arc<ScriptedConditions>, MemoryNetwork, Arc<dyn Endpoint>, Events) {
     let now = watch::Sender::new(Duration::from_millis(1));
-    let conditions = Arc::new(ScriptedConditions { fates: Mutex::default(), seen: Mutex::default(), now });
-    let network = MemoryNetwork::under(conditions.clone());
+    let conditions =
+        Arc::new(ScriptedConditions { deliveries: Mutex::default(), seen: Mutex::default(), now });
+    let network = MemoryNetwork::with_conditions(conditions.clone());
     let (script, events) = ScriptedNode::new(behavior);
     network.register("node", script);
     let proxy = network.transport("client").endpoint("node");
@@ -166,7 +167,7 @@ fn a_message_does_not_arrive_before_its_time() {
 fn a_lost_request_stops_its_direction_alone() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
-        conditions.next("append", [at(1), Fate::Lost]);
+        conditions.next("append", [at(1), Delivery::Lost]);
         conditions.next("append reply", [at(20)]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
@@ -187,8 +188,8 @@ fn a_lost_request_stops_its_direction_alone() {
 fn a_request_is_handled_even_if_its_reply_is_lost() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
-        conditions.next("append reply", [at(1), Fate::Lost]);
-        conditions.next("status reply", [Fate::Lost]);
+        conditions.next("append reply", [at(1), Delivery::Lost]);
+        conditions.next("status reply", [Delivery::Lost]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
         (1..=3).for_each(|raft_index| requests.send(append(raft_index)).unwrap());
@@ -210,7 +211,7 @@ fn a_reset_is_seen_at_both_ends() {
         run(async move {
             // The script never ends this stream. So if the stream ends, the reset was the cause.
             let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
-            conditions.next(reset, [at(1), Fate::Reset]);
+            conditions.next(reset, [at(1), Delivery::Reset]);
             let (requests, source) = requests();
             let mut replies = proxy.append(route(), source).await.unwrap();
             requests.send(append(1)).unwrap();
@@ -226,7 +227,7 @@ fn a_reset_is_seen_at_both_ends() {
 fn an_unread_stream_can_be_reset() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Ignore);
-        conditions.next("append", [Fate::Reset]);
+        conditions.next("append", [Delivery::Reset]);
         let (requests, source) = requests();
         let mut replies = proxy.append(route(), source).await.unwrap();
         assert_pending(&mut replies.next()).await;
@@ -240,8 +241,8 @@ fn an_unread_stream_can_be_reset() {
 fn a_reset_call_may_have_been_handled() {
     run(async {
         let (conditions, _network, proxy, mut events) = network(Behavior::Answer);
-        conditions.next("status", [Fate::Reset]);
-        conditions.next("status reply", [Fate::Reset]);
+        conditions.next("status", [Delivery::Reset]);
+        conditions.next("status reply", [Delivery::Reset]);
         for group in 1..=2 {
             let reply = proxy.status(group).await;
             assert!(matches!(reply, Err(TransportError::Broken { .. })), "{reply:?}");
@@ -361,7 +362,7 @@ fn unreachable_is_reported_after_the_link_delay() {
     run(async {
         let (conditions, network, proxy, _events) = network(Behavior::Answer);
         network.unregister("node");
-        conditions.next("status", [at(5), Fate::Lost]);
+        conditions.next("status", [at(5), Delivery::Lost]);
         let (mut call, mut lost) = (proxy.status(1), proxy.status(2));
         assert_pending(&mut call).await;
         assert_pending(&mut lost).await;
