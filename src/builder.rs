@@ -18,7 +18,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::ClusterInfo;
 use lovebird_core::service::{Model, Service};
 use lovebird_storage::{
-    Compression, DataDirectory, Expected, Log, LogOptions, Origin, RealDisk, SnapshotDirectory,
+    Compression, DataDirectory, ExpectedIdentity, Log, LogOptions, Origin, RealDisk, SnapshotDirectory,
     SnapshotOptions,
 };
 use lovebird_transport::{GrpcTransport, serve};
@@ -267,10 +267,10 @@ impl<S: Service> NodeBuilder<S> {
             (Some(info), _) => read_told(info, &cluster, S::MODEL)?,
             // If a node joins or replaces its disk, the user may have passed the current members instead of the initial ones. So such a
             // node must not store `members` as the initial members.
-            (None, _) if joins || replaces => Origin::Found,
+            (None, _) if joins || replaces => Origin::FromDirectory,
             (None, _) => Origin::Initial(members.keys().copied().collect()),
         };
-        let expected = Expected { cluster_name: cluster, node: id, model: S::MODEL, origin };
+        let expected = ExpectedIdentity { cluster_name: cluster, node: id, model: S::MODEL, origin };
         let incarnation = runtime::random_u64();
         let storage = move || open_storage(&data_dir, &expected, incarnation, cluster_key, snapshot_options);
         let (directory, log, snapshots) = runtime::blocking(storage).await?;
@@ -360,14 +360,14 @@ fn read_told(info: ClusterInfo, name: &str, model: Model) -> Result<Origin, Star
             info.model
         )));
     }
-    Ok(Origin::Told { cluster: info.id, initial_members: info.initial_members })
+    Ok(Origin::FromMember { cluster: info.id, initial_members: info.initial_members })
 }
 
 type Storage = (DataDirectory, Log, Arc<dyn lovebird_core::ports::snapshot_store::SnapshotStore>);
 
 fn open_storage(
     path: &Path,
-    expected: &Expected,
+    expected: &ExpectedIdentity,
     incarnation: u64,
     cluster_key: u64,
     snapshot_options: SnapshotOptions,

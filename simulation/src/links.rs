@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use lovebird_core::ports::runtime;
-use lovebird_transport::{Conditions, Fate, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope};
 use madsim::time::{Sleep, TimeHandle};
 
 /// If a message arrives twice, this is the longest delay between the two arrivals. An election can happen during this time.
@@ -53,7 +53,7 @@ pub struct Passing {
     /// Time when the message was sent, in true time since the start of the simulation.
     pub sent: Duration,
     /// The arrival times of the message, or the reason why it does not arrive.
-    pub fate: Fate,
+    pub fate: Delivery,
 }
 
 type Observer = Box<dyn Fn(&Passing) + Send + Sync>;
@@ -138,31 +138,31 @@ impl Links {
         self.0.conditions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn decide(&self, from: u64, to: u64, now: Duration, sending: &Sending<'_>) -> Fate {
+    fn decide(&self, from: u64, to: u64, now: Duration, envelope: &Envelope<'_>) -> Delivery {
         if from == to {
-            return Fate::Arrives { at: now, again: None };
+            return Delivery::Arrives { at: now, again: None };
         }
         let condition = self.condition(from, to);
         if condition.cut {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
-        let at = (now + latency(runtime::random_u64()) + condition.slow).max(sending.earliest);
+        let at = (now + latency(runtime::random_u64()) + condition.slow).max(envelope.earliest);
         if condition == (Condition { slow: condition.slow, ..Condition::default() }) {
-            return Fate::Arrives { at, again: None };
+            return Delivery::Arrives { at, again: None };
         }
         // On a link with faults, one random number decides whether the message is lost, breaks its connection, or arrives twice.
         let drawn = runtime::random_u64();
         // Each decision uses sixteen bits of the random number.
         let per_mille = |shift: u32| ((((drawn >> shift) & 0xFFFF) * 1000) >> 16) as u32;
         if per_mille(0) < condition.loss_per_mille {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         if per_mille(16) < condition.resets_per_mille {
-            return Fate::Reset;
+            return Delivery::Reset;
         }
-        let doubled = sending.repeatable && per_mille(32) < condition.doubling_per_mille;
+        let doubled = envelope.repeatable && per_mille(32) < condition.doubling_per_mille;
         let again = doubled.then(|| at + Duration::from_micros(runtime::random_u64() % AGAIN_MICROS_MAX));
-        Fate::Arrives { at, again }
+        Delivery::Arrives { at, again }
     }
 }
 
@@ -189,12 +189,12 @@ fn id_at(address: &str) -> u64 {
 }
 
 impl Conditions for Links {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        let (from, to) = (id_at(sending.from), id_at(sending.to));
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        let (from, to) = (id_at(envelope.from), id_at(envelope.to));
         let now = TimeHandle::current().elapsed();
-        let fate = self.decide(from, to, now, sending);
+        let fate = self.decide(from, to, now, envelope);
         if let Some(observer) = self.0.observer.get() {
-            let Sending { kind, bytes, .. } = *sending;
+            let Envelope { kind, bytes, .. } = *envelope;
             observer(&Passing { from, to, kind, bytes, sent: now, fate });
         }
         fate
@@ -245,9 +245,9 @@ mod tests {
 
     use super::*;
 
-    fn sending(kind: &'static str, earliest: Duration) -> Sending<'static> {
+    fn envelope(kind: &'static str, earliest: Duration) -> Envelope<'static> {
         let repeatable = kind == "vote";
-        Sending { from: "at-1", to: "at-2", kind, bytes: 100, earliest, repeatable }
+        Envelope { from: "at-1", to: "at-2", kind, bytes: 100, earliest, repeatable }
     }
 
     fn told(links: &Links) -> Arc<Mutex<Vec<Passing>>> {
@@ -264,14 +264,14 @@ mod tests {
         let told = told(&links);
         Simulation::new(seed).block_on(async {
             for _ in 0..1000 {
-                links.fate(&sending(kind, Duration::ZERO));
+                links.delivery(&envelope(kind, Duration::ZERO));
                 runtime::sleep(Duration::from_millis(1)).await;
             }
         });
         std::mem::take(&mut told.lock().unwrap())
     }
 
-    fn count(passings: &[Passing], of: impl Fn(&Fate) -> bool) -> usize {
+    fn count(passings: &[Passing], of: impl Fn(&Delivery) -> bool) -> usize {
         passings.iter().filter(|passing| of(&passing.fate)).count()
     }
 
@@ -280,7 +280,7 @@ mod tests {
         let mut took: Vec<Duration> = passings
             .iter()
             .filter_map(|passing| match passing.fate {
-                Fate::Arrives { at, .. } => Some(at - passing.sent),
+                Delivery::Arrives { at, .. } => Some(at - passing.sent),
                 _ => None,
             })
             .collect();
@@ -307,11 +307,11 @@ mod tests {
     #[test]
     fn each_fault_strikes_as_often_as_it_was_told() {
         let about = |count: usize| (50..150).contains(&count);
-        let doubled = |fate: &Fate| matches!(fate, Fate::Arrives { again: Some(_), .. });
+        let doubled = |fate: &Delivery| matches!(fate, Delivery::Arrives { again: Some(_), .. });
         let lossy = thousand(1, "vote", |links| links.set_loss(1, 2, 100));
-        assert!(about(count(&lossy, |fate| *fate == Fate::Lost)));
+        assert!(about(count(&lossy, |fate| *fate == Delivery::Lost)));
         let resetting = thousand(1, "vote", |links| links.set_resets(1, 2, 100));
-        assert!(about(count(&resetting, |fate| *fate == Fate::Reset)));
+        assert!(about(count(&resetting, |fate| *fate == Delivery::Reset)));
         let doubling = thousand(1, "vote", |links| links.set_doubling(1, 2, 100));
         assert!(about(count(&doubling, doubled)));
         assert_eq!(took(&doubling).len(), 1000);
@@ -321,7 +321,7 @@ mod tests {
 
     #[test]
     fn a_cut_link_carries_nothing_until_it_is_healed() {
-        let lost = |fate: &Fate| *fate == Fate::Lost;
+        let lost = |fate: &Delivery| *fate == Delivery::Lost;
         assert_eq!(count(&thousand(1, "vote", |links| links.cut(1, 2)), lost), 1000);
         let healed = |links: &Links| {
             links.cut(1, 2);
@@ -357,7 +357,7 @@ mod tests {
             let (mut last, mut quick) = (Duration::ZERO, 0);
             for _ in 0..1000 {
                 let sent = now();
-                let Fate::Arrives { at, .. } = links.fate(&sending("append", last)) else {
+                let Delivery::Arrives { at, .. } = links.delivery(&envelope("append", last)) else {
                     panic!("a message was lost on a link that is as it should be");
                 };
                 assert!(at >= last);
@@ -369,7 +369,10 @@ mod tests {
             }
             assert!(quick > 100, "no message takes less than a millisecond");
             let held = Duration::from_secs(3600);
-            assert_eq!(links.fate(&sending("append", held)), Fate::Arrives { at: held, again: None });
+            assert_eq!(
+                links.delivery(&envelope("append", held)),
+                Delivery::Arrives { at: held, again: None }
+            );
         });
     }
 
@@ -378,9 +381,9 @@ mod tests {
         let links = Links::new();
         links.cut(1, 1);
         Simulation::new(1).block_on(async {
-            let own = Sending { to: "at-1", ..sending("vote", Duration::ZERO) };
+            let own = Envelope { to: "at-1", ..envelope("vote", Duration::ZERO) };
             let now = TimeHandle::current().elapsed();
-            assert_eq!(links.fate(&own), Fate::Arrives { at: now, again: None });
+            assert_eq!(links.delivery(&own), Delivery::Arrives { at: now, again: None });
         });
     }
 }

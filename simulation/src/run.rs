@@ -12,7 +12,7 @@ use futures_util::future::select;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant, Simulation};
 use lovebird_core::ports::transport::Role;
-use lovebird_transport::Fate;
+use lovebird_transport::Delivery;
 use madsim::time::TimeHandle;
 
 use crate::check::{Checker, Invariant, Keep};
@@ -190,8 +190,8 @@ fn observe_links(links: &Links, checker: &Checker) {
     let begun = TimeHandle::current().elapsed();
     links.observe(move |passing| {
         let arrives_nanos = match passing.fate {
-            Fate::Arrives { at, .. } => Some(at.saturating_sub(begun).as_nanos() as u64),
-            Fate::Lost | Fate::Reset => None,
+            Delivery::Arrives { at, .. } => Some(at.saturating_sub(begun).as_nanos() as u64),
+            Delivery::Lost | Delivery::Reset => None,
         };
         checker.happens(|| What::Message {
             from: passing.from,

@@ -161,7 +161,7 @@ pub(crate) async fn take_turns(turns: ManualWriter, work: Arc<Notify>, sync_late
             }
             // If a notification comes before this call, `Notify` remembers the notification. No other task can take it, because only this
             // task waits for notifications.
-            NextStep::Rest => work.notified().await,
+            NextStep::Idle => work.notified().await,
             NextStep::End => return,
         }
     }

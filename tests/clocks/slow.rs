@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lovebird::{Options, Read};
 use lovebird_storage::disk::Call;
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 
 use lovebird_tests::in_memory::{Cluster, Hooked, Sum, quick, until};
 
@@ -20,10 +20,10 @@ struct Far {
 }
 
 impl Conditions for Far {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        let is_between_nodes = sending.from.starts_with("node") && sending.to.starts_with("node");
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        let is_between_nodes = envelope.from.starts_with("node") && envelope.to.starts_with("node");
         let way = if is_between_nodes { self.way } else { Duration::ZERO };
-        Fate::Arrives { at: (self.began.elapsed() + way).max(sending.earliest), again: None }
+        Delivery::Arrives { at: (self.began.elapsed() + way).max(envelope.earliest), again: None }
     }
 
     fn until(&self, time: Duration) -> BoxFuture<'static, ()> {
@@ -40,7 +40,7 @@ async fn distant_followers_answer_linearizable_reads() {
         election: Duration::from_millis(1400),
         ..Options::default()
     };
-    let network = MemoryNetwork::under(Arc::new(far));
+    let network = MemoryNetwork::with_conditions(Arc::new(far));
     let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let leader = cluster.leader().await;
     cluster.node(leader).client().propose(1).await.unwrap();

@@ -11,7 +11,7 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::LogOptions;
 use lovebird_storage::log::IfMissing;
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 use tokio::time::Instant;
 
 use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
@@ -28,11 +28,11 @@ struct Busy {
 const BUSY: Duration = Duration::from_millis(600);
 
 impl Conditions for Busy {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
         let to = format!("node-{}", self.node.load(Ordering::Relaxed));
-        let is_slow = sending.kind == "hello" && sending.to == to;
+        let is_slow = envelope.kind == "hello" && envelope.to == to;
         let at = if is_slow { self.began.elapsed() + BUSY } else { Duration::ZERO };
-        Fate::Arrives { at, again: None }
+        Delivery::Arrives { at, again: None }
     }
 
     fn until(&self, time: Duration) -> BoxFuture<'static, ()> {
@@ -54,7 +54,7 @@ struct Story {
 
 async fn begin() -> Story {
     let busy = Busy { began: Instant::now(), node: Arc::default() };
-    let network = MemoryNetwork::under(Arc::new(busy.clone()));
+    let network = MemoryNetwork::with_conditions(Arc::new(busy.clone()));
     let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
     let old = cluster.leader().await;
     let [voter, new] = cluster.others(old)[..] else { unreachable!() };
@@ -195,7 +195,7 @@ async fn replicas_stay_equal_if_an_older_copy_starts_just_before_the_node_that_c
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
     let busy = Busy { began: Instant::now(), node: Arc::default() };
-    let network = MemoryNetwork::under(Arc::new(busy.clone()));
+    let network = MemoryNetwork::with_conditions(Arc::new(busy.clone()));
     let mut cluster = Cluster::start_on(network, 2, quick(), |_| Sum::default()).await;
     cluster.leader().await;
     // Starts node 3, copies its disk, and then adds it to the cluster.

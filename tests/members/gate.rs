@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 
 /// While the gate is closed, all messages for which `holds_back` returns true are lost, and their connections break.
 #[derive(Clone)]
 pub(crate) struct Gate {
     is_open: Arc<AtomicBool>,
-    holds_back: fn(&Sending<'_>) -> bool,
+    holds_back: fn(&Envelope<'_>) -> bool,
 }
 
 impl Gate {
     /// Returns a closed gate and a network that uses it.
-    pub(crate) fn for_all(holds_back: fn(&Sending<'_>) -> bool) -> (Gate, MemoryNetwork) {
+    pub(crate) fn for_all(holds_back: fn(&Envelope<'_>) -> bool) -> (Gate, MemoryNetwork) {
         let gate = Gate { is_open: Arc::default(), holds_back };
-        (gate.clone(), MemoryNetwork::under(Arc::new(gate)))
+        (gate.clone(), MemoryNetwork::with_conditions(Arc::new(gate)))
     }
 
     pub(crate) fn open(&self) {
@@ -27,10 +27,10 @@ impl Gate {
 }
 
 impl Conditions for Gate {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        match self.is_open.load(Ordering::Relaxed) || !(self.holds_back)(sending) {
-            true => Fate::Arrives { at: Duration::ZERO, again: None },
-            false => Fate::Reset,
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        match self.is_open.load(Ordering::Relaxed) || !(self.holds_back)(envelope) {
+            true => Delivery::Arrives { at: Duration::ZERO, again: None },
+            false => Delivery::Reset,
         }
     }
 

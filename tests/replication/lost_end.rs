@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 
 /// While `losing` is true, the network loses the end-of-stream messages from the node at the address `of`.
 #[derive(Default)]
@@ -18,15 +18,15 @@ struct Ends {
 }
 
 impl Conditions for Ends {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        if sending.kind == "end"
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        if envelope.kind == "end"
             && self.losing.load(Ordering::SeqCst)
-            && sending.from == *self.of.lock().unwrap()
+            && envelope.from == *self.of.lock().unwrap()
         {
             self.lost.fetch_add(1, Ordering::SeqCst);
-            return Fate::Lost;
+            return Delivery::Lost;
         }
-        Fate::Arrives { at: Duration::ZERO, again: None }
+        Delivery::Arrives { at: Duration::ZERO, again: None }
     }
 
     fn until(&self, _: Duration) -> BoxFuture<'static, ()> {
@@ -37,7 +37,7 @@ impl Conditions for Ends {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_lost() {
     let ends = Arc::new(Ends::default());
-    let network = MemoryNetwork::under(ends.clone());
+    let network = MemoryNetwork::with_conditions(ends.clone());
     let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];

@@ -10,7 +10,7 @@ use lovebird::{Context, Model, Node, NodeBuilder, Options, Read as Query, Snapsh
 use lovebird_core::node::Parts;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{
-    DataDirectory, Expected, Log, LogOptions, MemoryDisk, Origin, SnapshotDirectory, SnapshotOptions,
+    DataDirectory, ExpectedIdentity, Log, LogOptions, MemoryDisk, Origin, SnapshotDirectory, SnapshotOptions,
 };
 use lovebird_transport::MemoryNetwork;
 use tempfile::TempDir;
@@ -145,7 +145,7 @@ impl Home {
     /// Starts the node without a socket and with a disk in memory, so that a hundred starts take little time.
     pub async fn start_in_memory(&self, machine: Sum, snapshot_records: u64) -> Node<Sum> {
         let (disk, path) = (Arc::new(self.disk.clone()), Path::new("data"));
-        let expected = Expected {
+        let expected = ExpectedIdentity {
             cluster_name: "lives".to_owned(),
             node: 1,
             origin: Origin::Initial([1].into()),

@@ -18,7 +18,7 @@ use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{AppendRequest, Route};
 use lovebird_storage::{LogOptions, MemoryDisk};
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 use serde::{Deserialize, Serialize};
 
 use lovebird_tests::in_memory::{Cluster, parts, quick, until};
@@ -174,13 +174,13 @@ async fn a_command_that_the_old_build_cannot_decode_has_no_effect_in_the_new_bui
 struct NoVersions(AtomicBool);
 
 impl Conditions for NoVersions {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        if sending.kind.contains("vote") {
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        if envelope.kind.contains("vote") {
             self.0.store(true, Ordering::SeqCst);
         }
-        match sending.kind == "hello" && self.0.load(Ordering::SeqCst) {
-            true => Fate::Lost,
-            false => Fate::Arrives { at: Duration::ZERO, again: None },
+        match envelope.kind == "hello" && self.0.load(Ordering::SeqCst) {
+            true => Delivery::Lost,
+            false => Delivery::Arrives { at: Duration::ZERO, again: None },
         }
     }
 
@@ -206,7 +206,7 @@ impl PrimaryBackup for Counter {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_continues_from_the_same_state_as_its_backups() {
-    let network = MemoryNetwork::under(Arc::new(NoVersions::default()));
+    let network = MemoryNetwork::with_conditions(Arc::new(NoVersions::default()));
     let cluster = Cluster::start_on(network, 3, quick(), |_| Primary(Counter::default())).await;
     let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(Duration::from_secs(20));
     assert_eq!(client.propose(5).await.unwrap().reply, 5);

@@ -16,7 +16,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_tests::in_memory::{Cluster, parts, quick, until};
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 use serde::{Deserialize, Serialize};
 
 const PATIENT: Duration = Duration::from_secs(20);
@@ -238,11 +238,11 @@ async fn a_node_with_an_older_build_cannot_be_added() {
 struct NoConsensus(AtomicBool);
 
 impl Conditions for NoConsensus {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        let concerned = sending.kind.starts_with("append") || sending.kind.contains("vote");
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        let concerned = envelope.kind.starts_with("append") || envelope.kind.contains("vote");
         match concerned && self.0.load(Ordering::SeqCst) {
-            true => Fate::Lost,
-            false => Fate::Arrives { at: Duration::ZERO, again: None },
+            true => Delivery::Lost,
+            false => Delivery::Arrives { at: Duration::ZERO, again: None },
         }
     }
 
@@ -255,7 +255,7 @@ impl Conditions for NoConsensus {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_was_refused_once_takes_effect_later() {
     let conditions = Arc::new(NoConsensus::default());
-    let mut machines = Machines::on(MemoryNetwork::under(conditions.clone()));
+    let mut machines = Machines::on(MemoryNetwork::with_conditions(conditions.clone()));
     let one = machines.start(1, Newer::default()).await.unwrap();
     let two = machines.start(2, Older::default()).await.unwrap();
     let three = machines.start(3, Older::default()).await.unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lovebird_core::ports::runtime::{self, Clocks};
 use lovebird_storage::MemoryDisk;
-use lovebird_storage::disk::{Fault as DiskFault, Lost, Space};
+use lovebird_storage::disk::{Fault as DiskFault, LostSector, Space};
 use madsim::runtime::Handle;
 
 use super::{Cluster, Ends, NodeState, lock};
@@ -54,7 +54,7 @@ impl<S: Subject> Cluster<S> {
             Fault::FlipBit { node, choice } => self.damage(*node, |disk| {
                 let which = |path: &Path| path.starts_with(part(*choice));
                 match choice / 8 % 4 {
-                    0 => disk.lose_sector(choice / 32, Lost::Garbage, which),
+                    0 => disk.lose_sector(choice / 32, LostSector::Garbage, which),
                     _ => disk.flip_bit(choice / 32, which),
                 };
             }),

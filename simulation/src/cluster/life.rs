@@ -16,7 +16,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
 use lovebird_storage::log::Prepare;
 use lovebird_storage::{
-    DataDirectory, Expected, Log, LogOptions, Origin, SnapshotDirectory, SnapshotOptions,
+    DataDirectory, ExpectedIdentity, Log, LogOptions, Origin, SnapshotDirectory, SnapshotOptions,
 };
 use lovebird_transport::Host;
 use madsim::runtime::Handle;
@@ -178,7 +178,7 @@ async fn open<S: Subject>(
     let own = address(state.id);
     let path = Path::new("/data");
     let disk = state.node_disk();
-    let expected = Expected {
+    let expected = ExpectedIdentity {
         cluster_name: "simulated".to_owned(),
         node: state.id,
         origin: Origin::Initial(setting.members.keys().copied().collect()),
@@ -195,7 +195,7 @@ async fn open<S: Subject>(
     };
     let work = Arc::new(Notify::new());
     let more = work.clone();
-    let opened = Log::open_in_turns(disk.clone(), &path.join("log"), &log_options, move || more.notify_one());
+    let opened = Log::open_manual(disk.clone(), &path.join("log"), &log_options, move || more.notify_one());
     let (log, turns) = opened.map_err(StartError::Storage)?;
     runtime::spawn(take_turns(turns, work, state.sync_latency.clone()));
     let snapshots = SnapshotDirectory::open(disk, &path.join("snapshots"), GROUP, SnapshotOptions::default())

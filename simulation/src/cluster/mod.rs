@@ -233,7 +233,7 @@ impl<S: Subject> Cluster<S> {
         let (seed, nodes) = (plan.seed, plan.nodes);
         let members = (1..=nodes).map(|id| (id, address(id))).collect();
         let links = Links::new();
-        let network = MemoryNetwork::under(Arc::new(links.clone()));
+        let network = MemoryNetwork::with_conditions(Arc::new(links.clone()));
         let changes = plan.has_changes();
         let contacts = if changes { plan.everyone().into_iter().collect() } else { Vec::new() };
         let setting = Arc::new(Setting { seed, links, network, members, contacts, checker });
