@@ -162,7 +162,7 @@ fn import_state(disk: &Arc<dyn Disk>, meta: &SnapshotMeta, import: &Import) -> I
     let expected = ExpectedIdentity {
         cluster_name: "hawks".to_owned(),
         node: 9,
-        origin: Origin::RescueState,
+        origin: Origin::FromDirectory,
         model: Model::StateMachine,
     };
     match DataDirectory::open(disk.clone(), path, &expected, 1).map_err(|error| error.to_string()) {

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird_storage::snapshot::inspect::{Depth, State, look};
+use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory};
 use lovebird_storage::{Compression, Disk, MemoryDisk};
 
 use super::reference_encoder::{ReferenceChunk, ReferenceFile, meta_of_group};
@@ -241,7 +241,7 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
             assert_eq!(error.kind(), kind, "{text}");
             assert_eq!(files(&disk).len(), 1, "the file must stay where it is");
             // An inspection must report the same text.
-            let views = look(&disk, Path::new("/snapshots"), Depth::Ends).unwrap();
+            let views = inspect_directory(&disk, Path::new("/snapshots"), Depth::Ends).unwrap();
             let told = match &views[0].state {
                 State::Newer(told) if kind == ErrorKind::Unsupported => told,
                 State::Refused(told) if kind == ErrorKind::InvalidData => told,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use lovebird_core::format::entry::EntryId;
 use lovebird_storage::log::inspect::{Segments, Verdict, verify};
 use lovebird_storage::log::{Drive, Log, Options, Prepare};
-use lovebird_storage::snapshot::inspect::{Depth, State, look};
+use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory};
 use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk, RealDisk};
 
 use crate::support::*;
@@ -105,7 +105,7 @@ fn inspect_in_process(dir: &Path) -> u64 {
         let segment = segment.unwrap();
         assert!(segment.problems.is_empty(), "{:?}", segment.problems);
     }
-    for view in look(&ReadOnlyDisk, &snapshots, Depth::Everything).unwrap() {
+    for view in inspect_directory(&ReadOnlyDisk, &snapshots, Depth::Everything).unwrap() {
         assert!(!matches!(view.state, State::Refused(_)), "{view:?}");
     }
     u64::from(matches!(verdict, Verdict::Torn { .. }))

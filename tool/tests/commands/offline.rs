@@ -86,7 +86,7 @@ fn a_new_cluster_starts_from_an_export() {
     // The export does not contain later commands.
     cluster.propose(1, "x+=2");
 
-    let id = cluster.start_new_node(&[]);
+    let id = cluster.newcomer(&[]);
     let own = address(&cluster, id).to_owned();
     let node = cluster.node(id);
     let import = format!(

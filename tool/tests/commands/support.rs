@@ -18,7 +18,7 @@ pub(crate) fn start() -> Cluster {
 
 /// Starts another node, which waits to be added.
 pub(crate) fn start_new_node(cluster: &mut Cluster) -> u64 {
-    let id = cluster.start_new_node(&FLAGS);
+    let id = cluster.newcomer(&FLAGS);
     cluster.node(id).start();
     until("the new node listens", || cluster.nodes[id as usize - 1].status());
     id
