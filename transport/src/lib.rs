@@ -72,8 +72,9 @@ pub mod limits;
 mod memory;
 mod proto;
 mod stream;
+mod sync;
 mod wire;
 
 #[cfg(not(madsim))]
 pub use grpc::{GrpcTransport, serve};
-pub use memory::{Conditions, Fate, Host, MemoryNetwork, MemoryTransport, Sending};
+pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};

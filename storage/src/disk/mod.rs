@@ -18,7 +18,8 @@
 mod memory;
 mod real;
 mod read_only;
-mod reserve;
+mod descriptors;
+pub(crate) mod stable_read;
 
 use std::any::Any;
 use std::fmt;
@@ -26,7 +27,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-pub use memory::{Call, Fault, Lost, MemoryDisk, Space};
+pub use memory::{Call, Fault, LostSector, MemoryDisk, Space};
 pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
 
@@ -126,7 +127,7 @@ pub fn read_exact_at(file: &dyn DiskFile, offset: u64, buffer: &mut [u8]) -> io:
 
 /// Holds a lock until it is dropped.
 pub struct DiskLock(
-    #[expect(dead_code, reason = "held for what dropping it does")] Box<dyn Any + Send + Sync>,
+    #[expect(dead_code, reason = "dropping the guard releases the lock")] Box<dyn Any + Send + Sync>,
 );
 
 impl DiskLock {

@@ -4,11 +4,11 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird_storage::snapshot::inspect::{Depth, State, look};
+use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory};
 use lovebird_storage::{Compression, Disk, MemoryDisk};
 
-use super::forging::{Forged, ForgedChunk, meta_of_group};
-use super::support::{BOTH, MIB, content, files, latest, name, open, place, read, take, try_open};
+use super::reference_encoder::{ReferenceChunk, ReferenceFile, meta_of_group};
+use super::support::{BOTH, MIB, content, disk_with_file, files, latest, name, open, read, take, try_open};
 
 const REPLACE: &str = "replace this replica";
 const HEADER: &str = "its header does not match its checksum";
@@ -17,18 +17,18 @@ const FOOTER: &str = "its footer does not match its checksum";
 const CHUNK: &str = "does not match its checksum";
 
 /// A small file with three chunks.
-fn small(compression: Compression) -> Forged {
-    Forged::in_chunks(compression, &content(1, 1500), 500)
+fn small(compression: Compression) -> ReferenceFile {
+    ReferenceFile::in_chunks(compression, &content(1, 1500), 500)
 }
 
 /// Opens a store with this file and reads it.
 fn try_read(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    read(&*try_open(Arc::new(place(&name(1), bytes)), Compression::default())?.latest()?.unwrap())
+    read(&*try_open(Arc::new(disk_with_file(&name(1), bytes)), Compression::default())?.latest()?.unwrap())
 }
 
 /// Returns the error for a file with these bytes. If opening the store fails, the error must also say what to do.
-fn complaint(bytes: &[u8]) -> String {
-    let opened = try_open(Arc::new(place(&name(1), bytes)), Compression::default());
+fn error_text(bytes: &[u8]) -> String {
+    let opened = try_open(Arc::new(disk_with_file(&name(1), bytes)), Compression::default());
     let error = match opened {
         Ok(store) => read(&*store.latest().unwrap().unwrap()).expect_err("a damaged file must be refused"),
         Err(error) => {
@@ -55,14 +55,14 @@ fn every_flipped_bit_is_found_and_reported_precisely() {
         let bytes = forged.encode();
         let chunk_header = if compression == Compression::Off { 8 } else { 16 };
         let mut regions = vec![
-            (8, vec!["it is no snapshot file"]),
+            (8, vec!["it is not a snapshot file"]),
             (4, vec![HEADER]),
-            (4, vec![HEADER, "its header says that its meta has"]),
+            (4, vec![HEADER, "its header has an invalid metadata length of"]),
             (forged.header().len() - 16, vec![HEADER]),
         ];
         for number in 0..3 {
             let lengths = if compression == Compression::Off { 4 } else { 8 };
-            regions.push((lengths, vec![CHUNK, "says that it has"]));
+            regions.push((lengths, vec![CHUNK, "has an invalid length of"]));
             regions.push((chunk_header - lengths, vec![CHUNK]));
             regions.push((forged.chunk(number).len() - chunk_header, vec![CHUNK]));
         }
@@ -71,7 +71,7 @@ fn every_flipped_bit_is_found_and_reported_precisely() {
         let mut at = 0;
         for (length, words) in regions {
             for (at, bit) in (at..at + length).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
-                let text = complaint(&flipped(&bytes, at, bit));
+                let text = error_text(&flipped(&bytes, at, bit));
                 assert!(words.iter().any(|words| text.contains(words)), "{compression:?}, byte {at}: {text}");
             }
             at += length;
@@ -86,7 +86,7 @@ fn truncated_file_counts_as_unfinished() {
         let bytes = small(compression).encode();
         assert_eq!(try_read(&bytes).unwrap(), content(1, 1500));
         for length in 0..bytes.len() {
-            let text = complaint(&bytes[..length]);
+            let text = error_text(&bytes[..length]);
             assert!(text.contains(UNFINISHED), "{compression:?}, {length} bytes: {text}");
         }
     }
@@ -106,24 +106,24 @@ fn chunks_that_are_missing_or_misplaced_are_found() {
         let table: [(&[usize], &str); 7] = [
             (&[1, 2], CHUNK),
             (&[0, 2], CHUNK),
-            (&[0, 1], "its footer speaks of"),
-            (&[], "its footer speaks of"),
+            (&[0, 1], "its footer expects"),
+            (&[], "its footer expects"),
             (&[1, 0, 2], CHUNK),
             (&[0, 2, 1], CHUNK),
             (&[0, 1, 2, 2], CHUNK),
         ];
         for (chunks, words) in table {
-            let text = complaint(&with(chunks));
+            let text = error_text(&with(chunks));
             assert!(text.contains(words), "{compression:?}, {chunks:?}: {text}");
         }
 
         // Replace the footer by the footer of another valid file. Both files have the same length.
         let mut other = forged.clone();
         let noisy = content(2, 1500);
-        other.chunks = noisy.chunks(500).map(|part| ForgedChunk::of(other.version, part)).collect();
+        other.chunks = noisy.chunks(500).map(|part| ReferenceChunk::of(other.version, part)).collect();
         let other = other.encode();
-        let text = complaint(&[&bytes[..bytes.len() - 32], &other[other.len() - 32..]].concat());
-        assert!(text.contains("its footer speaks of"), "{compression:?}: {text}");
+        let text = error_text(&[&bytes[..bytes.len() - 32], &other[other.len() - 32..]].concat());
+        assert!(text.contains("its footer expects"), "{compression:?}: {text}");
     }
 }
 
@@ -148,47 +148,55 @@ fn damage_is_reported_when_the_damaged_part_is_read() {
 
 #[test]
 fn compressed_chunk_with_a_false_header_is_refused() {
-    type Lie = fn(&mut ForgedChunk);
-    let table: [(&str, Lie, &str); 11] = [
-        ("inflates beyond a chunk", |chunk| chunk.content_bytes = MIB as u32 + 1, "says that it has 1048577"),
-        ("inflates to 4 GiB", |chunk| chunk.content_bytes = u32::MAX, "says that it has 4294967295 bytes in"),
-        ("has no content", |chunk| chunk.content_bytes = 0, "says that it has 0 bytes"),
-        ("has nothing stored", |chunk| chunk.stored_bytes = 0, "says that it has 500 bytes in 0"),
-        ("grew", |chunk| chunk.stored_bytes = 501, "says that it has 500 bytes in 501"),
-        ("one byte less", |chunk| chunk.content_bytes -= 1, "does not decompress to what it says"),
-        ("one byte more", |chunk| chunk.content_bytes += 1, "does not decompress to what it says"),
-        ("is no block", |chunk| chunk.stored.fill(0xff), "does not decompress to what it says"),
-        ("reaches back too far", |chunk| chunk.stored.fill(0x11), "does not decompress to what it says"),
-        ("another content", |chunk| chunk.content_crc ^= 1, "holds another content than was written"),
-        ("not compressed", |chunk| chunk.content_bytes = chunk.stored_bytes, "holds another content"),
+    type Corruption = fn(&mut ReferenceChunk);
+    let table: [(&str, Corruption, &str); 11] = [
+        (
+            "inflates beyond a chunk",
+            |chunk| chunk.content_bytes = MIB as u32 + 1,
+            "has an invalid length of 1048577",
+        ),
+        (
+            "inflates to 4 GiB",
+            |chunk| chunk.content_bytes = u32::MAX,
+            "has an invalid length of 4294967295 bytes in",
+        ),
+        ("has no content", |chunk| chunk.content_bytes = 0, "has an invalid length of 0 bytes"),
+        ("has nothing stored", |chunk| chunk.stored_bytes = 0, "has an invalid length of 500 bytes in 0"),
+        ("grew", |chunk| chunk.stored_bytes = 501, "has an invalid length of 500 bytes in 501"),
+        ("one byte less", |chunk| chunk.content_bytes -= 1, "cannot be decompressed"),
+        ("one byte more", |chunk| chunk.content_bytes += 1, "cannot be decompressed"),
+        ("is no block", |chunk| chunk.stored.fill(0xff), "cannot be decompressed"),
+        ("reaches back too far", |chunk| chunk.stored.fill(0x11), "cannot be decompressed"),
+        ("another content", |chunk| chunk.content_crc ^= 1, "fails the content checksum"),
+        ("not compressed", |chunk| chunk.content_bytes = chunk.stored_bytes, "fails the content checksum"),
     ];
     for (lie, tell, words) in table {
         for number in 0..3 {
             let mut forged = small(Compression::Lz4);
             tell(&mut forged.chunks[number]);
-            let text = complaint(&forged.encode());
+            let text = error_text(&forged.encode());
             assert!(text.contains(words), "{lie}, chunk {number}: {text}");
         }
     }
     // With this length, the stored bytes would overlap the footer.
     let mut forged = small(Compression::Lz4);
     forged.chunks[2].stored_bytes += 1;
-    let text = complaint(&forged.encode());
-    assert!(text.contains("says that it has"), "{text}");
+    let text = error_text(&forged.encode());
+    assert!(text.contains("has an invalid length of"), "{text}");
 }
 
 #[test]
 fn plain_chunk_with_a_false_header_is_refused() {
     for (bytes, words) in [
-        (0, "says that it has 0 bytes"),
+        (0, "has an invalid length of 0 bytes"),
         (499, CHUNK),
         (501, CHUNK),
-        (MIB as u32 + 1, "says that it has 1048577 bytes"),
-        (u32::MAX, "says that it has 4294967295 bytes"),
+        (MIB as u32 + 1, "has an invalid length of 1048577 bytes"),
+        (u32::MAX, "has an invalid length of 4294967295 bytes"),
     ] {
         let mut forged = small(Compression::Off);
         forged.chunks[1].content_bytes = bytes;
-        let text = complaint(&forged.encode());
+        let text = error_text(&forged.encode());
         assert!(text.contains(words), "{bytes}: {text}");
     }
 }
@@ -225,7 +233,7 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
             ),
         ];
         for (name, forged, kind, words) in table {
-            let disk = place(&name, &forged.encode());
+            let disk = disk_with_file(&name, &forged.encode());
             let error = try_open(Arc::new(disk.mount()), compression).err().unwrap();
             let text = error.to_string();
             assert!(text.contains(words) && text.contains(&name), "{text}");
@@ -233,7 +241,7 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
             assert_eq!(error.kind(), kind, "{text}");
             assert_eq!(files(&disk).len(), 1, "the file must stay where it is");
             // An inspection must report the same text.
-            let views = look(&disk, Path::new("/snapshots"), Depth::Ends).unwrap();
+            let views = inspect_directory(&disk, Path::new("/snapshots"), Depth::Ends).unwrap();
             let told = match &views[0].state {
                 State::Newer(told) if kind == ErrorKind::Unsupported => told,
                 State::Refused(told) if kind == ErrorKind::InvalidData => told,
@@ -247,8 +255,8 @@ fn intact_file_in_the_wrong_place_is_refused_but_not_reported_as_damage() {
 #[test]
 fn foreign_file_with_the_name_of_a_snapshot_is_refused() {
     for foreign in [b"PK\x03\x04".to_vec(), vec![0; 500], b"LBIRDSNAPSHOT".to_vec(), vec![0xff; 2 * MIB]] {
-        let text = complaint(&foreign);
-        assert!(text.contains("it is no snapshot file"), "{text}");
+        let text = error_text(&foreign);
+        assert!(text.contains("it is not a snapshot file"), "{text}");
     }
 }
 

@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 use super::Cluster;
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
-use crate::words;
+use crate::render;
 
 /// The address of a node, and the answer: the node's status, or the reason why there is no status.
-type AskedNode = (String, Result<Status, String>);
+type NodeStatus = (String, Result<Status, String>);
 
 /// Asks the given nodes first, and then waits for a leader. The tool prints the statuses of the given nodes even if there is no leader,
 /// because the user needs them most in this case.
 pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer, Failure> {
     let statuses = cluster.operator.statuses().await;
-    let answers: Vec<AskedNode> = statuses
+    let answers: Vec<NodeStatus> = statuses
         .into_iter()
         .map(|(address, status)| (address, status.map_err(|error| error.to_string())))
         .collect();
@@ -41,14 +41,14 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
     }
 }
 
-fn answer(answers: &[AskedNode], leader: Option<&Status>) -> Answer {
+fn answer(answers: &[NodeStatus], leader: Option<&Status>) -> Answer {
     Answer { text: text(answers, leader), json: json(answers, leader) }
 }
 
 const HEADING: [&str; 10] =
     ["address", "node", "role", "term", "leader", "committed", "applied", "snapshot", "first", "last"];
 
-fn text(answers: &[AskedNode], leader: Option<&Status>) -> String {
+fn text(answers: &[NodeStatus], leader: Option<&Status>) -> String {
     let mut rows: Vec<Vec<String>> = answers.iter().map(row).collect();
     // Adds a row for the leader, if the leader is not one of the given nodes.
     let was_asked = |leader: &Status| {
@@ -56,14 +56,14 @@ fn text(answers: &[AskedNode], leader: Option<&Status>) -> String {
     };
     let unasked = leader.filter(|leader| !was_asked(leader));
     rows.extend(unasked.map(|leader| row(&(address(leader), Ok(leader.clone())))));
-    let mut lines = vec![words::table(&HEADING, &rows), String::new()];
+    let mut lines = vec![render::table(&HEADING, &rows), String::new()];
     lines.extend(clusters(answers, leader));
     lines.extend(wrong_clocks(answers));
     lines.push(match leader {
         Some(leader) => format!(
             "Node {} leads; membership {}: {}.",
             leader.id,
-            words::or_dash(leader.version),
+            render::or_dash(leader.version),
             standings(leader)
         ),
         None => "No leader is known.".to_owned(),
@@ -71,14 +71,14 @@ fn text(answers: &[AskedNode], leader: Option<&Status>) -> String {
     lines.join("\n")
 }
 
-fn row((address, status): &AskedNode) -> Vec<String> {
+fn row((address, status): &NodeStatus) -> Vec<String> {
     match status {
         Ok(status) => vec![
             address.clone(),
             status.id.to_string(),
-            words::role(status.role).to_owned(),
+            render::role(status.role).to_owned(),
             status.term.to_string(),
-            words::or_dash(status.leader),
+            render::or_dash(status.leader),
             status.committed.to_string(),
             status.applied.to_string(),
             status.snapshot.to_string(),
@@ -97,7 +97,7 @@ fn address(leader: &Status) -> String {
 
 /// Returns a line for each cluster that the nodes belong to. There is more than one line only if the user has mixed up the addresses of
 /// several clusters.
-fn clusters(answers: &[AskedNode], leader: Option<&Status>) -> Vec<String> {
+fn clusters(answers: &[NodeStatus], leader: Option<&Status>) -> Vec<String> {
     let answered = answers.iter().filter_map(|(_, status)| status.as_ref().ok()).chain(leader);
     let mut clusters = BTreeMap::<String, Vec<NodeId>>::new();
     for status in answered {
@@ -108,7 +108,7 @@ fn clusters(answers: &[AskedNode], leader: Option<&Status>) -> Vec<String> {
     }
     let several = clusters.len() > 1;
     let line = |(cluster, nodes): (String, Vec<NodeId>)| match several {
-        true => format!("{cluster}: {}.", words::nodes(nodes)),
+        true => format!("{cluster}: {}.", render::nodes(nodes)),
         false => format!("{cluster}."),
     };
     let mut lines: Vec<String> = clusters.into_iter().map(line).collect();
@@ -119,7 +119,7 @@ fn clusters(answers: &[AskedNode], leader: Option<&Status>) -> Vec<String> {
 }
 
 /// Returns a line for each node whose clock differs from log time by a second or more.
-fn wrong_clocks(answers: &[AskedNode]) -> Vec<String> {
+fn wrong_clocks(answers: &[NodeStatus]) -> Vec<String> {
     let line = |status: &Status| {
         let ahead_ms = status.clock?.ahead_ms()?;
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
@@ -136,7 +136,7 @@ fn cluster(info: &ClusterInfo) -> String {
 fn standings(leader: &Status) -> String {
     let verb = |ids: &std::collections::BTreeSet<NodeId>, verb: &str| {
         let plural = if ids.len() == 1 { "s" } else { "" };
-        format!("{} {verb}{plural}", words::nodes(ids.iter().copied()))
+        format!("{} {verb}{plural}", render::nodes(ids.iter().copied()))
     };
     let (voters, learners) = (leader.voters(), leader.learners());
     match learners.is_empty() {
@@ -145,8 +145,8 @@ fn standings(leader: &Status) -> String {
     }
 }
 
-fn json(answers: &[AskedNode], leader: Option<&Status>) -> Value {
-    let node = |(address, status): &AskedNode| match status {
+fn json(answers: &[NodeStatus], leader: Option<&Status>) -> Value {
+    let node = |(address, status): &NodeStatus| match status {
         Ok(status) => json!({ "asked": address, "status": status_json(status) }),
         Err(reason) => json!({ "asked": address, "error": reason }),
     };
@@ -159,7 +159,7 @@ fn json(answers: &[AskedNode], leader: Option<&Status>) -> Value {
 fn status_json(status: &Status) -> Value {
     json!({
         "node": status.id,
-        "role": words::role(status.role),
+        "role": render::role(status.role),
         "term": status.term,
         "leader": status.leader,
         "committed": status.committed,
@@ -195,20 +195,20 @@ mod tests {
     }
 
     #[test]
-    fn wrong_clock_is_told() {
+    fn wrong_clock_is_reported() {
         let mut status = follower();
         status.clock = Some(ClockReading { wall_ns: 0, log_time_ns: Some(3_600_000_000_000) });
         let told = wrong_clocks(&[silent(), (String::new(), Ok(leader())), (String::new(), Ok(status))]);
         assert_eq!(told, ["The clock of node 3 is 3600 s behind log time."]);
     }
 
-    fn silent() -> AskedNode {
+    fn silent() -> NodeStatus {
         let reason = "cannot reach 127.0.0.1:7001: it is off";
         ("127.0.0.1:7001".to_owned(), Err(reason.to_owned()))
     }
 
     #[test]
-    fn status_as_people_read_it() {
+    fn status_as_text() {
         let answers = [silent(), ("127.0.0.1:7003".to_owned(), Ok(follower()))];
         let expected = "\
 address         node  role      term  leader  committed  applied  snapshot  first  last
@@ -249,7 +249,7 @@ No leader is known.";
     }
 
     #[test]
-    fn status_as_programs_read_it() {
+    fn status_as_json() {
         assert_eq!(
             json(&[("127.0.0.1:7002".to_owned(), Ok(leader()))], None)["nodes"][0].to_string(),
             r#"{"asked":"127.0.0.1:7002","status":{"node":2,"role":"leader","term":3,"leader":2,"committed":1000,"applied":1000,"snapshot":900,"first":801,"last":1002,"cluster":{"id":"0123456789abcdef","name":"test","initial_members":[1,2,3],"model":"state-machine"},"version":"3.17","voters":[1,2,3],"learners":[4],"changing":false,"clock_ahead_ms":-2}}"#

@@ -4,33 +4,35 @@
 //! [`MemoryNetwork::cut`], messages over the cut link are lost without an error. A call over this link then waits until its caller gives
 //! up, and a stream delivers nothing more. A real connection that has failed in one direction behaves in the same way.
 //!
-//! A network created with [`MemoryNetwork::under`] asks its [`Conditions`] for the [`Fate`] of every message. This includes replies, and
-//! the opening and the end of each stream. Conditions can do only what TCP and HTTP/2 allow. A stream keeps its order, and loses no message
-//! while its connection works. Calls may overtake one another. A message on an abandoned connection may be handled much later.
+//! A network created with [`MemoryNetwork::with_conditions`] asks its [`Conditions`] for the [`Delivery`] of every message. This includes
+//! replies, and the opening and the end of each stream. Conditions can do only what TCP and HTTP/2 allow. A stream keeps its order, and
+//! loses no message while its connection works. Calls may overtake one another. A message on an abandoned connection may be handled much
+//! later.
 //!
 //! Streams never skip a message. So a stream that has lost a message does not continue, even after its link is healed. There is one
 //! difference from a real network: if a caller gives up, this network cancels the handler at once, even if the link is cut. On a real
 //! network, the server would notice only later that the caller has given up.
 
 mod conditions;
-mod kinds;
-mod line;
+mod message_kinds;
+mod channel;
 mod tasks;
 mod proxy;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::sync::lock;
 use futures_util::FutureExt;
 use futures_util::future::{Map, Shared};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult};
 use tokio::sync::oneshot;
 
 use conditions::TaskSpawner;
-pub use conditions::{Conditions, Fate, Host, Sending};
+pub use conditions::{Conditions, Delivery, Envelope, Host};
 use proxy::Proxy;
 
 /// A network of nodes. Clones share the same network.
@@ -39,27 +41,27 @@ pub struct MemoryNetwork(Arc<Network>);
 
 #[derive(Default)]
 struct Network {
-    places: Mutex<Places>,
-    /// Decides the fate of messages. With `None`, all messages arrive at once.
+    topology: Mutex<Topology>,
+    /// Decides the delivery of messages. With `None`, all messages arrive at once.
     conditions: Option<Arc<dyn Conditions>>,
 }
 
 #[derive(Default)]
-struct Places {
+struct Topology {
     nodes: BTreeMap<Arc<str>, Node>,
     /// Cut links, as pairs of sender and receiver.
     cuts: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
 struct Node {
-    found: Found,
+    handle: NodeHandle,
     /// When this sender is dropped, the node's [`Removal`] resolves.
     _registered: oneshot::Sender<()>,
 }
 
 /// A node that the network has found by its address.
 #[derive(Clone)]
-struct Found {
+struct NodeHandle {
     endpoint: Arc<dyn Endpoint>,
     host: Arc<dyn Host>,
     removal: Removal,
@@ -75,7 +77,7 @@ impl MemoryNetwork {
     }
 
     /// Creates an empty network with these conditions.
-    pub fn under(conditions: Arc<dyn Conditions>) -> Self {
+    pub fn with_conditions(conditions: Arc<dyn Conditions>) -> Self {
         MemoryNetwork(Arc::new(Network { conditions: Some(conditions), ..Network::default() }))
     }
 
@@ -89,7 +91,7 @@ impl MemoryNetwork {
     pub fn register_on(&self, address: &str, endpoint: Arc<dyn Endpoint>, host: Arc<dyn Host>) {
         let (registered, removed) = oneshot::channel();
         let removal = removed.map(drop as fn(_)).shared();
-        let node = Node { found: Found { endpoint, host, removal }, _registered: registered };
+        let node = Node { handle: NodeHandle { endpoint, host, removal }, _registered: registered };
         let previous = self.lock().nodes.insert(address.into(), node);
         // Dropping the old node wakes tasks, and these tasks may need the lock. So the lock is released first.
         drop(previous);
@@ -116,24 +118,23 @@ impl MemoryNetwork {
         MemoryTransport { network: self.clone(), own_address: own_address.into() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Places> {
-        // No code panics while it holds the lock. So the data is consistent even if the lock is poisoned.
-        self.0.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Topology> {
+        lock(&self.0.topology)
     }
 
-    fn find(&self, address: &str) -> TransportResult<Found> {
-        let places = self.lock();
-        let node = places.nodes.get(address).ok_or_else(|| TransportError::Unreachable {
+    fn find(&self, address: &str) -> TransportResult<NodeHandle> {
+        let topology = self.lock();
+        let node = topology.nodes.get(address).ok_or_else(|| TransportError::Unreachable {
             address: address.to_owned(),
             reason: "no node is registered at this address".to_owned(),
         })?;
-        let mut found = node.found.clone();
-        drop(places);
+        let mut handle = node.handle.clone();
+        drop(topology);
         // To the node, each call and each stream looks like a separate connection.
-        if let Some((endpoint, _)) = found.endpoint.connected() {
-            found.endpoint = endpoint;
+        if let Some((endpoint, _)) = handle.endpoint.connected() {
+            handle.endpoint = endpoint;
         }
-        Ok(found)
+        Ok(handle)
     }
 }
 
@@ -146,15 +147,17 @@ struct Link {
 }
 
 impl Link {
-    /// Decides the fate of a message that is sent now.
-    fn fate(&self, kind: &'static str, bytes: usize, earliest: Duration, repeatable: bool) -> Fate {
+    /// Decides the delivery of a message that is sent now.
+    fn delivery(&self, kind: &'static str, bytes: usize, earliest: Duration, repeatable: bool) -> Delivery {
         if self.is_cut() {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         let (from, to) = (&*self.from, &*self.to);
         match &self.network.0.conditions {
-            Some(conditions) => conditions.fate(&Sending { from, to, kind, bytes, earliest, repeatable }),
-            None => Fate::Arrives { at: Duration::ZERO, again: None },
+            Some(conditions) => {
+                conditions.delivery(&Envelope { from, to, kind, bytes, earliest, repeatable })
+            }
+            None => Delivery::Arrives { at: Duration::ZERO, again: None },
         }
     }
 
@@ -168,8 +171,8 @@ impl Link {
     }
 
     fn is_cut(&self) -> bool {
-        let places = self.network.lock();
-        !places.cuts.is_empty() && places.cuts.contains(&(self.from.clone(), self.to.clone()))
+        let topology = self.network.lock();
+        !topology.cuts.is_empty() && topology.cuts.contains(&(self.from.clone(), self.to.clone()))
     }
 }
 

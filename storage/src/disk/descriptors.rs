@@ -1,0 +1,46 @@
+//! Keeps some file descriptors in reserve.
+//!
+//! A process has only a limited number of file descriptors, and its network connections may use all of them. If the log gets no descriptor
+//! for its next segment, the node stops. So this module keeps some descriptors open. If the process needs a descriptor and has no free one,
+//! the module releases one of them.
+
+use std::fs::File;
+use std::io;
+use std::sync::Mutex;
+
+use crate::sync::lock;
+
+/// Number of descriptors in the reserve. A log and its snapshots need two or three new descriptors at the same time.
+const RESERVE_SIZE: usize = 8;
+
+/// Error code of the operating system if the process has no free file descriptor.
+const EMFILE: i32 = 24;
+
+static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
+
+/// Calls `open` to open a file. If the process has no free descriptor, releases one from the reserve and calls `open` again.
+pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        let opened = open();
+        let is_out = opened.as_ref().is_err_and(|error| error.raw_os_error() == Some(EMFILE));
+        if !is_out {
+            refill();
+            return opened;
+        }
+        let Some(reserved) = lock(&RESERVE).pop() else { return opened };
+        tracing::warn!(
+            "this process has no file descriptors left: close some, or raise the limit (ulimit -n)"
+        );
+        // Another thread may take the released descriptor first. In that case, the loop releases another descriptor.
+        drop(reserved);
+    }
+}
+
+fn refill() {
+    let mut reserved = lock(&RESERVE);
+    while reserved.len() < RESERVE_SIZE
+        && let Ok(file) = File::open("/dev/null")
+    {
+        reserved.push(file);
+    }
+}

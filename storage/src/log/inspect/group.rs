@@ -1,0 +1,74 @@
+//! The log of one group, in the state that a node would find when it opens the log. Other modules of this crate use [`GroupView`] if they
+//! need more information than a report contains.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
+use lovebird_core::format::fence::FenceState;
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::log_store::LogState;
+
+use super::report::GroupReport;
+use crate::log::group::Group;
+use crate::sync::lock;
+
+/// The log of one group, in the state that a node would find when it opens the log.
+pub(crate) struct GroupView {
+    group: Group,
+    memberships: Memberships,
+}
+
+/// Membership entries by raft index. If the log had two membership entries with the same raft index, this map contains only the later
+/// entry. Some of these entries may no longer be in the log, because the log was truncated or purged later.
+#[derive(Default)]
+pub(super) struct Memberships(BTreeMap<u64, Entry>);
+
+impl Memberships {
+    /// Selects the membership entries among `entries` and stores them.
+    pub(super) fn keep(&mut self, entries: Vec<Entry>) {
+        for mut entry in entries.into_iter().filter(|entry| entry.header.kind == EntryKind::Membership) {
+            // Copy the body, because the original bytes would keep the whole segment in memory.
+            entry.body = Bytes::copy_from_slice(&entry.body);
+            self.0.insert(entry.header.raft_index, entry);
+        }
+    }
+}
+
+impl GroupView {
+    pub(super) fn new(group: Group, memberships: Memberships) -> GroupView {
+        GroupView { group, memberships }
+    }
+
+    /// The group.
+    pub(crate) fn group(&self) -> GroupId {
+        self.group.id
+    }
+
+    /// The state of the log. The group's [`LogStore`](lovebird_core::ports::log_store::LogStore) would return the same state.
+    pub(crate) fn state(&self) -> LogState {
+        lock(&self.group.state).state()
+    }
+
+    /// Returns the id of entry `raft_index`, and the numbering after it if it is known. The entry must be in the log or be the purge point.
+    /// Otherwise returns `None`.
+    pub(crate) fn at(&self, raft_index: u64) -> Option<(EntryId, Option<FenceState>)> {
+        let point = lock(&self.group.state).point(raft_index)?;
+        Some((point.id, point.numbering))
+    }
+
+    /// The membership entries that the log contains, newest first.
+    pub(crate) fn memberships(&self) -> impl Iterator<Item = &Entry> {
+        let is_in_log =
+            |entry: &Entry| self.at(entry.header.raft_index).is_some_and(|(id, _)| id == entry.id());
+        self.memberships.0.values().rev().filter(move |entry| is_in_log(entry))
+    }
+
+    pub(super) fn report(&self) -> GroupReport {
+        let state = lock(&self.group.state);
+        let first = state.first();
+        let state = state.state();
+        let first = state.last.is_some_and(|last| last.raft_index >= first).then_some(first);
+        GroupReport { group: self.group.id, first, state }
+    }
+}

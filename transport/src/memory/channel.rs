@@ -1,0 +1,191 @@
+//! One direction of a stream: a bounded channel of encoded messages, in order.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, AbortHandle, Stream, StreamExt};
+use lovebird_core::ports::transport::{TransportError, TransportResult};
+use prost::Message;
+use tokio::sync::mpsc;
+
+use super::{Delivery, Link};
+use crate::limits::truncate_text;
+use crate::sync::lock;
+use crate::wire::{decode, encode};
+
+/// Number of messages of a stream that may be in flight.
+const CHANNEL_CAPACITY: usize = 32;
+
+/// If a stream is delivered twice, this many messages arrive a second time: the opening and a few requests.
+const REPEATED_MESSAGES: usize = 5;
+
+/// An item in the channel.
+enum Item {
+    /// An encoded message.
+    Message(Bytes),
+    /// The stream failed. Always the last item.
+    Failed(TransportError),
+    /// The stream ended. Always the last item. If the channel closes without `End` or `Failed`, the connection is broken.
+    End,
+}
+
+/// Receiving end of the channel.
+pub(super) struct Receiver {
+    link: Link,
+    /// Items with their arrival times.
+    items: mpsc::Receiver<(Duration, Item)>,
+}
+
+/// Sending end of the channel.
+pub(super) struct Sender {
+    link: Link,
+    items: mpsc::Sender<(Duration, Item)>,
+    /// Kind of the messages.
+    kind: &'static str,
+    /// Ends the whole stream at once.
+    reset: AbortHandle,
+    /// Arrival time of the last message.
+    last: Duration,
+    /// Copies of the first messages, if the stream will be delivered twice.
+    prefix: Option<StreamPrefix>,
+}
+
+/// Copies of the first few messages that were sent on a stream.
+#[derive(Clone, Default)]
+pub(super) struct StreamPrefix(Arc<Mutex<Vec<Bytes>>>);
+
+/// Creates the channel for one direction of a stream.
+pub(super) fn channel(link: Link, kind: &'static str, reset: AbortHandle) -> (Sender, Receiver) {
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+    let receiver = Receiver { link: link.clone(), items: receiver };
+    (Sender { link, items: sender, kind, reset, last: Duration::ZERO, prefix: None }, receiver)
+}
+
+impl Sender {
+    /// Sets the earliest arrival time of the following messages.
+    pub(super) fn after(self, last: Duration) -> Self {
+        Sender { last, ..self }
+    }
+
+    /// Adds the opening of the stream. The network has already chosen the arrival time `at`.
+    pub(super) fn begin(&mut self, at: Duration, opening: Bytes) {
+        self.last = at;
+        self.record(&opening);
+        // The new channel has room for the opening, so sending fails only if the receiver is gone. In that case, sending the next message
+        // fails, too.
+        let _ = self.items.try_send((at, Item::Message(opening)));
+    }
+
+    /// Starts to copy the first few messages.
+    pub(super) fn record_prefix(&mut self) -> StreamPrefix {
+        self.prefix.get_or_insert_default().clone()
+    }
+
+    /// Sends all messages, and then the end of the stream. If there is an error, sends this error instead of the end, and stops. Returns
+    /// early if the receiver is gone or the connection breaks.
+    pub(super) async fn pump<P: Message>(mut self, messages: impl Stream<Item = TransportResult<P>> + Send) {
+        let item = messages.map(|message| match message {
+            Ok(message) => Item::Message(encode(&message)),
+            Err(error) => Item::Failed(error),
+        });
+        let mut item = std::pin::pin!(item.chain(stream::iter([Item::End])));
+        while let Some(next) = item.next().await {
+            let last = !matches!(next, Item::Message(_));
+            if !self.send(next).await || last {
+                return;
+            }
+        }
+    }
+
+    /// Sends one item. Returns true if the stream can take more items.
+    async fn send(&mut self, item: Item) -> bool {
+        let (kind, bytes) = match &item {
+            Item::Message(bytes) => (self.kind, bytes.len()),
+            Item::Failed(_) => ("failure", 0),
+            Item::End => ("end", 0),
+        };
+        match self.link.delivery(kind, bytes, self.last, false) {
+            Delivery::Arrives { at, .. } => {
+                self.last = self.last.max(at);
+                if let Item::Message(bytes) = &item {
+                    self.record(bytes);
+                }
+                self.items.send((self.last, item)).await.is_ok()
+            }
+            // After a lost message, a stream delivers nothing more.
+            Delivery::Lost => std::future::pending().await,
+            Delivery::Reset => {
+                lovebird_core::sometimes!("a connection is reset under a stream");
+                self.reset.abort();
+                false
+            }
+        }
+    }
+
+    fn record(&self, message: &Bytes) {
+        if let Some(StreamPrefix(messages)) = &self.prefix {
+            let mut messages = lock(messages);
+            if messages.len() < REPEATED_MESSAGES {
+                messages.push(message.clone());
+            }
+        }
+    }
+}
+
+impl StreamPrefix {
+    /// Returns the copied messages as a stream.
+    pub(super) fn messages<P: Message + Default + 'static>(
+        &self,
+    ) -> impl Stream<Item = TransportResult<P>> + Send + 'static {
+        let messages = lock(&self.0).clone();
+        stream::iter(messages).map(decode)
+    }
+}
+
+impl Receiver {
+    /// Returns the messages as they arrive. If the connection breaks, the last item is an error.
+    pub(super) fn messages<P: Message + Default>(
+        self,
+    ) -> impl Stream<Item = TransportResult<P>> + Send + 'static {
+        stream::unfold(Some(self), |state| async move {
+            let mut this = state?;
+            let error = match this.next().await {
+                Some(Item::Message(bytes)) => match decode(bytes) {
+                    Ok(message) => return Some((Ok(message), Some(this))),
+                    Err(error) => broken(&this.link.from, error.to_string()),
+                },
+                Some(Item::Failed(error)) => error,
+                Some(Item::End) => return None,
+                None => connection_closed(&this.link.from),
+            };
+            Some((Err(error), None))
+        })
+    }
+
+    async fn next(&mut self) -> Option<Item> {
+        let (at, item) = self.items.recv().await?;
+        self.link.until(at).await;
+        Some(item)
+    }
+}
+
+/// Converts an error of the node at `address` to the error that the caller gets, in the same way as the gRPC transport. Long texts are cut.
+/// `Unreachable` becomes `Broken`, because the caller's request did arrive at this node.
+pub(super) fn error_for_caller(address: &str, error: TransportError) -> TransportError {
+    match error {
+        TransportError::Refused(text) => TransportError::Refused(truncate_text(text)),
+        TransportError::Malformed(text) => TransportError::Malformed(truncate_text(text)),
+        error => broken(address, error.to_string()),
+    }
+}
+
+/// Error for a broken connection.
+pub(super) fn broken(address: &str, reason: String) -> TransportError {
+    TransportError::Broken { address: address.to_owned(), reason: truncate_text(reason) }
+}
+
+/// Error for a connection that was reset, or that the other side has closed.
+pub(super) fn connection_closed(address: &str) -> TransportError {
+    broken(address, "the other side closed the connection".to_owned())
+}

@@ -1,0 +1,91 @@
+//! Names of the message kinds, and which kinds may be delivered twice.
+
+/// Names of a call's request and reply.
+///
+/// Every call may be delivered twice, and very late. That is safe: a call either asks a question, or starts something that a node
+/// may do at any time, such as an election, a hand-over or a snapshot.
+pub(super) struct CallKind {
+    pub(super) request: &'static str,
+    pub(super) reply: &'static str,
+}
+
+pub(super) const VOTE: CallKind = CallKind { request: "vote", reply: "vote reply" };
+pub(super) const PRE_VOTE: CallKind = CallKind { request: "pre-vote", reply: "pre-vote reply" };
+pub(super) const TRANSFER: CallKind = CallKind { request: "transfer", reply: "transfer reply" };
+pub(super) const HELLO: CallKind = CallKind { request: "hello", reply: "hello reply" };
+pub(super) const READ_INDEX: CallKind = CallKind { request: "read index", reply: "read index reply" };
+pub(super) const STATUS: CallKind = CallKind { request: "status", reply: "status reply" };
+pub(super) const HAND_OVER: CallKind = CallKind { request: "hand-over", reply: "hand-over reply" };
+pub(super) const TAKE_SNAPSHOT: CallKind =
+    CallKind { request: "take snapshot", reply: "take snapshot reply" };
+
+/// Names of the messages of a stream.
+#[derive(Clone, Copy)]
+pub(super) struct StreamKind {
+    /// Opening of the stream.
+    pub(super) opening: &'static str,
+    /// Each request.
+    pub(super) request: &'static str,
+    /// Reply to the opening: the node has accepted or refused the stream.
+    pub(super) accepted: &'static str,
+    /// Each reply.
+    pub(super) reply: &'static str,
+    /// True if the stream may be delivered twice.
+    pub(super) repeatable: bool,
+}
+
+pub(super) const APPEND: StreamKind = StreamKind {
+    opening: "append opening",
+    request: "append",
+    accepted: "append taken",
+    reply: "append reply",
+    // Requests from an old connection may arrive after requests from a new one. Consensus must tolerate that.
+    repeatable: true,
+};
+pub(super) const SNAPSHOT: StreamKind = StreamKind {
+    opening: "snapshot opening",
+    request: "snapshot chunk",
+    accepted: "snapshot taken",
+    reply: "snapshot reply",
+    repeatable: false,
+};
+pub(super) const PROPOSE: StreamKind = StreamKind {
+    opening: "propose opening",
+    request: "propose",
+    accepted: "propose taken",
+    reply: "propose reply",
+    // If the stream were delivered twice, commands without a session would be applied twice.
+    repeatable: false,
+};
+pub(super) const QUERY: StreamKind = StreamKind {
+    opening: "query opening",
+    request: "query",
+    accepted: "query taken",
+    reply: "query reply",
+    // Queries do not change the state.
+    repeatable: true,
+};
+pub(super) const SUBSCRIBE: StreamKind = StreamKind {
+    opening: "subscribe",
+    request: "subscribe",
+    accepted: "subscribe taken",
+    reply: "subscribe reply",
+    // The network would discard the replies to a second delivery, so a second delivery would have no effect.
+    repeatable: false,
+};
+pub(super) const CHANGE: StreamKind = StreamKind {
+    opening: "change",
+    request: "change",
+    accepted: "change taken",
+    reply: "change reply",
+    // A change does not have to name the membership on which it is based. So a change that arrives late could undo a newer change.
+    repeatable: false,
+};
+pub(super) const EXPORT: StreamKind = StreamKind {
+    opening: "export",
+    request: "export",
+    accepted: "export taken",
+    reply: "export piece",
+    // The network would discard the replies to a second delivery, so a second delivery would have no effect.
+    repeatable: false,
+};
