@@ -77,12 +77,12 @@ const DRIVERS: &[Driver] = &[
         reason: "limits how often the tool reports progress",
     },
     Driver {
-        file: "simulation/src/run.rs",
+        file: "simulation/src/run/mod.rs",
         names: &["thread::Builder"],
         reason: "each run has its own thread outside of the simulated world",
     },
     Driver {
-        file: "simulation/src/command/apart.rs",
+        file: "simulation/src/command/subprocess.rs",
         names: &["thread::spawn"],
         reason: "outside of the simulated world: ends runs that hang",
     },
@@ -92,7 +92,7 @@ const DRIVERS: &[Driver] = &[
         reason: "outside of the simulated world: measures the duration of a sweep",
     },
     Driver {
-        file: "simulation/src/command/measure.rs",
+        file: "simulation/src/command/speed.rs",
         names: &["Instant::now"],
         reason: "outside of the simulated world: measures the duration of runs",
     },
@@ -107,7 +107,7 @@ const DRIVERS: &[Driver] = &[
         reason: "outside of the simulated world: a table in a file",
     },
     Driver {
-        file: "simulation/src/command/kept.rs",
+        file: "simulation/src/command/saved_plan.rs",
         names: &["std::fs"],
         reason: "outside of the simulated world: plans in files",
     },

@@ -9,20 +9,20 @@
 //!
 //! # How a run goes
 //!
-//! 1. The simulator creates a [`plan`] from a seed and the name of a `scenario`. The plan is data: the number of nodes, the faults with
+//! 1. The simulator creates a [`plan`] from a seed and the name of a scenario. The plan is data: the number of nodes, the faults with
 //!    their times, and the operations of each client. A plan contains each class of faults with a probability of one half. All other random
 //!    choices are made during the run, such as the order of tasks, the delay of a message, and the random numbers of the nodes. These
 //!    choices depend on the same seed.
 //! 2. A `cluster` starts. Each node is a simulated machine that runs the library's production code. The user's state machine runs inside a
-//!    wrapper (`watched`). The wrapper reports every applied command, executed request and restored snapshot to the checker (`check`).
-//! 3. `clients` send commands and queries in every way that the library offers. Subscribers (`subscriber`) follow the log. Meanwhile, the
+//!    wrapper (`service`). The wrapper reports every applied command, executed request and restored snapshot to the checker (`check`).
+//! 3. `clients` send commands and queries in every way that the library offers. Subscribers follow the log. Meanwhile, the
 //!    faults of the plan happen. In half of the plans, the members also change: new nodes start, operators send requests, and members lose
 //!    their disks and get new ones. An operator's request may fail. This is not a violation.
 //!
-//!    These faults are rare (`plan/rare.rs`):
+//!    These faults are rare (`plan/rare_faults.rs`):
 //!
 //!    - A node restarts within its process while old handles still exist.
-//!    - The service's code panics or is slow (`service_faults`).
+//!    - The service's code panics or is slow (`service/faults.rs`).
 //!    - Another build of the service is deployed.
 //!    - A backup of a disk is restored.
 //!    - Clocks are wrong by hours.
@@ -39,7 +39,7 @@
 //! - the disk: when power fails, `MemoryDisk` loses all unsynced sectors, or keeps a random subset of them. Power can fail in the middle of
 //!   any call. A sync can fail, and the unsynced data is then lost. The disk can become full, flip bits, lose sectors, or be wiped. A sync
 //!   of the log takes time (`sync_latency`). After a node is killed, it cannot write to its disk any more (`node_disk`);
-//! - the network: `MemoryNetwork` encodes and decodes every message. `links` decides how long each message takes. It also decides whether
+//! - the network: `MemoryNetwork` encodes and decodes every message. `network` decides how long each message takes. It also decides whether
 //!   the message is lost, arrives twice, or breaks its connection.
 //!
 //! # What is checked
@@ -82,7 +82,7 @@
 //!
 //! The rules for commands and the rules for reads together mean that the service is linearizable. The log gives the order of the commands,
 //! so this check takes only linear time. The module [`linearizable`] has another check, which does not need to know this order.
-//! `tests/search.rs` compares the results of both checks.
+//! `tests/cross_check.rs` compares the results of both checks.
 //!
 //! *Subscriptions*: every subscriber gets every record once and in order, even if subscribers and nodes crash. Each record has the same
 //! command, term and time as the applied command. If records are purged, a subscriber can get a state instead. This state must be the state
@@ -104,7 +104,7 @@
 //!
 //! # Repeatable runs
 //!
-//! Each run computes a hash of its events (`story`). The same seed gives the same hash in every process. `cargo sim replay` runs a seed in
+//! Each run computes a hash of its events ([`trace`]). The same seed gives the same hash in every process. `cargo sim replay` runs a seed in
 //! two processes, and prints the first event that differs. All `cargo sim` commands execute each run in a separate process.
 //!
 //! # Planted bugs
@@ -134,47 +134,21 @@
 //! simulator cannot prove that the library is correct. It only tries many seeds.
 #![forbid(unsafe_code)]
 
-// Data types and tools that work without a simulated cluster.
-pub mod story;
-pub mod chance;
+// Plans, traces and the linearizability search also work without a simulated cluster.
 pub mod plan;
-pub mod linearizable;
-pub mod explain;
-
-// The interface for users, and the simulator's own workloads.
 #[cfg(madsim)]
 pub mod workload;
 #[cfg(madsim)]
-pub mod workloads;
-#[cfg(madsim)]
-pub mod scenario;
-
-// The simulated cluster, its clients and its subscribers.
-#[cfg(madsim)]
-pub mod links;
-#[cfg(madsim)]
-pub mod sync_latency;
-#[cfg(madsim)]
-mod node_disk;
-#[cfg(madsim)]
-pub mod service_faults;
-#[cfg(madsim)]
-pub mod watched;
+pub mod service;
 #[cfg(madsim)]
 pub mod cluster;
 #[cfg(madsim)]
 mod clients;
 #[cfg(madsim)]
-mod subscriber;
-
-// The checker, and complete runs.
-#[cfg(madsim)]
 pub mod check;
-#[cfg(madsim)]
-mod logs;
+pub mod linearizable;
+pub mod trace;
 #[cfg(madsim)]
 pub mod run;
-
-// The command line.
 #[cfg(madsim)]
 pub mod command;

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-use lovebird_simulation::explain::{Heading, page};
-use lovebird_simulation::story::{Event, Stage, Turn, What};
+use lovebird_simulation::trace::explain::{Heading, page};
+use lovebird_simulation::trace::{Event, Stage, Turn, What};
 use serde_json::Value;
 
 const MS: u64 = 1_000_000;

@@ -10,9 +10,9 @@ mod stock;
 #[path = "../examples/template/workload.rs"]
 mod workload;
 
-use lovebird_simulation::chance::Chance;
 use lovebird_simulation::check::Invariant;
-use lovebird_simulation::scenario::Scenario;
+use lovebird_simulation::plan::Chance;
+use lovebird_simulation::run::Scenario;
 use lovebird_simulation::workload::{After, Workload};
 
 /// Number of seeds within which each mistake must be found.

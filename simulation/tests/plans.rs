@@ -6,9 +6,8 @@ use std::path::Path;
 
 use lovebird_simulation::command::Kept;
 use lovebird_simulation::plan::{Fault, Plan};
-use lovebird_simulation::scenario::{Scenario, chosen};
-use lovebird_simulation::workload::mix;
-use lovebird_simulation::workloads::all;
+use lovebird_simulation::run::{Scenario, chosen};
+use lovebird_simulation::workload::{all, mix};
 
 fn digest(plan: &Plan) -> u64 {
     serde_json::to_vec(plan).unwrap().into_iter().fold(0, |digest, byte| mix(digest, byte.into()))

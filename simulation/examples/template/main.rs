@@ -18,7 +18,7 @@ mod mistakes;
 
 #[cfg(madsim)]
 fn main() -> std::process::ExitCode {
-    use lovebird_simulation::scenario::Scenario;
+    use lovebird_simulation::run::Scenario;
 
     lovebird_simulation::command::main(&[
         Scenario::replicated::<workload::Shop>("stock"),

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::time::SystemTime;
 
 use lovebird::{Context, StateMachine};
-use lovebird_simulation::chance::Chance;
+use lovebird_simulation::plan::Chance;
 use lovebird_simulation::workload::{Workload, mix};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Connects the service to the simulator.
 
-use lovebird_simulation::chance::Chance;
+use lovebird_simulation::plan::Chance;
 use lovebird_simulation::workload::{After, Workload};
 
 use crate::stock::{ITEMS, Order, Stock};

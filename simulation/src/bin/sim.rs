@@ -2,7 +2,7 @@
 
 #[cfg(madsim)]
 fn main() -> std::process::ExitCode {
-    lovebird_simulation::command::main(&lovebird_simulation::workloads::all())
+    lovebird_simulation::command::main(&lovebird_simulation::workload::all())
 }
 
 #[cfg(not(madsim))]

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use lovebird_core::error::ProposeError;
 
 use super::{Checker, Invariant, Seen};
-use crate::story::{Stage, What};
-use crate::watched::Name;
+use crate::service::Name;
+use crate::trace::{Stage, What};
 
 /// All client handles that share one session. The client sends the commands of these handles in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Invariant, Seen};
 use crate::check::Checker;
-use crate::watched::{Applied, Moment};
+use crate::service::{Applied, Moment};
 
 const MILLI: i128 = 1_000_000;
 

@@ -44,7 +44,7 @@ impl Checker {
         *seen.tally.changes.entry(format!("{kind}: {outcome}")).or_default() += 1;
         let detail = format!("{change:?}: {told:?}");
         seen.note(
-            crate::story::What::Fault { kind: format!("{kind}: {outcome}").into(), nodes: Vec::new() },
+            crate::trace::What::Fault { kind: format!("{kind}: {outcome}").into(), nodes: Vec::new() },
             |_| detail,
         );
         if let (Some(change), Ok(Some(version))) = (change, told) {

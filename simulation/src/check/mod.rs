@@ -11,7 +11,8 @@ mod commands;
 mod reads;
 mod subscribers;
 mod members;
-mod rest;
+mod final_state;
+pub(crate) mod logs;
 mod replay;
 mod log_time;
 #[cfg(test)]
@@ -28,8 +29,8 @@ use std::time::Duration;
 use madsim::time::TimeHandle;
 use serde::{Deserialize, Serialize};
 
-use crate::story::{Event, Turn, What};
-use crate::watched::{Applied, Name, Shown};
+use crate::service::{Applied, Name, Shown};
+use crate::trace::{Event, Turn, What};
 
 pub(crate) use commands::Result as Told;
 pub use commands::{Line, Wait, Way};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Checker, Invariant};
-use crate::story::Stage;
+use crate::trace::Stage;
 
 /// A read that a client is about to send.
 #[derive(Clone, Debug)]

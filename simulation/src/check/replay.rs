@@ -9,7 +9,7 @@ use lovebird_core::service::state_machine::StateMachine;
 
 use super::reads::Answered;
 use super::{Checker, Invariant};
-use crate::watched::{Applied, Tagged, encode};
+use crate::service::{Applied, Tagged, encode};
 use crate::workload::{CommandOf, QueryOf, Workload};
 
 /// Maximum number of reported differences. After the first difference, most later states also differ.

@@ -2,8 +2,8 @@
 //! each term.
 
 use super::{Checker, Invariant, Seen};
-use crate::story::What;
-use crate::watched::{Applied, Met, Name, Replica};
+use crate::service::{Applied, Met, Name, Replica};
+use crate::trace::What;
 
 impl Seen {
     /// Compares a replica with the first replica that applied the same log index. Both replicas must have the same command, context, reply

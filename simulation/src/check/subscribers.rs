@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Checker, Invariant};
-use crate::story::What;
+use crate::trace::What;
 
 /// A record as a subscriber received it.
 pub(crate) struct Given {

@@ -10,8 +10,8 @@ use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
 
 use super::*;
-use crate::watched::{Mark, Met, Moment, Replica, Tagged, encode};
-use crate::workloads::{Access, Register};
+use crate::service::{Mark, Met, Moment, Replica, Tagged, encode};
+use crate::workload::{Access, Register};
 
 const BORN: u64 = 77;
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{Caller, ProposalOf, Shared, wait};
 use crate::check::{Checker, Way};
-use crate::watched::{Subject, encode};
+use crate::service::{Subject, encode};
 
 /// Maximum number of attempts for the same command.
 const TRIES: u32 = 5;

@@ -2,8 +2,9 @@
 //! checker.
 
 mod commands;
-mod provocations;
+mod bad_requests;
 mod reads;
+mod subscribers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,14 +17,14 @@ use lovebird_transport::{MemoryNetwork, MemoryTransport};
 use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 
-use crate::chance::Chance;
 use crate::check::{Checker, Line, Wait};
 use crate::cluster::address;
-use crate::plan::{Act, Client as Planned, Op, Plan};
-use crate::watched::{Mark, Name, Subject, Tagged};
+use crate::plan::{Act, Chance, Client as Planned, Op, Plan};
+use crate::service::{Mark, Name, Subject, Tagged};
 use crate::workload::Workload;
 
 pub(crate) use commands::propose;
+pub(crate) use subscribers::Subscribers;
 
 /// Session expiry time for the clients whose sessions should expire during the run.
 const LAPSE: Duration = Duration::from_millis(400);

@@ -11,7 +11,7 @@ use lovebird_core::ports::transport::Read;
 use super::{Caller, Shared};
 use crate::check::{Asked, Invariant};
 use crate::plan::Reading;
-use crate::watched::{Answer, Question, Subject, encode};
+use crate::service::{Answer, Question, Subject, encode};
 use crate::workload::{QueryOf, Workload};
 
 impl<S: Subject> Shared<S> {

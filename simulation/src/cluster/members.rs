@@ -16,8 +16,7 @@ use madsim::runtime::Handle;
 
 use super::{Cluster, Ends, NodeState, address, lock};
 use crate::plan::Request;
-use crate::service_faults::Build;
-use crate::watched::Subject;
+use crate::service::{Build, Subject};
 
 /// The operators' address on the network.
 pub(super) const OPERATOR: u64 = 99;

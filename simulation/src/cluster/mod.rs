@@ -1,12 +1,15 @@
 //! A simulated cluster. Each node runs the library's production code, and has a disk in memory. This disk keeps its data when the node is
 //! killed. The links of the network can be cut.
 
-mod copies;
-mod inflict;
-mod life;
+mod node_process;
+pub mod network;
+mod node_disk;
+pub mod sync_latency;
+mod faults;
 mod members;
-mod strangers;
-mod voters;
+mod older_copy;
+mod forged_vote;
+mod voter_restart;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -26,14 +29,13 @@ use madsim::task::NodeId;
 use tokio::sync::{Notify, mpsc};
 
 use crate::check::Checker;
-use crate::links::Links;
-pub(crate) use crate::links::address;
-use crate::node_disk::NodeDisk;
+use crate::cluster::network::Links;
+pub(crate) use crate::cluster::network::address;
+use crate::cluster::node_disk::NodeDisk;
+use crate::cluster::sync_latency::{SyncEvent, SyncLatency};
 use crate::plan::{Plan, Survives, Who};
-use crate::service_faults::{self, Build};
-use crate::story::{Turn, What};
-use crate::sync_latency::{SyncEvent, SyncLatency};
-use crate::watched::Subject;
+use crate::service::{self, Build, Subject};
+use crate::trace::{Turn, What};
 
 /// The nodes and the network between them. The run's main task owns the cluster.
 pub(crate) struct Cluster<S: Subject> {
@@ -198,7 +200,7 @@ impl<S: Subject> NodeState<S> {
     /// Installs a build of the service. The node uses this build after its next start.
     fn deploy(&self, node: NodeId, build: Build) {
         *lock(&self.build) = build;
-        service_faults::deploy(node, build);
+        service::faults::deploy(node, build);
     }
 
     /// Returns `true` if the node was allowed to stop because of its older build. A node stops if its build does not support the cluster's
@@ -246,7 +248,7 @@ impl<S: Subject> Cluster<S> {
                 let handle = Handle::current()
                     .create_node()
                     .name(address(id))
-                    .init(move || life::live(setting.clone(), of_node.clone()))
+                    .init(move || node_process::live(setting.clone(), of_node.clone()))
                     .build();
                 if plan.has_builds() && id <= nodes {
                     state.deploy(handle.id(), Build::Older);

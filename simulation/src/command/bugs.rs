@@ -11,12 +11,12 @@ use clap::Args;
 use indicatif::ProgressBar;
 use lovebird_core::planted::Bug;
 
-use super::apart::{How, Until, apart, cores};
 use super::shrink::{least, size};
+use super::subprocess::{How, Until, apart, cores};
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Violation};
 use crate::plan::Plan;
-use crate::scenario::{Scenario, chosen};
+use crate::run::{Scenario, chosen};
 
 /// The command may search for the same bug several times. Each search uses the seeds of the previous search plus this number.
 const APART: u64 = 10_000;

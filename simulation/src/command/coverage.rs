@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::sweep::{self, sweep};
 use super::{Failure, Verdict};
-use crate::scenario::Scenario;
+use crate::run::Scenario;
 
 #[derive(Args, Clone, Debug)]
 #[group(skip)]

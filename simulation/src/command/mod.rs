@@ -2,18 +2,18 @@
 //!
 //! To test your own service, write a program that passes your scenarios to [`main`]. The program then has all commands of the simulator.
 
-mod apart;
+mod subprocess;
 mod sweep;
 mod coverage;
 mod replay;
-mod kept;
+mod saved_plan;
 mod shrink;
-mod reduce;
+mod delta_debugging;
 #[cfg(feature = "planted")]
 mod bugs;
-mod measure;
+mod speed;
 
-pub use kept::Kept;
+pub use saved_plan::Kept;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 
 use crate::plan::Plan;
-use crate::scenario::{Scenario, chosen};
+use crate::run::{Scenario, chosen};
 
 /// The reason why a command failed, as a text for the user.
 type Failure = Box<dyn std::error::Error>;
@@ -47,7 +47,7 @@ enum Command {
     /// Run many seeds, and list the marks in the code that were never reached.
     Coverage(coverage::Options),
     /// Measure the speed of the simulator, with five nodes, faults and a steady load.
-    Speed(measure::Options),
+    Speed(speed::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -77,7 +77,7 @@ struct Which {
 impl Which {
     fn plan(&self, scenarios: &[Scenario]) -> Result<Plan, Failure> {
         match (&self.plan, self.seed) {
-            (Some(path), _) => Ok(kept::Kept::read(path)?.plan),
+            (Some(path), _) => Ok(saved_plan::Kept::read(path)?.plan),
             (None, Some(seed)) => {
                 Ok(drawn(seed, named(scenarios, self.scenario.as_deref(), seed)?, self.beyond))
             }
@@ -114,10 +114,10 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Shrink(options) => shrink::shrink(scenarios, &options),
         Command::Explain(options) => replay::explain(scenarios, &options),
         Command::Coverage(options) => coverage::coverage(scenarios, &options),
-        Command::Speed(options) => measure::speed(scenarios, &options),
+        Command::Speed(options) => speed::speed(scenarios, &options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
-        Command::Apart => apart::make(scenarios),
+        Command::Apart => subprocess::make(scenarios),
     };
     match done {
         Ok(Verdict::Kept) => ExitCode::SUCCESS,

@@ -4,15 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::apart::{How, apart};
 use super::shrink::size;
+use super::subprocess::{How, apart};
 use super::{Failure, Verdict, Which};
 use crate::check::Tally;
-use crate::explain::{Heading, page};
 use crate::plan::Plan;
-use crate::run::Outcome;
-use crate::scenario::Scenario;
-use crate::story::Event;
+use crate::run::{Outcome, Scenario};
+use crate::trace::Event;
+use crate::trace::explain::{Heading, page};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
@@ -107,7 +106,7 @@ pub(super) fn explain(scenarios: &[Scenario], options: &Picture) -> Result<Verdi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::story::What;
+    use crate::trace::What;
 
     fn event(at_nanos: u64) -> Event {
         let what = What::Sync { node: 1, lasts_nanos: at_nanos };

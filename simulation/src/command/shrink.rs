@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::ProgressBar;
 
-use super::apart::{How, Until, apart, cores, many};
-use super::kept::Kept;
-use super::reduce::reduce;
+use super::delta_debugging::reduce;
+use super::saved_plan::Kept;
+use super::subprocess::{How, Until, apart, cores, many};
 use super::{Failure, Verdict, Which, program};
 use crate::check::{Invariant, Violation};
 use crate::plan::Plan;
-use crate::scenario::Scenario;
+use crate::run::Scenario;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
@@ -65,7 +65,7 @@ impl Hunt {
             places.lock().ok()?.push((place, plan.clone()));
             Some(plan)
         };
-        let tell = |plan: Plan, report: super::apart::Report| {
+        let tell = |plan: Plan, report: super::subprocess::Report| {
             self.runs += 1;
             if breaks(&report.outcome.tally.violations, self.invariant)
                 && let (Ok(mut found), Ok(places)) = (found.lock(), places.lock())

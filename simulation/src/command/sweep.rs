@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::apart::{How, Report, cores, many};
-use super::kept::Kept;
+use super::saved_plan::Kept;
+use super::subprocess::{How, Report, cores, many};
 use super::{Failure, Verdict, drawn, named, program};
 use crate::check::Tally;
 use crate::plan::Plan;
-use crate::run::Outcome;
-use crate::scenario::Scenario;
+use crate::run::{Outcome, Scenario};
 
 /// Selects the seeds, and the options of their runs.
 #[derive(Args, Clone, Debug)]

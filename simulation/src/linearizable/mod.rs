@@ -40,6 +40,8 @@
 //! speed of the machine.
 
 mod search;
+mod timeline;
+mod bit_set;
 pub mod models;
 
 use std::collections::BTreeMap;

@@ -10,10 +10,12 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
+use super::bit_set::{Bits, is_subset};
+use super::timeline::Timeline;
 use super::{Contradiction, History, Model, Verdict};
 
 /// The value for "no node", "no timeline entry" and "no operation".
-const NONE: usize = usize::MAX;
+pub(super) const NONE: usize = usize::MAX;
 
 /// A node of the tree: the last placed operation, and the parent node.
 struct Node<S> {
@@ -246,129 +248,4 @@ impl<'a, M: Model> Search<'a, M> {
             stuck: stuck.iter().map(|&number| self.operations[number]).collect(),
         }
     }
-}
-
-/// The calls and returns of all operations that are not placed yet, in the order of time. In a doubly linked list, an operation can be
-/// removed and put back in constant time (Knuth's dancing links). Entry `2 * i` is the call of operation `i`, and entry `2 * i + 1` is its
-/// return. The last entry only marks the beginning and the end of the list.
-struct Timeline {
-    next: Vec<usize>,
-    previous: Vec<usize>,
-}
-
-impl Timeline {
-    fn new(times: &[(u64, Option<u64>)]) -> Self {
-        let mut entries = Vec::new();
-        for (number, (called, returned)) in times.iter().enumerate() {
-            entries.push((*called, false, 2 * number));
-            entries.extend(returned.map(|returned| (returned, true, 2 * number + 1)));
-        }
-        // If a call and a return have the same time, the call comes first. So the two operations overlap.
-        entries.sort_unstable();
-        let end = 2 * times.len();
-        let mut timeline = Timeline { next: vec![NONE; end + 1], previous: vec![NONE; end + 1] };
-        let mut last = end;
-        for (_, _, entry) in entries {
-            timeline.next[last] = entry;
-            timeline.previous[entry] = last;
-            last = entry;
-        }
-        timeline.next[last] = end;
-        timeline.previous[end] = last;
-        timeline
-    }
-
-    /// Returns the operations that can come next. These operations were called before the first return in the timeline.
-    fn candidates(&self) -> impl Iterator<Item = usize> {
-        let end = self.next.len() - 1;
-        let mut entry = end;
-        std::iter::from_fn(move || {
-            entry = self.next[entry];
-            (entry != end && entry.is_multiple_of(2)).then_some(entry / 2)
-        })
-    }
-
-    fn has_return(&self, operation: usize) -> bool {
-        self.next[2 * operation + 1] != NONE
-    }
-
-    fn unlink(&mut self, operation: usize) {
-        self.unlink_entry(2 * operation);
-        if self.has_return(operation) {
-            self.unlink_entry(2 * operation + 1);
-        }
-    }
-
-    fn unlink_entry(&mut self, entry: usize) {
-        let (previous, next) = (self.previous[entry], self.next[entry]);
-        self.next[previous] = next;
-        self.previous[next] = previous;
-    }
-
-    /// Puts an operation back at its old position. Operations must be put back in the reverse order of their removal. Then the old
-    /// neighbours of each operation are already in the list again.
-    fn link(&mut self, operation: usize) {
-        if self.has_return(operation) {
-            self.link_entry(2 * operation + 1);
-        }
-        self.link_entry(2 * operation);
-    }
-
-    fn link_entry(&mut self, entry: usize) {
-        let (previous, next) = (self.previous[entry], self.next[entry]);
-        self.next[previous] = entry;
-        self.previous[next] = entry;
-    }
-}
-
-/// A set of numbers. A copy of this set needs little memory. During a search, the set usually contains all numbers below some limit, and
-/// only a few higher numbers.
-struct Bits {
-    words: Vec<u64>,
-    /// Number of leading words in which all 64 bits are set.
-    full: usize,
-    /// The position after the last word that is not zero.
-    end: usize,
-}
-
-impl Bits {
-    fn new(numbers: usize) -> Self {
-        Bits { words: vec![0; numbers.div_ceil(64)], full: 0, end: 0 }
-    }
-
-    fn has(&self, number: usize) -> bool {
-        self.words[number / 64] & (1 << (number % 64)) != 0
-    }
-
-    fn set(&mut self, number: usize, there: bool) {
-        let (word, bit) = (number / 64, 1 << (number % 64));
-        if there {
-            self.words[word] |= bit;
-            self.end = self.end.max(word + 1);
-            while self.full < self.end && self.words[self.full] == u64::MAX {
-                self.full += 1;
-            }
-        } else {
-            self.words[word] &= !bit;
-            self.full = self.full.min(word);
-            while self.end > 0 && self.words[self.end - 1] == 0 {
-                self.end -= 1;
-            }
-        }
-    }
-
-    /// A short form of the set: the number of full words, and the words after them.
-    fn key(&self) -> Box<[u64]> {
-        let mut key = vec![self.full as u64];
-        key.extend_from_slice(&self.words[self.full..self.end]);
-        key.into()
-    }
-
-    fn words(&self) -> &[u64] {
-        &self.words[..self.end]
-    }
-}
-
-fn is_subset(less: &[u64], more: &[u64]) -> bool {
-    less.len() <= more.len() && less.iter().zip(more).all(|(less, more)| less & !more == 0)
 }

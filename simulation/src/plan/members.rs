@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::draw::{pause, survives};
+use super::generate::{pause, survives};
 use super::{Fault, Plan, Who};
-use crate::chance::Chance;
+use crate::plan::Chance;
 
 /// A request of an operator. If the request is not possible, the cluster refuses it. If the change is already done, the cluster does
 /// nothing.

@@ -4,17 +4,19 @@
 //! All other random choices are made during the run, such as the order of tasks, the delay of each message, and the nodes' random numbers.
 //! These choices depend on the same seed.
 
-mod draw;
+mod rng;
+mod generate;
 mod faults;
 mod members;
-mod rare;
-mod work;
+mod rare_faults;
+mod operations;
 
 use serde::{Deserialize, Serialize};
 
 pub use faults::{Direction, Fault, Survives, Who};
 pub use members::Request;
-pub use work::{Act, Client, Op, Provocation, Reading, Subscriber};
+pub use operations::{Act, Client, Op, Provocation, Reading, Subscriber};
+pub use rng::Chance;
 
 /// The faults, clients and subscribers of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

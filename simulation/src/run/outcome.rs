@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::check::{Invariant, Tally};
-use crate::story::Event;
+use crate::trace::Event;
 
 /// Maximum number of printed violations. The first violations usually explain the others.
 const TOLD_MAX: usize = 10;

@@ -1,0 +1,126 @@
+//! Gives one run of a node access to the node's disk. After the node is killed, its tasks cannot change the disk any more. Each sync is
+//! reported to an observer.
+//!
+//! When a node is killed, the disk closes all files that the node had open. But the node's tasks are dropped a moment later, and some of
+//! them still try to use the disk. For example, a log writes its remaining data when it is dropped. Without this type, these tasks could
+//! still create, rename or remove files. A process that was really killed could not do this.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lovebird_storage::disk::DiskLock;
+use lovebird_storage::{Disk, DiskFile};
+
+use crate::cluster::sync_latency::SyncLatency;
+
+/// Access to a disk for one run of a node. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct NodeDisk {
+    disk: Arc<dyn Disk>,
+    gone: Arc<AtomicBool>,
+    sync_latency: SyncLatency,
+}
+
+/// A file that was opened through a [`NodeDisk`].
+struct MountedFile {
+    file: Arc<dyn DiskFile>,
+    path: PathBuf,
+    sync_latency: SyncLatency,
+}
+
+impl NodeDisk {
+    /// Creates access to `disk`. Reports each sync to `sync_latency`.
+    pub(crate) fn new(disk: Arc<dyn Disk>, sync_latency: SyncLatency) -> NodeDisk {
+        NodeDisk { disk, gone: Arc::default(), sync_latency }
+    }
+
+    fn mounted(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        Arc::new(MountedFile { file, path: path.to_owned(), sync_latency: self.sync_latency.clone() })
+    }
+
+    /// Ends this run's access to the disk.
+    pub(crate) fn revoke(&self) {
+        self.gone.store(true, Ordering::Relaxed);
+    }
+
+    fn disk(&self) -> io::Result<&dyn Disk> {
+        if self.gone.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the process that asks was killed"));
+        }
+        Ok(&*self.disk)
+    }
+}
+
+impl Disk for NodeDisk {
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.mounted(path, self.disk()?.create(path)?))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.mounted(path, self.disk()?.open(path)?))
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.disk()?.exists(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.disk()?.list(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk()?.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.disk()?.remove(path)
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk()?.remove_dir(dir)
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk()?.create_dir(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        let result = self.disk()?.sync_dir(dir);
+        self.sync_latency.synced(dir, &result);
+        result
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<DiskLock> {
+        self.disk()?.lock(path)
+    }
+}
+
+impl DiskFile for MountedFile {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, bytes)
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, buffer)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let result = self.file.sync_data();
+        self.sync_latency.synced(&self.path, &result);
+        result
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.file.set_len(bytes)
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.file.allocate(bytes)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+}

@@ -1,0 +1,188 @@
+//! Executes each run in a separate process, so that earlier runs cannot influence it. If this process crashes or never ends, the run is
+//! reported as a violation.
+
+use std::io::{Read, Write};
+use std::process::{self, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use lovebird_core::sometimes;
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+
+use super::{Failure, Verdict};
+use crate::check::{Invariant, Keep, Tally, Violation};
+use crate::plan::Plan;
+use crate::run::{self, Outcome, Run, Scenario};
+
+/// Time limit for a run in real time. In an endless loop, simulated time does not advance, so only a limit in real time ends such a run.
+const PATIENCE: Duration = Duration::from_secs(180);
+
+/// Options for a run.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct How {
+    /// Keeps every event.
+    #[arg(skip)]
+    pub(crate) story: bool,
+    /// Ends the run as soon as an invariant is broken.
+    #[arg(skip)]
+    pub(crate) until: Option<Until>,
+    /// Plants this bug in the library's code.
+    #[arg(long)]
+    pub(crate) bug: Option<String>,
+}
+
+/// The input of the process.
+#[derive(Serialize, Deserialize)]
+struct Order {
+    plan: Plan,
+    story: bool,
+    until: Option<Until>,
+    bug: Option<String>,
+}
+
+/// The violation that ends a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Until {
+    /// Any violation ends the run.
+    Broken,
+    /// Only a violation of this invariant ends the run.
+    BrokenIs(Invariant),
+}
+
+/// The output of the process.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) outcome: Outcome,
+    /// Processor time of the run.
+    pub(crate) took: Duration,
+    /// File, text and count of each `sometimes!` mark.
+    pub(crate) points: Vec<(String, String, u64)>,
+}
+
+/// Executes the run that the standard input describes.
+pub(super) fn make(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
+    let mut text = String::new();
+    std::io::stdin().read_to_string(&mut text)?;
+    let Order { plan, story, until, bug } = serde_json::from_str(&text)?;
+    let scenario = super::named(scenarios, Some(&plan.scenario), plan.seed)?.clone();
+    let until = match until {
+        None => run::Until::End,
+        Some(Until::Broken) => run::Until::Broken(None),
+        Some(Until::BrokenIs(invariant)) => run::Until::Broken(Some(invariant)),
+    };
+    let run = scenario.plan(plan.clone()).keep(if story { Keep::Story } else { Keep::Tally }).until(until);
+    let run = with_bug(run, bug.as_deref())?;
+    let (tell, told) = mpsc::channel();
+    thread::spawn(move || {
+        // An error means that the time limit has passed. This case is reported below.
+        let _ = tell.send(run.run());
+    });
+    let outcome = told.recv_timeout(PATIENCE).unwrap_or_else(|_| {
+        let sentence =
+            format!("the run has not ended after {PATIENCE:?} of real time: look for an endless loop");
+        failed(&plan, Invariant::Liveness, sentence)
+    });
+    let took = processor_time();
+    let points = sometimes::points().into_iter();
+    let points = points.map(|point| (point.file().to_owned(), point.what().to_owned(), point.reached()));
+    let report = Report { outcome, took, points: points.collect() };
+    let mut out = std::io::stdout().lock();
+    out.write_all(&serde_json::to_vec(&report)?)?;
+    out.flush()?;
+    Ok(Verdict::Kept)
+}
+
+#[cfg(feature = "planted")]
+fn with_bug(run: Run, name: Option<&str>) -> Result<Run, Failure> {
+    Ok(run.with_bug(name.map(super::bugs::named).transpose()?))
+}
+
+#[cfg(not(feature = "planted"))]
+fn with_bug(run: Run, name: Option<&str>) -> Result<Run, Failure> {
+    match name {
+        None => Ok(run),
+        Some(name) => Err(format!("cannot plant bug {name:?}: build with the feature `planted`").into()),
+    }
+}
+
+fn failed(plan: &Plan, invariant: Invariant, sentence: String) -> Outcome {
+    let violations = vec![Violation { invariant, sentence, at_nanos: 0 }];
+    Outcome {
+        scenario: plan.scenario.clone(),
+        seed: plan.seed,
+        simulated: Duration::ZERO,
+        tally: Tally { violations, ..Tally::default() },
+        story: Vec::new(),
+    }
+}
+
+/// Starts this program a second time to execute one run.
+///
+/// # Errors
+/// Fails if the process cannot be started, or if its report cannot be read.
+pub(crate) fn apart(plan: &Plan, how: &How) -> Result<Report, Failure> {
+    let mut command = process::Command::new(std::env::current_exe()?);
+    command.arg("apart").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // With `RUST_LOG`, the process would write log lines to its standard error. These lines would fill the memory, and would be shown only
+    // if the process fails.
+    command.env_remove("RUST_LOG");
+    let mut child = command.spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        let How { story, until, bug } = how.clone();
+        stdin.write_all(&serde_json::to_vec(&Order { plan: plan.clone(), story, until, bug })?)?;
+    }
+    let output = child.wait_with_output()?;
+    if output.status.success() {
+        return Ok(serde_json::from_slice(&output.stdout)?);
+    }
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let sentence = format!("the process ended with {} and wrote {said:?}", output.status);
+    let outcome = failed(plan, Invariant::NoPanic, sentence);
+    Ok(Report { outcome, took: Duration::ZERO, points: Vec::new() })
+}
+
+/// Processor time of this process. This time does not depend on other processes on the machine.
+fn processor_time() -> Duration {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Default number of parallel runs: one for each core.
+pub(crate) fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Executes several runs in parallel. `plan` returns the next plan, or `None` if there are no more plans. `tell` is called with the report
+/// of each run, in any order.
+///
+/// # Errors
+/// Fails if [`apart`] fails. After an error, no more runs are started.
+pub(crate) fn many(
+    jobs: usize,
+    how: &How,
+    plan: impl FnMut() -> Option<Plan> + Send,
+    tell: impl FnMut(Plan, Report) + Send,
+) -> Result<(), Failure> {
+    let plan = std::sync::Mutex::new(plan);
+    let tell = std::sync::Mutex::new(tell);
+    let next = || plan.lock().ok().and_then(|mut plan| plan());
+    thread::scope(|scope| {
+        let work = || {
+            while let Some(plan) = next() {
+                let report = apart(&plan, how).map_err(|error| error.to_string())?;
+                if let Ok(mut tell) = tell.lock() {
+                    tell(plan, report);
+                }
+            }
+            Ok::<(), String>(())
+        };
+        let workers: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
+        let ended = workers.into_iter().map(|worker| worker.join());
+        let failed =
+            ended.filter_map(|ended| ended.unwrap_or_else(|_| Err("a worker panicked".to_owned())).err());
+        failed.map(Failure::from).last().map_or(Ok(()), Err)
+    })
+}

@@ -1,0 +1,209 @@
+//! Executes one run: starts a cluster and its clients, inflicts the faults of a plan, heals them, and compares all results.
+
+mod scenario;
+mod observer;
+mod liveness_probe;
+mod outcome;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::select;
+#[cfg(feature = "planted")]
+use lovebird_core::planted::{self, Bug};
+use lovebird_core::ports::runtime::{self, Instant, Simulation};
+
+use crate::check::{Checker, Invariant, Keep};
+use crate::clients::{Clients, Subscribers};
+use crate::cluster::Cluster;
+use crate::plan::{Fault, Plan, Survives};
+use crate::service::{Shown, Subject};
+use crate::workload::Workload;
+use liveness_probe::Probe;
+use observer::{observe, observe_links};
+
+pub use outcome::Outcome;
+pub use scenario::{Scenario, chosen};
+
+/// Interval at which the nodes' statuses are read.
+const GLANCE: Duration = Duration::from_millis(50);
+
+/// A run of one scenario with one plan. [`Run::run`] executes it.
+#[derive(Clone)]
+pub struct Run {
+    /// The faults and operations.
+    pub plan: Plan,
+    scenario: Scenario,
+    keep: Keep,
+    until: Until,
+    #[cfg(feature = "planted")]
+    bug: Option<Bug>,
+}
+
+/// Selects when a run ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// The run ends after the whole plan and the final comparison.
+    End,
+    /// The run ends as soon as this invariant is broken. With `None`, the run ends as soon as any invariant is broken.
+    Broken(Option<Invariant>),
+}
+
+impl Run {
+    /// Creates a run. By default, the run stores its counts, but not its events.
+    pub(crate) fn new(plan: Plan, scenario: Scenario) -> Run {
+        Run {
+            plan,
+            scenario,
+            keep: Keep::Tally,
+            until: Until::End,
+            #[cfg(feature = "planted")]
+            bug: None,
+        }
+    }
+
+    /// Selects whether the run stores its events.
+    pub fn keep(self, keep: Keep) -> Run {
+        Run { keep, ..self }
+    }
+
+    /// Selects when the run ends. If a run ends early, some of its memory stays in use until the process ends.
+    pub(crate) fn until(self, until: Until) -> Run {
+        Run { until, ..self }
+    }
+
+    /// Plants a bug in the library's production code.
+    #[cfg(feature = "planted")]
+    pub fn with_bug(self, bug: Option<Bug>) -> Run {
+        Run { bug, ..self }
+    }
+
+    /// Executes the run in its own thread, because madsim seeds the order of hash tables only once for each thread. A panic in the run is
+    /// reported as a violation.
+    ///
+    /// # Panics
+    /// If the system cannot start a thread.
+    pub fn run(self) -> Outcome {
+        let scenario = self.scenario.clone();
+        scenario.make(self)
+    }
+
+    pub(crate) fn run_subject<S: Subject>(self) -> Outcome {
+        #[cfg(feature = "planted")]
+        let bug = self.bug;
+        let Run { plan, scenario, keep, until, .. } = self;
+        let born = S::Load::digest(&S::Load::machine());
+        let checker = Checker::new(Shown::of::<S::Load>(), born, keep);
+        let watching = checker.clone();
+        let (seed, planned) = (plan.seed, plan.clone());
+        let thread = std::thread::Builder::new().name(format!("seed {seed}"));
+        let simulated = thread
+            .spawn(move || {
+                #[cfg(feature = "planted")]
+                let _planted = planted::plant(bug);
+                let simulation = Simulation::new(seed);
+                simulation.block_on(async move {
+                    let start = Instant::now();
+                    let broken = broken(watching.clone(), until);
+                    select(pin!(go::<S>(planned, watching)), pin!(broken)).await;
+                    start.until(Instant::now())
+                })
+            })
+            .map(std::thread::JoinHandle::join);
+        let simulated = match simulated {
+            Ok(Ok(simulated)) => simulated,
+            Ok(Err(panic)) => {
+                let text = panic.downcast_ref::<String>().cloned();
+                let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+                checker.panicked(text.unwrap_or_default());
+                Duration::ZERO
+            }
+            Err(error) => panic!("cannot start a thread for the run: {error}"),
+        };
+        let (tally, story) = (checker.tally(), checker.story());
+        Outcome { scenario: scenario.name().to_owned(), seed, simulated, tally, story }
+    }
+}
+
+async fn go<S: Subject>(plan: Plan, checker: Checker) {
+    checker.start();
+    let cluster = Cluster::<S>::start(&plan, checker.clone());
+    let network = cluster.network();
+    if checker.keeps_story() {
+        observe_links(cluster.links(), &checker);
+        cluster.observe_syncs();
+    }
+    if !plan.has_drift() && !plan.has_changes() {
+        checker.watch_log_time(plan.nodes);
+    }
+    let clients = Clients::start::<S>(&plan, &network, &checker);
+    let subscribers = Subscribers::start::<S>(&plan, &network, &checker);
+    let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));
+    let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
+    for step in &plan.steps {
+        sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
+        cluster.inflict(&step.fault);
+        match step.fault {
+            Fault::OlderCopy { node } => cluster.restore_a_copy(node).await,
+            Fault::RestartedVoters { times } => cluster.restart_voters(times).await,
+            _ => {}
+        }
+    }
+    sleep_until(start, length).await;
+    let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
+    cluster.heal();
+    probe.serves("the faults were healed").await;
+    clients.stop().await;
+    // All nodes lose power. After that, they must read the acknowledged commands from their disks.
+    cluster.inflict(&Fault::PowerLoss { nodes: cluster.ids(), survives: Survives::Nothing });
+    cluster.heal();
+    subscribers.hurry();
+    probe.serves("all nodes lost power").await;
+    probe.settle().await;
+    subscribers.end();
+    observer.abort();
+    cluster.end();
+}
+
+/// Waits for a violation that ends the run.
+async fn broken(checker: Checker, until: Until) {
+    match until {
+        Until::End => std::future::pending().await,
+        Until::Broken(invariant) => checker.broken(invariant).await,
+    }
+}
+
+async fn sleep_until(start: Instant, at: Duration) {
+    let left = Instant::now().until(start + at);
+    if !left.is_zero() {
+        runtime::sleep(left).await;
+    }
+}
+
+#[cfg(all(test, feature = "planted"))]
+mod tests {
+    use super::*;
+    use crate::workload::Register;
+
+    /// A run can end at its first violation. Up to this violation, the events must be the same as in a complete run. Otherwise, a complete
+    /// run of the same plan might not have the violation.
+    #[test]
+    fn run_that_ends_at_a_broken_promise_takes_the_course_of_a_whole_run() {
+        let run = |until| {
+            let run = Scenario::replicated::<Register>("register").seed(1).keep(Keep::Story).until(until);
+            run.with_bug(Some(Bug::SkipBehindState)).run()
+        };
+        let whole = run(Until::End);
+        let broken = whole.broken().expect("the bug shows at once");
+        let early = run(Until::Broken(Some(broken)));
+        assert_eq!(early.broken(), Some(broken));
+        assert!(
+            early.story.len() < whole.story.len() / 2,
+            "{} events of {}",
+            early.story.len(),
+            whole.story.len()
+        );
+        let differs = early.story.iter().zip(&whole.story).position(|(early, whole)| early != whole);
+        assert_eq!(differs, None);
+    }
+}

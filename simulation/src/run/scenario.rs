@@ -1,0 +1,66 @@
+//! A scenario is a workload with a name, in one of the two models: state machine or primary-backup.
+
+use std::fmt;
+use std::sync::Arc;
+
+use lovebird_core::service::primary_backup::PrimaryBackup;
+
+use crate::plan::{Chance, Plan};
+use crate::run::{Outcome, Run};
+use crate::service::{BackedUp, Replicated};
+use crate::workload::{CommandOf, Workload};
+
+/// A workload with a name, in one of the two models. The command line and the saved plans use this name.
+#[derive(Clone)]
+pub struct Scenario {
+    name: String,
+    run: Arc<dyn Fn(Run) -> Outcome + Send + Sync>,
+}
+
+impl Scenario {
+    /// Creates a scenario for a service in the state machine model.
+    pub fn replicated<W: Workload<Proposal = CommandOf<W>>>(name: &str) -> Scenario {
+        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<Replicated<W>>) }
+    }
+
+    /// Creates a scenario for a service in the primary-backup model.
+    pub fn primary_backup<W>(name: &str) -> Scenario
+    where
+        W: Workload<Machine: PrimaryBackup<Request = <W as Workload>::Proposal>>,
+    {
+        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<BackedUp<W>>) }
+    }
+
+    /// The name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Creates a run with the plan of this seed.
+    pub fn seed(&self, seed: u64) -> Run {
+        self.plan(Plan::of(seed, &self.name))
+    }
+
+    /// Creates a run with this plan.
+    pub fn plan(&self, plan: Plan) -> Run {
+        Run::new(plan, self.clone())
+    }
+
+    pub(crate) fn make(&self, run: Run) -> Outcome {
+        (self.run)(run)
+    }
+}
+
+/// Selects the default scenario of a seed.
+///
+/// # Panics
+/// If `scenarios` is empty.
+pub fn chosen(scenarios: &[Scenario], seed: u64) -> &Scenario {
+    Chance::new(seed, 6).one_of(scenarios)
+}
+
+impl fmt::Debug for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Scenario").field(&self.name).finish()
+    }
+}

@@ -1,0 +1,52 @@
+//! Converts the user's values to bytes for the checker, and these bytes to text for reports.
+
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use lovebird_core::format::codec::{Bincode, Codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Tagged;
+use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
+
+/// # Panics
+/// If the value cannot be encoded. In production, clients cannot propose such a value.
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    match Bincode::encode(value) {
+        Ok(bytes) => bytes.into(),
+        Err(error) => panic!("a value of the workload's cannot be encoded: {error}"),
+    }
+}
+
+/// Decodes a value, and returns it as text.
+fn shown<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
+    match Bincode::decode::<T>(bytes) {
+        Ok(value) => format!("{value:?}"),
+        Err(error) => format!("{} bytes that cannot be decoded ({error})", bytes.len()),
+    }
+}
+
+/// Functions that decode values and format them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Shown {
+    /// Shows a command with its tag.
+    pub(crate) command: fn(&[u8]) -> String,
+    /// Shows a reply.
+    pub(crate) reply: fn(&[u8]) -> String,
+    /// Shows a query.
+    pub(crate) query: fn(&[u8]) -> String,
+    /// Shows an answer.
+    pub(crate) answer: fn(&[u8]) -> String,
+}
+
+impl Shown {
+    pub(crate) fn of<W: Workload>() -> Shown {
+        Shown {
+            command: shown::<Tagged<CommandOf<W>>>,
+            reply: shown::<ReplyOf<W>>,
+            query: shown::<QueryOf<W>>,
+            answer: shown::<AnswerOf<W>>,
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The commands, queries and answers of the simulated service. They wrap the user's own types.
+
+use std::fmt;
+use std::time::SystemTime;
+
+use lovebird_core::service::context::Context;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::faults::{self, Build};
+
+/// The name of a proposal. Each name is unique in a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Name {
+    /// The client.
+    pub client: u64,
+    /// The number that the client gave to this proposal.
+    pub number: u64,
+}
+
+/// The context of a command as numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Moment {
+    /// The log index.
+    pub index: u64,
+    /// The term.
+    pub term: u64,
+    /// Log time, in nanoseconds since the Unix epoch.
+    pub time: u64,
+    /// The first random number.
+    pub random: u64,
+}
+
+impl Moment {
+    pub(super) fn of(context: &Context) -> Moment {
+        Moment {
+            index: context.index(),
+            term: context.term(),
+            time: nanos(context.time()),
+            random: context.random().next_u64(),
+        }
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Moment { index, term, time, random } = self;
+        let (seconds, nanos) = (time / 1_000_000_000, time % 1_000_000_000);
+        write!(f, "log index {index}, term {term}, log time {seconds}.{nanos:09}, random {random:016x}")
+    }
+}
+
+/// Nanoseconds since the Unix epoch.
+pub(crate) fn nanos(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64)
+}
+
+/// The context of a command, and the digest of the state before the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Met {
+    /// The context.
+    pub moment: Moment,
+    /// The state's digest.
+    pub digest: u64,
+}
+
+impl fmt::Display for Met {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "state {:016x} at {}", self.digest, self.moment)
+    }
+}
+
+/// A special property of a proposal or command, in addition to the user's data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mark {
+    /// No special property.
+    #[default]
+    Plain,
+    /// Only the newer build of the service supports this command.
+    Newer,
+    /// The service panics when it executes this request as a primary.
+    Panics,
+    /// No build can decode this command.
+    Unreadable,
+}
+
+impl Serialize for Mark {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u8(*self as u8)
+    }
+}
+
+impl<'de> Deserialize<'de> for Mark {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match u8::deserialize(deserializer)? {
+            0 => Ok(Mark::Plain),
+            1 if faults::build() == Build::Newer => Ok(Mark::Newer),
+            2 => Ok(Mark::Panics),
+            other => Err(D::Error::custom(format!("this build does not support commands of kind {other}"))),
+        }
+    }
+}
+
+/// A proposal or a command with its name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tagged<T> {
+    /// Its special property.
+    pub mark: Mark,
+    /// The name.
+    pub name: Name,
+    /// The user's command or request.
+    pub content: T,
+    /// The state and context on which the primary executed the request. Only used in the primary-backup model.
+    pub met: Option<Met>,
+}
+
+/// A query to the user's state machine, or to the wrapper around this state machine.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Question<Q> {
+    /// A query of the user's type.
+    Users(Q),
+    /// Asks for the digest of the state.
+    Digest,
+    /// Makes the service panic.
+    Panics,
+    /// Asks for an answer of this many bytes.
+    Much(u32),
+}
+
+/// The answer to a [`Question`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Answer<A> {
+    /// Answers [`Question::Users`].
+    Users(A),
+    /// Answers [`Question::Digest`] with the last applied log index and the digest of the state.
+    Digest(u64, u64),
+    /// Answers [`Question::Much`].
+    Much(Vec<u8>),
+}

@@ -1,0 +1,138 @@
+//! The interface for users: a state machine under test, and the commands and queries of its clients.
+//!
+//! This folder also has the simulator's own workloads. Each is small, and tests a different kind of service.
+
+mod arithmetic;
+mod bank;
+mod leases;
+mod register;
+
+use std::fmt::Debug;
+use std::hash::Hasher;
+use std::time::Duration;
+
+use fnv::FnvHasher;
+use lovebird_core::format::codec::Data;
+use lovebird_core::service::context::Context;
+use lovebird_core::service::state_machine::{Snapshot, StateMachine};
+
+use crate::plan::Chance;
+use crate::run::Scenario;
+
+pub use arithmetic::Arithmetic;
+pub use bank::Bank;
+pub use leases::Leases;
+pub use register::{Access, Register};
+
+/// The command of a workload's state machine.
+pub type CommandOf<W> = <<W as Workload>::Machine as StateMachine>::Command;
+/// The reply of a workload's state machine.
+pub type ReplyOf<W> = <<W as Workload>::Machine as StateMachine>::Reply;
+/// The query of a workload's state machine.
+pub type QueryOf<W> = <<W as Workload>::Machine as StateMachine>::Query;
+/// The answer of a workload's state machine.
+pub type AnswerOf<W> = <<W as Workload>::Machine as StateMachine>::Answer;
+/// The snapshot of a workload's state machine.
+pub type SnapshotOf<W> = <<W as Workload>::Machine as StateMachine>::Snapshot;
+
+/// A state machine under test, and the commands and queries of its clients.
+///
+/// The simulator automatically checks all promises of the library. All replicas have the same state. Acknowledged commands are never lost.
+/// Each command takes effect once. All replies and answers match the order of the commands in the log. In [`Workload::check`], you can also
+/// check your own invariants.
+///
+/// The functions of this trait have no `self`, and take all random choices from their [`Chance`]. So the seed alone decides the clients'
+/// operations.
+pub trait Workload: Send + Sync + 'static {
+    /// The state machine under test.
+    type Machine: StateMachine<Command: Debug, Reply: Debug, Query: Debug, Answer: Debug>;
+
+    /// The type of the clients' proposals. In the state machine model, this is the machine's command. In the primary-backup model, this is
+    /// the machine's request.
+    type Proposal: Data + Clone + Debug;
+
+    /// Data that [`Workload::check`] keeps from one command to the next. If the check needs no data, use `()`.
+    type Notes: Default + Send + 'static;
+
+    /// Creates a new state machine.
+    fn machine() -> Self::Machine;
+
+    /// Creates the next proposal of a client.
+    fn next(client: u64, chance: &mut Chance) -> Self::Proposal;
+
+    /// Creates the next query of a client.
+    fn query(client: u64, chance: &mut Chance) -> QueryOf<Self>;
+
+    /// Returns a digest of the state. Equal states must have equal digests. The simulator compares the digests of all replicas after every
+    /// command. So it finds the first command after which two replicas differ.
+    ///
+    /// By default, the digest is a hash of the snapshot's bytes. The bytes of a `HashMap` depend on its order, which differs even between
+    /// equal replicas. So use a `BTreeMap`, or implement this function with a hash that does not depend on the order. If snapshots are
+    /// large, store a digest in the state and return it here.
+    fn digest(machine: &Self::Machine) -> u64 {
+        let mut hash = Hashing::default();
+        match machine.snapshot().write(&mut hash) {
+            Ok(()) => hash.0.finish(),
+            Err(error) => panic!("a snapshot could not be written to memory: {error}"),
+        }
+    }
+
+    /// Checks your own invariants. This function is called once for each command, in the order of the log. Each call comes as soon as the
+    /// first replica has applied the command.
+    ///
+    /// # Errors
+    /// A sentence that says which invariant does not hold.
+    fn check(after: &After<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
+        let _ = (after, notes);
+        Ok(())
+    }
+}
+
+/// An applied command, as [`Workload::check`] gets it.
+pub struct After<'a, W: Workload + ?Sized> {
+    /// The state after the command.
+    pub machine: &'a W::Machine,
+    /// The command's context, with its log index and log time.
+    pub context: &'a Context,
+    /// The reply.
+    pub reply: &'a ReplyOf<W>,
+    /// The true time when the client sent the command, since the start of the run. The clocks of nodes may show another time.
+    pub sent: Duration,
+    /// The true time now.
+    pub now: Duration,
+}
+
+/// Hashes written bytes. The result depends only on the bytes, not on how the bytes are split into writes.
+#[derive(Default)]
+struct Hashing(FnvHasher);
+
+impl std::io::Write for Hashing {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.write(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Adds `part` to a digest. If the parts are different or have another order, the result is almost always different. Mixes the bits in the
+/// same way as SplitMix64 (variant 13 of Stafford's MurmurHash3 finisher).
+pub fn mix(digest: u64, part: u64) -> u64 {
+    let mixed = (digest.rotate_left(23) ^ part).wrapping_add(0x9E37_79B9_7F4A_7C15);
+    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    mixed ^ (mixed >> 31)
+}
+
+/// The simulator's own workloads, in each model that they support.
+pub fn all() -> Vec<Scenario> {
+    vec![
+        Scenario::replicated::<Arithmetic>("arithmetic"),
+        Scenario::primary_backup::<Arithmetic>("arithmetic-primary"),
+        Scenario::replicated::<Bank>("bank"),
+        Scenario::replicated::<Register>("register"),
+        Scenario::replicated::<Leases>("leases"),
+    ]
+}
