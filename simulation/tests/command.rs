@@ -8,7 +8,7 @@ fn sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments).output().unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
@@ -16,24 +16,24 @@ fn said(output: &Output) -> String {
 fn seed_is_replayed_to_the_same_end_in_two_processes() {
     for seed in ["1", "2", "3"] {
         let output = sim(&["replay", seed]);
-        let text = said(&output);
+        let text = printed(&output);
         assert!(output.status.success(), "{text}");
         assert!(text.contains("a second process gave the same"), "{text}");
     }
 }
 
 #[test]
-fn what_is_asked_for_wrongly_is_told() {
+fn invalid_argument_is_reported() {
     let output = sim(&["replay", "1", "--scenario", "nothing"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
-        said(&output).contains("unknown scenario \"nothing\": expected one of arithmetic"),
+        printed(&output).contains("unknown scenario \"nothing\": expected one of arithmetic"),
         "{}",
-        said(&output)
+        printed(&output)
     );
     let output = sim(&["replay", "--plan", "/nowhere/plan.json"]);
     assert_eq!(output.status.code(), Some(2));
-    assert!(said(&output).contains("/nowhere/plan.json"), "{}", said(&output));
+    assert!(printed(&output).contains("/nowhere/plan.json"), "{}", printed(&output));
 }
 
 #[test]
@@ -41,10 +41,14 @@ fn trace_has_a_line_for_each_event() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("trace.txt");
     let output = sim(&["replay", "4", "--trace", path.to_str().unwrap()]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     let trace = std::fs::read_to_string(&path).unwrap();
-    assert!(said(&output).contains(&format!("{} events are in", trace.lines().count())), "{}", said(&output));
-    assert!(trace.contains("Applied"), "nothing was applied");
+    assert!(
+        printed(&output).contains(&format!("{} events are in", trace.lines().count())),
+        "{}",
+        printed(&output)
+    );
+    assert!(trace.contains("Apply"), "nothing was applied");
 }
 
 #[test]
@@ -52,7 +56,7 @@ fn seed_is_drawn_as_a_page() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("page.html");
     let output = sim(&["explain", "5", "--out", path.to_str().unwrap()]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     let page = std::fs::read_to_string(&path).unwrap();
     assert!(page.contains("<canvas") && page.contains("under seed 5"), "{} bytes", page.len());
 }
@@ -60,14 +64,14 @@ fn seed_is_drawn_as_a_page() {
 #[test]
 fn damage_to_a_majority_ends_in_loud_stops_and_no_wrong_answers() {
     let output = sim(&["run", "--seeds", "20", "--from", "1", "--beyond", "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     let sum: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(sum["tally"]["stops"].as_u64().unwrap() > 20, "{sum}");
 }
 
 /// A test with many seeds must reach these `sometimes!` marks. These marks show that the faults really happen, and that the checks have
 /// data to check.
-const MET: [&str; 25] = [
+const REQUIRED_MARKS: [&str; 25] = [
     "a call arrives twice",
     "the beginning of a stream arrives twice",
     "a connection is reset under a stream",
@@ -96,12 +100,12 @@ const MET: [&str; 25] = [
 ];
 
 #[test]
-fn usual_seeds_come_to_what_matters() {
+fn usual_seeds_reach_the_required_marks() {
     let output = sim(&["coverage", "--seeds", "80", "--from", "1"]);
-    let text = said(&output);
+    let text = printed(&output);
     assert!(output.status.success(), "{text}");
     assert!(text.contains("marks were reached in 80 runs"), "{text}");
-    for mark in MET {
+    for mark in REQUIRED_MARKS {
         let line =
             text.lines().find(|line| line.contains(mark)).unwrap_or_else(|| panic!("no mark {mark:?}"));
         assert!(!line.contains("NEVER"), "{line}");
@@ -111,9 +115,9 @@ fn usual_seeds_come_to_what_matters() {
 #[test]
 fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
     let output = sim(&["run", "--seeds", "60", "--from", "1", "--json"]);
-    assert!(output.status.success(), "{}", said(&output));
+    assert!(output.status.success(), "{}", printed(&output));
     let sum: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let tally = &sum["tally"];
+    let stats = &sum["tally"];
     for kind in [
         "kill",
         "kill of the leader",
@@ -145,9 +149,9 @@ fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
         "absurd term",
         "restarted voters",
     ] {
-        assert!(tally["faults"][kind].as_u64().is_some_and(|count| count > 0), "no {kind}: {sum}");
+        assert!(stats["faults"][kind].as_u64().is_some_and(|count| count > 0), "no {kind}: {sum}");
     }
-    for (what, least) in [
+    for (counter, min) in [
         ("acknowledged", 20_000),
         ("repeated", 1000),
         ("unknown", 100),
@@ -160,13 +164,13 @@ fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
         ("restores", 100),
         ("stops", 10),
     ] {
-        assert!(tally[what].as_u64().unwrap() >= least, "{what} is too small: {sum}");
+        assert!(stats[counter].as_u64().unwrap() >= min, "{counter} is too small: {sum}");
     }
     for change in ["add a voter", "add a learner", "promote", "remove", "replace", "hand over"] {
-        let done = &tally["changes"][format!("{change}: done")];
+        let done = &stats["changes"][format!("{change}: done")];
         assert!(done.as_u64().is_some_and(|count| count > 0), "{change} is never done: {sum}");
     }
-    assert_eq!(tally["reads"].as_object().unwrap().len(), 7, "{sum}");
+    assert_eq!(stats["reads"].as_object().unwrap().len(), 7, "{sum}");
 }
 
 #[cfg(feature = "planted")]
@@ -177,9 +181,9 @@ mod planted {
     const BUG: &str = "skip-behind-state";
 
     #[test]
-    fn sweep_that_finds_something_fails_and_says_what_to_do() {
+    fn failing_sweep_prints_hints_with_the_path_of_the_program() {
         let output = sim(&["run", "--seeds", "6", "--from", "1", "--bug", BUG]);
-        let text = said(&output);
+        let text = printed(&output);
         assert_eq!(output.status.code(), Some(1), "{text}");
         assert!(text.contains("VIOLATION [subscriptions have no gaps]"), "{text}");
         let hint = format!("{} shrink", env!("CARGO_BIN_EXE_sim"));
@@ -189,30 +193,34 @@ mod planted {
     }
 
     #[test]
-    fn seed_that_breaks_a_promise_is_cut_down_and_kept() {
+    fn failing_seed_is_shrunk_and_saved() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("kept.json");
         let keep_in = folder.path().to_str().unwrap();
         let arguments =
             ["shrink", "1", "--bug", BUG, "--keep-in", keep_in, "--name", "kept", "--seconds", "30"];
         let output = sim(&arguments);
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
-        let kept = lovebird_simulation::command::Kept::read(&path).unwrap();
-        let before = lovebird_simulation::plan::Plan::of(1, &kept.plan.scenario);
-        assert!(kept.plan.size() * 10 < before.size(), "{} of {}", kept.plan.size(), before.size());
+        assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
+        let saved = lovebird_simulation::command::SavedPlan::read(&path).unwrap();
+        let before = lovebird_simulation::plan::Plan::of(1, &saved.plan.scenario);
+        assert!(saved.plan.size() * 10 < before.size(), "{} of {}", saved.plan.size(), before.size());
         let plan = path.to_str().unwrap();
         let output = sim(&["replay", "--plan", plan, "--bug", BUG]);
-        assert_eq!(output.status.code(), Some(1), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(1), "{}", printed(&output));
         let output = sim(&["replay", "--plan", plan]);
-        assert!(output.status.success(), "{}", said(&output));
+        assert!(output.status.success(), "{}", printed(&output));
         let output = sim(&["run", "--seeds", "1", "--from", "1", "--kept", keep_in]);
-        assert!(output.status.success() && said(&output).contains("2 runs in"), "{}", said(&output));
+        assert!(output.status.success() && printed(&output).contains("2 runs in"), "{}", printed(&output));
     }
 
     #[test]
-    fn bug_that_is_not_known_is_told() {
+    fn unknown_bug_is_reported() {
         let output = sim(&["bugs", "--only", "nothing"]);
         assert_eq!(output.status.code(), Some(2));
-        assert!(said(&output).contains("unknown bug \"nothing\": expected one of"), "{}", said(&output));
+        assert!(
+            printed(&output).contains("unknown bug \"nothing\": expected one of"),
+            "{}",
+            printed(&output)
+        );
     }
 }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use lovebird_simulation::check::Keep;
+use lovebird_simulation::check::Retention;
 use lovebird_simulation::linearizable::{Model, Operation, STEPS_MAX, Verdict, check};
 use lovebird_simulation::plan::Plan;
 use lovebird_simulation::run::Scenario;
-use lovebird_simulation::trace::{Event, Stage, What};
+use lovebird_simulation::trace::{Event, EventKind, Stage};
 use lovebird_simulation::workload::Register;
 
 /// One of the registers of the workload.
@@ -29,7 +29,9 @@ impl Input {
             text.split(|c: char| !c.is_ascii_digit()).filter_map(|number| number.parse().ok()).collect();
         match (text.split('(').next().unwrap(), numbers[..].as_ref()) {
             ("Write", [register, value]) => Input::Write(*register, *value),
-            ("CompareAndSet", [register, due, value]) => Input::CompareAndSet(*register, *due, *value),
+            ("CompareAndSet", [register, expected, value]) => {
+                Input::CompareAndSet(*register, *expected, *value)
+            }
             (_, [register]) => Input::Read(*register),
             other => panic!("{other:?} is no operation on a register"),
         }
@@ -58,24 +60,24 @@ impl Model for Registers {
         }
         Some(match input {
             Input::Write(_, value) => *value,
-            Input::CompareAndSet(_, due, value) if held == due => *value,
+            Input::CompareAndSet(_, expected, value) if held == expected => *value,
             Input::CompareAndSet(..) | Input::Read(_) => *held,
         })
     }
 
-    fn only_looks(&self, input: &Input, _output: Option<&u64>) -> bool {
+    fn is_read_only(&self, input: &Input, _output: Option<&u64>) -> bool {
         matches!(input, Input::Read(_))
     }
 }
 
 /// The operations of all clients. Leaves out reads that may return an old state, and operations that certainly failed.
-fn history(story: &[Event]) -> Vec<Operation<Input, u64>> {
+fn history(events: &[Event]) -> Vec<Operation<Input, u64>> {
     let mut operations = BTreeMap::new();
     let mut failed = BTreeMap::new();
-    for Event { at_nanos, what, detail } in story {
-        let What::Operation { client, number, kind, stage } = what else { continue };
+    for Event { at_nanos, kind, detail } in events {
+        let EventKind::Operation { client, number, kind, stage } = kind else { continue };
         match stage {
-            Stage::Begins if kind.starts_with("propose") || kind.ends_with("linearizable") => {
+            Stage::Start if kind.starts_with("propose") || kind.ends_with("linearizable") => {
                 let input = Input::parse(detail);
                 let operation = Operation { client: *client, called: *at_nanos, input, returned: None };
                 operations.insert(*number, operation);
@@ -88,7 +90,7 @@ fn history(story: &[Event]) -> Vec<Operation<Input, u64>> {
             // This attempt failed, but a retry of the same operation may still get another result.
             Stage::Failed => drop(failed.entry(*number).or_insert(true)),
             Stage::Unknown => drop(failed.insert(*number, false)),
-            Stage::Begins => {}
+            Stage::Start => {}
         }
     }
     let is_gone = |number: &u64| failed.get(number).copied().unwrap_or(false);
@@ -99,32 +101,32 @@ fn history(story: &[Event]) -> Vec<Operation<Input, u64>> {
         .collect()
 }
 
-fn story(seed: u64) -> Vec<Event> {
+fn events(seed: u64) -> Vec<Event> {
     let scenario = Scenario::replicated::<Register>("register");
-    let outcome = scenario.plan(Plan::of(seed, scenario.name())).keep(Keep::Story).run();
+    let outcome = scenario.plan(Plan::of(seed, scenario.name())).keep(Retention::Events).run();
     assert!(outcome.broken().is_none(), "{outcome}");
-    outcome.story
+    outcome.events
 }
 
 #[test]
-fn search_finds_an_order_for_what_clients_saw() {
+fn search_accepts_the_history_of_a_run() {
     let mut all = 0;
     for seed in 1..=8 {
-        let history = history(&story(seed));
-        let told = history.iter().filter(|operation| operation.returned.is_some()).count();
-        all += told;
+        let history = history(&events(seed));
+        let answered = history.iter().filter(|operation| operation.returned.is_some()).count();
+        all += answered;
         match check(&Registers, &history, STEPS_MAX) {
             Verdict::Linearizable(_) => {}
-            Verdict::Not(why) => panic!("seed {seed}: {}", why.sentence(&history)),
-            Verdict::GaveUp(why) => panic!("seed {seed} is too hard: {}", why.sentence(&history)),
+            Verdict::Not(why) => panic!("seed {seed}: {}", why.message(&history)),
+            Verdict::GaveUp(why) => panic!("seed {seed} is too hard: {}", why.message(&history)),
         }
     }
     assert!(all > 1600, "only {all} operations were answered");
 }
 
 #[test]
-fn search_finds_none_when_one_answer_is_another() {
-    let mut history = history(&story(1));
+fn search_rejects_a_changed_answer() {
+    let mut history = history(&events(1));
     let reads = history.iter().filter(|operation| matches!(operation.input, Input::Read(_))).count();
     let mut middle = history
         .iter_mut()

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use lovebird_simulation::trace::explain::{Heading, page};
-use lovebird_simulation::trace::{Event, Stage, Turn, What};
+use lovebird_simulation::trace::{Event, EventKind, Stage, Transition};
 use serde_json::Value;
 
 const MS: u64 = 1_000_000;
@@ -25,49 +25,50 @@ fn heading() -> Heading {
 
 /// An invented run. Its events are in the order of time.
 #[derive(Default)]
-struct Story {
+struct Trace {
     events: Vec<Event>,
     /// State of a small random generator (Knuth's constants). The random numbers make the picture less regular.
-    dice: u64,
+    rng_state: u64,
 }
 
-impl Story {
-    fn tell(&mut self, at_nanos: u64, what: What, detail: &str) {
-        self.events.push(Event { at_nanos, what, detail: detail.to_owned() });
+impl Trace {
+    fn push(&mut self, at_nanos: u64, kind: EventKind, detail: &str) {
+        self.events.push(Event { at_nanos, kind, detail: detail.to_owned() });
     }
 
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.dice = self.dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.dice >> 33) % sides
+    fn below(&mut self, sides: u64) -> u64 {
+        self.rng_state =
+            self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.rng_state >> 33) % sides
     }
 
     fn message(&mut self, at: u64, from: u64, to: u64, kind: &'static str, lost: bool) {
-        let arrives_nanos = (!lost).then_some(at + 300_000 + self.roll(2 * MS));
-        let bytes = 60 + self.roll(4_000);
-        self.tell(at, What::Message { from, to, kind: kind.into(), bytes, arrives_nanos }, "");
+        let arrival_nanos = (!lost).then_some(at + 300_000 + self.below(2 * MS));
+        let bytes = 60 + self.below(4_000);
+        self.push(at, EventKind::Message { from, to, kind: kind.into(), bytes, arrival_nanos }, "");
     }
 
     fn fault(&mut self, at: u64, kind: &'static str, nodes: &[u64], detail: &str) {
-        self.tell(at, What::Fault { kind: kind.into(), nodes: nodes.to_vec() }, detail);
+        self.push(at, EventKind::Fault { kind: kind.into(), nodes: nodes.to_vec() }, detail);
     }
 
-    fn life(&mut self, at: u64, node: u64, life: u64, turn: Turn) {
-        self.tell(at, What::Life { node, life, turn }, "");
+    fn lifecycle(&mut self, at: u64, node: u64, run: u64, transition: Transition) {
+        self.push(at, EventKind::Lifecycle { node, run, transition }, "");
     }
 
-    fn seen(&mut self, at: u64, node: u64, role: &'static str, term: u64, committed: u64) {
-        let applied = committed.saturating_sub(self.roll(3));
-        self.tell(at, What::Seen { node, role: role.into(), term, committed, applied }, "");
+    fn status(&mut self, at: u64, node: u64, role: &'static str, term: u64, committed: u64) {
+        let applied = committed.saturating_sub(self.below(3));
+        self.push(at, EventKind::Status { node, role: role.into(), term, committed, applied }, "");
     }
 }
 
 /// Twenty seconds of a cluster with three nodes. The first leader is killed after 6 seconds, and starts again after 9 seconds. Node 3 is
 /// cut off after 11 seconds, and can reach the other nodes again after 14 seconds. After 12 seconds, a read returns an old state.
-fn run() -> Story {
-    let mut story = Story::default();
+fn run() -> Trace {
+    let mut trace = Trace::default();
     for node in 1..=3 {
-        story.life(node * 7 * MS, node, 1, Turn::Starts);
-        story.life(node * 11 * MS + 20 * MS, node, 1, Turn::Serves);
+        trace.lifecycle(node * 7 * MS, node, 1, Transition::Start);
+        trace.lifecycle(node * 11 * MS + 20 * MS, node, 1, Transition::Ready);
     }
     let (mut index, mut operation) = (0, 0);
     for tick in 20..4_000 {
@@ -76,103 +77,107 @@ fn run() -> Story {
         let (leader, term) = if tick < 1_200 { (1, 2) } else { (2, 4) };
         let followers: Vec<u64> =
             (1..=3).filter(|node| *node != leader && !(is_down && *node == 1)).collect();
-        events_of(&mut story, tick, at);
+        events_of(&mut trace, tick, at);
         if (1_200..1_260).contains(&tick) {
             continue;
         }
         index += 1;
         for &node in &followers {
             let is_cut = (2_200..2_800).contains(&tick) && node == 3;
-            story.message(at, leader, node, "append", is_cut);
+            trace.message(at, leader, node, "append", is_cut);
             if !is_cut {
-                story.message(at + MS, node, leader, "append reply", story.events.len() % 97 == 0);
-                let what =
-                    What::Applied { node, life: 1, index, digest: index.wrapping_mul(0x9E37_79B9_7F4A_7C15) };
-                story.tell(at + 4 * MS, what, "");
+                trace.message(at + MS, node, leader, "append reply", trace.events.len() % 97 == 0);
+                let kind = EventKind::Apply {
+                    node,
+                    run: 1,
+                    index,
+                    digest: index.wrapping_mul(0x9E37_79B9_7F4A_7C15),
+                };
+                trace.push(at + 4 * MS, kind, "");
             }
-            story.tell(at + MS, What::Sync { node, lasts_nanos: 400_000 + 10_000 * (tick % 90) }, "");
+            trace.push(at + MS, EventKind::Sync { node, duration_nanos: 400_000 + 10_000 * (tick % 90) }, "");
         }
         if tick % 40 == 0 {
-            story.seen(at, leader, "leader", term, index);
-            followers.iter().for_each(|node| story.seen(at, *node, "follower", term, index));
+            trace.status(at, leader, "leader", term, index);
+            followers.iter().for_each(|node| trace.status(at, *node, "follower", term, index));
         }
-        client(&mut story, &mut operation, at, index);
+        client(&mut trace, &mut operation, at, index);
     }
-    story
+    trace
 }
 
 /// The faults and their consequences.
-fn events_of(story: &mut Story, tick: u64, at: u64) {
+fn events_of(trace: &mut Trace, tick: u64, at: u64) {
     match tick {
         20 => {
-            story.seen(at, 1, "leader", 2, 0);
-            story.seen(at, 2, "follower", 2, 0);
-            story.seen(at, 3, "follower", 2, 0);
+            trace.status(at, 1, "leader", 2, 0);
+            trace.status(at, 2, "follower", 2, 0);
+            trace.status(at, 3, "follower", 2, 0);
         }
         1_200 => {
-            story.fault(at, "kill of the leader", &[1], "of node 1");
-            story.life(at, 1, 1, Turn::Killed);
+            trace.fault(at, "kill of the leader", &[1], "of node 1");
+            trace.lifecycle(at, 1, 1, Transition::Killed);
         }
         1_240 => {
-            story.seen(at, 2, "candidate", 4, 1_180);
-            story.message(at, 2, 1, "vote", true);
-            story.message(at, 2, 3, "vote", false);
-            story.message(at + 3 * MS, 3, 2, "vote reply", false);
+            trace.status(at, 2, "candidate", 4, 1_180);
+            trace.message(at, 2, 1, "vote", true);
+            trace.message(at, 2, 3, "vote", false);
+            trace.message(at + 3 * MS, 3, 2, "vote reply", false);
         }
-        1_260 => story.seen(at, 2, "leader", 4, 1_180),
+        1_260 => trace.status(at, 2, "leader", 4, 1_180),
         1_800 => {
-            story.fault(at, "restart", &[1], "");
-            story.life(at, 1, 2, Turn::Starts);
-            story.life(at + 80 * MS, 1, 2, Turn::Serves);
-            let what = What::Restored { node: 1, life: 2, index: 1_000, digest: 0xbeef };
-            story.tell(at + 85 * MS, what, "");
+            trace.fault(at, "restart", &[1], "");
+            trace.lifecycle(at, 1, 2, Transition::Start);
+            trace.lifecycle(at + 80 * MS, 1, 2, Transition::Ready);
+            let kind = EventKind::Restore { node: 1, run: 2, index: 1_000, digest: 0xbeef };
+            trace.push(at + 85 * MS, kind, "");
         }
-        2_200 => story.fault(at, "isolate", &[3], "both ways"),
+        2_200 => trace.fault(at, "isolate", &[3], "both ways"),
         2_400 => {
-            let what = What::Violation { invariant: "linearizable reads".into(), nodes: vec![3] };
-            story.tell(
+            let kind = EventKind::Violation { invariant: "linearizable reads".into(), nodes: vec![3] };
+            trace.push(
                 at,
-                what,
+                kind,
                 "client 102 was told 17 at log index 2201 on node 3, although client 101 had been told log index 2298 before",
             );
         }
-        2_800 => story.fault(at, "rejoin", &[], ""),
-        2_900 => story.fault(at, "cut", &[], "Cut { from: 1, to: 102 }"),
-        2_950 => story.fault(at, "pause", &[1], "Pause { who: Node(1), for_ms: 400 }"),
-        3_000 => story.fault(at, "slow disk", &[2], "SlowDisk { node: 2, sync_ms: 20 }"),
-        3_100 => story.fault(at, "heal", &[], "Heal { from: 1, to: 102 }"),
+        2_800 => trace.fault(at, "rejoin", &[], ""),
+        2_900 => trace.fault(at, "cut", &[], "Cut { from: 1, to: 102 }"),
+        2_950 => trace.fault(at, "pause", &[1], "Pause { target: Node(1), for_ms: 400 }"),
+        3_000 => trace.fault(at, "slow disk", &[2], "SlowDisk { node: 2, sync_ms: 20 }"),
+        3_100 => trace.fault(at, "heal", &[], "Heal { from: 1, to: 102 }"),
         3_600 => {
-            story.fault(at, "slow disk", &[2], "SlowDisk { node: 2, sync_ms: 0 }");
-            let what = What::Violation { invariant: "bounded recovery".into(), nodes: vec![] };
-            story.tell(at, what, "nobody answered for 2 s");
+            trace.fault(at, "slow disk", &[2], "SlowDisk { node: 2, sync_ms: 0 }");
+            let kind = EventKind::Violation { invariant: "bounded recovery".into(), nodes: vec![] };
+            trace.push(at, kind, "nobody answered for 2 s");
         }
         _ => {}
     }
 }
 
-fn client(story: &mut Story, operation: &mut u64, at: u64, index: u64) {
+fn client(trace: &mut Trace, operation: &mut u64, at: u64, index: u64) {
     for client in [101, 102, 103] {
-        if story.roll(8) != 0 {
+        if trace.below(8) != 0 {
             continue;
         }
         *operation += 1;
         let number = *operation;
-        let kind = ["propose", "read linearizable", "read by lease"][story.roll(3) as usize];
-        let tell = |story: &mut Story, at, kind: &'static str, stage, detail: &str| {
-            story.tell(at, What::Operation { client, number, kind: kind.into(), stage }, detail);
+        let kind = ["propose", "read linearizable", "read by lease"][trace.below(3) as usize];
+        let push = |trace: &mut Trace, at, kind: &'static str, stage, detail: &str| {
+            trace.push(at, EventKind::Operation { client, number, kind: kind.into(), stage }, detail);
         };
-        tell(story, at, kind, Stage::Begins, "x += 5");
-        let stage = match story.roll(20) {
+        push(trace, at, kind, Stage::Start, "x += 5");
+        let stage = match trace.below(20) {
             0 => Stage::Unknown,
             1 => Stage::Failed,
             2 => continue,
             _ => Stage::Succeeded(index),
         };
-        let takes = 2 * MS + story.roll(60) * MS;
-        tell(story, at + takes, "", stage, "x = 17");
+        let takes = 2 * MS + trace.below(60) * MS;
+        push(trace, at + takes, "", stage, "x = 17");
     }
     if index.is_multiple_of(4) {
-        story.tell(at, What::Followed { subscriber: 1, kind: "record".into(), index }, "");
+        trace.push(at, EventKind::Subscription { subscriber: 1, kind: "record".into(), index }, "");
     }
 }
 
@@ -185,61 +190,72 @@ fn data(page: &str) -> Value {
 
 /// Unpacks the rows, like the page's script.
 fn unpack(data: &Value) -> Vec<Event> {
-    let word = |place: &Value| data["words"][place.as_u64().unwrap() as usize].as_str().unwrap().to_owned();
+    let word =
+        |position: &Value| data["words"][position.as_u64().unwrap() as usize].as_str().unwrap().to_owned();
     let mut at_nanos = 0;
     let mut events = Vec::new();
     for row in data["rows"].as_array().unwrap() {
         at_nanos += row[0].as_u64().unwrap();
         let number = |at: usize| row[at].as_u64().unwrap();
-        let kind = |at: usize| word(&row[at]).into();
+        let text = |at: usize| word(&row[at]).into();
         let nodes = || row[4].as_array().unwrap().iter().map(|node| node.as_u64().unwrap()).collect();
         let digest = || u64::from_str_radix(row[6].as_str().unwrap(), 16).unwrap();
-        let turns = [Turn::Starts, Turn::Serves, Turn::Killed, Turn::Stopped, Turn::Refused];
-        let what = match number(1) {
-            0 => What::Fault { kind: kind(3), nodes: nodes() },
-            1 => What::Life { node: number(3), life: number(4), turn: turns[number(5) as usize] },
-            2 => What::Seen {
+        let transitions = [
+            Transition::Start,
+            Transition::Ready,
+            Transition::Killed,
+            Transition::Stopped,
+            Transition::Refused,
+        ];
+        let kind = match number(1) {
+            0 => EventKind::Fault { kind: text(3), nodes: nodes() },
+            1 => EventKind::Lifecycle {
                 node: number(3),
-                role: kind(4),
+                run: number(4),
+                transition: transitions[number(5) as usize],
+            },
+            2 => EventKind::Status {
+                node: number(3),
+                role: text(4),
                 term: number(5),
                 committed: number(6),
                 applied: number(7),
             },
-            3 => What::Message {
+            3 => EventKind::Message {
                 from: number(3),
                 to: number(4),
-                kind: kind(5),
+                kind: text(5),
                 bytes: number(6),
-                arrives_nanos: row[7].as_u64().map(|takes| at_nanos + takes),
+                arrival_nanos: row[7].as_u64().map(|takes| at_nanos + takes),
             },
-            4 => What::Sync { node: number(3), lasts_nanos: number(4) },
-            5 => What::Applied { node: number(3), life: number(4), index: number(5), digest: digest() },
-            6 => What::Executed { node: number(3), life: number(4), term: number(5) },
-            7 => What::Restored { node: number(3), life: number(4), index: number(5), digest: digest() },
+            4 => EventKind::Sync { node: number(3), duration_nanos: number(4) },
+            5 => EventKind::Apply { node: number(3), run: number(4), index: number(5), digest: digest() },
+            6 => EventKind::Execute { node: number(3), run: number(4), term: number(5) },
+            7 => EventKind::Restore { node: number(3), run: number(4), index: number(5), digest: digest() },
             8 => {
                 let stage = match number(6) {
-                    0 => Stage::Begins,
+                    0 => Stage::Start,
                     1 => Stage::Succeeded(number(7)),
                     2 => Stage::Failed,
                     _ => Stage::Unknown,
                 };
-                What::Operation { client: number(3), number: number(4), kind: kind(5), stage }
+                EventKind::Operation { client: number(3), number: number(4), kind: text(5), stage }
             }
-            9 => What::Followed { subscriber: number(3), kind: kind(4), index: number(5) },
-            _ => What::Violation { invariant: kind(3), nodes: nodes() },
+            9 => EventKind::Subscription { subscriber: number(3), kind: text(4), index: number(5) },
+            _ => EventKind::Violation { invariant: text(3), nodes: nodes() },
         };
-        events.push(Event { at_nanos, what, detail: word(&row[2]) });
+        events.push(Event { at_nanos, kind, detail: word(&row[2]) });
     }
     events
 }
 
 /// The page is saved in cargo's folder for test files, and you can open it there.
 #[test]
-fn a_run_comes_back_out_of_its_page() {
-    let Story { mut events, .. } = run();
+fn page_contains_all_events() {
+    let Trace { mut events, .. } = run();
     events.push(Event {
         at_nanos: 21_000 * MS,
-        what: What::Executed { node: 2, life: 1, term: 4 },
+        kind: EventKind::Execute { node: 2, run: 1, term: 4 },
         detail: String::new(),
     });
     let page = page(&heading(), &events);
@@ -255,7 +271,7 @@ fn a_run_comes_back_out_of_its_page() {
 }
 
 #[test]
-fn a_page_stands_by_itself() {
+fn page_is_self_contained() {
     let page = page(&heading(), &run().events);
     assert!(page.starts_with("<!doctype html>"));
     assert!(page.contains("<title>Seed 17</title>") && page.contains("<h1>Seed 17</h1>"));
@@ -272,7 +288,7 @@ fn a_page_stands_by_itself() {
 }
 
 #[test]
-fn a_page_of_nothing() {
+fn page_may_have_no_events() {
     let page = page(&Heading::default(), &[]);
     assert_eq!(unpack(&data(&page)), []);
 }
@@ -282,8 +298,8 @@ fn hostile_texts_stay_texts() {
     let hostile = "</script><script>alert(1)</script><!-- {{style}} & \u{2028} \" ' \\ </SCRIPT ]]>";
     let heading =
         Heading { title: hostile.to_owned(), facts: vec![(hostile.to_owned(), hostile.to_owned())] };
-    let what = What::Violation { invariant: hostile.to_owned().into(), nodes: vec![1] };
-    let events = [Event { at_nanos: 1, what, detail: hostile.to_owned() }];
+    let kind = EventKind::Violation { invariant: hostile.to_owned().into(), nodes: vec![1] };
+    let events = [Event { at_nanos: 1, kind, detail: hostile.to_owned() }];
     let hostile_page = page(&heading, &events);
     assert_eq!(unpack(&data(&hostile_page)), events);
     assert_eq!(data(&hostile_page)["facts"][0][1], hostile);
@@ -294,8 +310,11 @@ fn hostile_texts_stay_texts() {
 
 #[test]
 fn events_are_put_into_the_order_of_time() {
-    let event =
-        |at_nanos, node| Event { at_nanos, what: What::Sync { node, lasts_nanos: 1 }, detail: String::new() };
+    let event = |at_nanos, node| Event {
+        at_nanos,
+        kind: EventKind::Sync { node, duration_nanos: 1 },
+        detail: String::new(),
+    };
     let page = page(&heading(), &[event(5, 1), event(3, 2), event(5, 3), event(0, 4)]);
     assert_eq!(unpack(&data(&page)), [event(0, 4), event(3, 2), event(5, 1), event(5, 3)]);
 }

@@ -11,27 +11,27 @@ mod stock;
 mod workload;
 
 use lovebird_simulation::check::Invariant;
-use lovebird_simulation::plan::Chance;
+use lovebird_simulation::plan::Rng;
 use lovebird_simulation::run::Scenario;
-use lovebird_simulation::workload::{After, Workload};
+use lovebird_simulation::workload::{CheckInput, Workload};
 
 /// Number of seeds within which each mistake must be found.
 const SEEDS: u64 = 10;
 
 fn must_be_found(scenario: &Scenario, words: &str) {
-    let mut told = Vec::new();
+    let mut outcomes = Vec::new();
     for seed in 1..=SEEDS {
         let outcome = scenario.seed(seed).run();
-        let violations = &outcome.tally.violations;
+        let violations = &outcome.stats.violations;
         if violations
             .iter()
-            .any(|broken| broken.invariant == Invariant::EqualStates && broken.sentence.contains(words))
+            .any(|broken| broken.invariant == Invariant::EqualStates && broken.message.contains(words))
         {
             return;
         }
-        told.push(outcome);
+        outcomes.push(outcome);
     }
-    panic!("{SEEDS} seeds did not find that {words:?}; they found {told:#?}");
+    panic!("{SEEDS} seeds did not find that {words:?}; they found {outcomes:#?}");
 }
 
 #[test]
@@ -46,13 +46,13 @@ fn clock_of_the_replica_is_found() {
 
 #[test]
 fn snapshot_that_forgets_a_part_is_found() {
-    must_be_found(&Scenario::replicated::<mistakes::Forgetful>("forgetful"), "diverge at log index");
+    must_be_found(&Scenario::replicated::<mistakes::PartialSnapshot>("forgetful"), "diverge at log index");
 }
 
 /// The correct shop, with an additional invariant that soon fails.
-struct Demanding;
+struct StrictShop;
 
-impl Workload for Demanding {
+impl Workload for StrictShop {
     type Machine = stock::Stock;
     type Proposal = stock::Order;
     type Notes = ();
@@ -61,26 +61,26 @@ impl Workload for Demanding {
         stock::Stock::default()
     }
 
-    fn next(client: u64, chance: &mut Chance) -> stock::Order {
-        workload::Shop::next(client, chance)
+    fn next(client: u64, rng: &mut Rng) -> stock::Order {
+        workload::Shop::next(client, rng)
     }
 
-    fn query(client: u64, chance: &mut Chance) -> u64 {
-        workload::Shop::query(client, chance)
+    fn query(client: u64, rng: &mut Rng) -> u64 {
+        workload::Shop::query(client, rng)
     }
 
-    fn check(after: &After<'_, Self>, (): &mut ()) -> Result<(), String> {
-        let stock = after.machine;
+    fn check(input: &CheckInput<'_, Self>, (): &mut ()) -> Result<(), String> {
+        let stock = input.machine;
         if stock.delivered() < 100 { Ok(()) } else { Err(format!("{} is too much", stock.delivered())) }
     }
 }
 
 #[test]
-fn what_the_workload_demands_is_asked_after_each_command_and_told_with_its_log_index() {
-    let outcome = Scenario::replicated::<Demanding>("demanding").seed(1).run();
-    let violations = &outcome.tally.violations;
-    assert!(violations.iter().all(|broken| broken.invariant == Invariant::Users), "{outcome}");
-    let first = &violations.first().unwrap_or_else(|| panic!("no violation: {outcome}")).sentence;
+fn workload_violation_is_reported_with_its_log_index() {
+    let outcome = Scenario::replicated::<StrictShop>("demanding").seed(1).run();
+    let violations = &outcome.stats.violations;
+    assert!(violations.iter().all(|broken| broken.invariant == Invariant::Workload), "{outcome}");
+    let first = &violations.first().unwrap_or_else(|| panic!("no violation: {outcome}")).message;
     assert!(first.contains("at log index ") && first.contains("is too much"), "{first}");
     // The first command after which the invariant fails.
     let delivered: u64 =
@@ -89,7 +89,7 @@ fn what_the_workload_demands_is_asked_after_each_command_and_told_with_its_log_i
 }
 
 #[test]
-fn service_without_mistakes_is_not_accused() {
+fn correct_service_has_no_violation() {
     for seed in 1..=SEEDS {
         let outcome = Scenario::replicated::<workload::Shop>("stock").seed(seed).run();
         assert!(outcome.broken().is_none(), "{outcome}");

@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use lovebird_simulation::command::Kept;
+use lovebird_simulation::command::SavedPlan;
 use lovebird_simulation::plan::{Fault, Plan};
-use lovebird_simulation::run::{Scenario, chosen};
+use lovebird_simulation::run::{Scenario, scenario_of_seed};
 use lovebird_simulation::workload::{all, mix};
 
 fn digest(plan: &Plan) -> u64 {
@@ -14,7 +14,7 @@ fn digest(plan: &Plan) -> u64 {
 }
 
 #[test]
-fn plans_leave_something_out_and_heal_what_they_cut() {
+fn plans_omit_some_faults_and_heal_every_cut() {
     assert!((1..100).any(|seed| Plan::of(seed, "").steps.len() < 10), "every run has many faults");
     for seed in 1..100 {
         let Plan { steps, .. } = Plan::of(seed, "");
@@ -66,11 +66,11 @@ fn members_change_in_half_of_the_plans_and_nothing_is_damaged_there() {
 /// If this test fails, the plans of these seeds have changed. Then the seeds in old bug reports no longer repeat the same runs. But saved
 /// plans still repeat the same runs.
 #[test]
-fn plan_of_a_seed_stays_what_it_is() {
-    let told: Vec<String> = [1, 2, 3]
+fn plan_of_a_seed_is_stable() {
+    let summaries: Vec<String> = [1, 2, 3]
         .map(|seed| {
             let scenarios = all();
-            let plan = Plan::of(seed, chosen(&scenarios, seed).name());
+            let plan = Plan::of(seed, scenario_of_seed(&scenarios, seed).name());
             let Plan { scenario, nodes, length_ms, steps, .. } = &plan;
             let (faults, operations) = (steps.len(), plan.operations());
             format!(
@@ -79,7 +79,7 @@ fn plan_of_a_seed_stays_what_it_is() {
             )
         })
         .into();
-    assert_eq!(told, FROZEN);
+    assert_eq!(summaries, FROZEN);
 }
 
 /// The last change of these values was necessary because plans got a new fault: voters restart during their leader's lease.
@@ -98,13 +98,13 @@ fn plan_is_the_same_when_it_was_written_and_read() {
 
 /// With each of these plans, the library once broke a promise.
 #[test]
-fn kept_plans_keep_every_promise() {
+fn saved_plans_pass() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept");
     let scenarios = all();
-    for (path, kept) in Kept::all(&folder).unwrap() {
-        let named = |scenario: &&Scenario| scenario.name() == kept.plan.scenario;
+    for (path, saved) in SavedPlan::all(&folder).unwrap() {
+        let named = |scenario: &&Scenario| scenario.name() == saved.plan.scenario;
         let scenario = scenarios.iter().find(named).unwrap_or_else(|| panic!("{}", path.display()));
-        let outcome = scenario.plan(kept.plan.clone()).run();
-        assert!(outcome.broken().is_none(), "{}: {}\n{outcome}", path.display(), kept.story);
+        let outcome = scenario.plan(saved.plan.clone()).run();
+        assert!(outcome.broken().is_none(), "{}: {}\n{outcome}", path.display(), saved.description);
     }
 }

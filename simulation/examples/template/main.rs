@@ -24,7 +24,7 @@ fn main() -> std::process::ExitCode {
         Scenario::replicated::<workload::Shop>("stock"),
         Scenario::replicated::<mistakes::HashOrder>("hash-order"),
         Scenario::replicated::<mistakes::OwnClock>("own-clock"),
-        Scenario::replicated::<mistakes::Forgetful>("forgetful"),
+        Scenario::replicated::<mistakes::PartialSnapshot>("forgetful"),
     ])
 }
 

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::time::SystemTime;
 
 use lovebird::{Context, StateMachine};
-use lovebird_simulation::plan::Chance;
+use lovebird_simulation::plan::Rng;
 use lovebird_simulation::workload::{Workload, mix};
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +15,9 @@ use crate::workload::order;
 
 /// This shop sells the first item in its hash table. The order of the table differs between replicas.
 #[derive(Default)]
-pub(crate) struct Unordered(HashMap<u64, u64>);
+pub(crate) struct HashShop(HashMap<u64, u64>);
 
-impl StateMachine for Unordered {
+impl StateMachine for HashShop {
     type Command = Order;
     type Reply = Receipt;
     type Query = u64;
@@ -32,13 +32,13 @@ impl StateMachine for Unordered {
             }
             Order::Sell { item, count } => (Some(item), count),
             Order::SellAnything { count } => {
-                (self.0.iter().find(|(_, there)| **there >= count).map(|(item, _)| *item), count)
+                (self.0.iter().find(|(_, available)| **available >= count).map(|(item, _)| *item), count)
             }
         };
         let Some(item) = item else { return Receipt::OutOfStock };
-        let there = self.0.entry(item).or_default();
-        let Some(left) = there.checked_sub(count) else { return Receipt::OutOfStock };
-        *there = left;
+        let available = self.0.entry(item).or_default();
+        let Some(left) = available.checked_sub(count) else { return Receipt::OutOfStock };
+        *available = left;
         Receipt::Left { item, count: left }
     }
 
@@ -58,41 +58,41 @@ impl StateMachine for Unordered {
 pub(crate) struct HashOrder;
 
 impl Workload for HashOrder {
-    type Machine = Unordered;
+    type Machine = HashShop;
     type Proposal = Order;
     type Notes = ();
 
-    fn machine() -> Unordered {
-        Unordered::default()
+    fn machine() -> HashShop {
+        HashShop::default()
     }
 
-    fn next(_client: u64, chance: &mut Chance) -> Order {
-        order(chance)
+    fn next(_client: u64, rng: &mut Rng) -> Order {
+        order(rng)
     }
 
-    fn query(_client: u64, chance: &mut Chance) -> u64 {
-        chance.below(ITEMS)
+    fn query(_client: u64, rng: &mut Rng) -> u64 {
+        rng.below(ITEMS)
     }
 
     /// The digest does not depend on the order of the table.
-    fn digest(machine: &Unordered) -> u64 {
+    fn digest(machine: &HashShop) -> u64 {
         machine.0.iter().map(|(item, count)| mix(mix(0, *item), *count)).fold(0, u64::wrapping_add)
     }
 }
 
 /// This shop stores the time of its last order. The shop reads this time from the replica's clock, so the replicas differ.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Clocked {
+pub(crate) struct ClockShop {
     stock: Stock,
     last_ms: u64,
 }
 
-impl StateMachine for Clocked {
+impl StateMachine for ClockShop {
     type Command = Order;
     type Reply = Receipt;
     type Query = u64;
     type Answer = u64;
-    type Snapshot = Clocked;
+    type Snapshot = ClockShop;
 
     fn apply(&mut self, context: &Context, order: Order) -> Receipt {
         // The correct code is `context.time()`, which is the same on every replica and in every replay.
@@ -105,25 +105,25 @@ impl StateMachine for Clocked {
         self.stock.query(context, item)
     }
 
-    fn snapshot(&self) -> Clocked {
+    fn snapshot(&self) -> ClockShop {
         self.clone()
     }
 
-    fn restore(&mut self, snapshot: Clocked) {
+    fn restore(&mut self, snapshot: ClockShop) {
         *self = snapshot;
     }
 }
 
-pub(crate) type OwnClock = Selling<Clocked>;
+pub(crate) type OwnClock = ShopWorkload<ClockShop>;
 
 /// In this shop, every tenth order is free, so the shop counts its orders. But the shop's snapshot does not contain the number of orders.
 #[derive(Default)]
-pub(crate) struct Counting {
+pub(crate) struct LoyaltyShop {
     stock: Stock,
     orders: u64,
 }
 
-impl StateMachine for Counting {
+impl StateMachine for LoyaltyShop {
     type Command = Order;
     type Reply = (Receipt, bool);
     type Query = u64;
@@ -148,12 +148,12 @@ impl StateMachine for Counting {
     }
 }
 
-pub(crate) type Forgetful = Selling<Counting>;
+pub(crate) type PartialSnapshot = ShopWorkload<LoyaltyShop>;
 
 /// The workload for these wrong shops. The clients of the wrong shops send the same orders as the clients of the correct shop.
-pub(crate) struct Selling<M>(PhantomData<fn() -> M>);
+pub(crate) struct ShopWorkload<M>(PhantomData<fn() -> M>);
 
-impl<M> Workload for Selling<M>
+impl<M> Workload for ShopWorkload<M>
 where
     M: StateMachine<Command = Order, Query = u64, Answer = u64, Reply: Debug> + Default,
 {
@@ -165,11 +165,11 @@ where
         M::default()
     }
 
-    fn next(_client: u64, chance: &mut Chance) -> Order {
-        order(chance)
+    fn next(_client: u64, rng: &mut Rng) -> Order {
+        order(rng)
     }
 
-    fn query(_client: u64, chance: &mut Chance) -> u64 {
-        chance.below(ITEMS)
+    fn query(_client: u64, rng: &mut Rng) -> u64 {
+        rng.below(ITEMS)
     }
 }

@@ -57,9 +57,9 @@ impl Stock {
     }
 
     fn sell(&mut self, item: u64, count: u64) -> Receipt {
-        let there = self.counts.entry(item).or_default();
-        let Some(left) = there.checked_sub(count) else { return Receipt::OutOfStock };
-        *there = left;
+        let available = self.counts.entry(item).or_default();
+        let Some(left) = available.checked_sub(count) else { return Receipt::OutOfStock };
+        *available = left;
         self.sold += count;
         Receipt::Left { item, count: left }
     }
@@ -75,14 +75,15 @@ impl StateMachine for Stock {
     fn apply(&mut self, _context: &Context, order: Order) -> Receipt {
         match order {
             Order::Deliver { item, count } => {
-                let there = self.counts.entry(item).or_default();
-                *there += count;
+                let available = self.counts.entry(item).or_default();
+                *available += count;
                 self.delivered += count;
-                Receipt::Left { item, count: *there }
+                Receipt::Left { item, count: *available }
             }
             Order::Sell { item, count } => self.sell(item, count),
             Order::SellAnything { count } => {
-                let found = self.counts.iter().find(|(_, there)| **there >= count).map(|(item, _)| *item);
+                let found =
+                    self.counts.iter().find(|(_, available)| **available >= count).map(|(item, _)| *item);
                 found.map_or(Receipt::OutOfStock, |item| self.sell(item, count))
             }
         }

@@ -1,7 +1,7 @@
 //! Connects the service to the simulator.
 
-use lovebird_simulation::plan::Chance;
-use lovebird_simulation::workload::{After, Workload};
+use lovebird_simulation::plan::Rng;
+use lovebird_simulation::workload::{CheckInput, Workload};
 
 use crate::stock::{ITEMS, Order, Stock};
 
@@ -17,26 +17,30 @@ impl Workload for Shop {
         Stock::default()
     }
 
-    fn next(_client: u64, chance: &mut Chance) -> Order {
-        order(chance)
+    fn next(_client: u64, rng: &mut Rng) -> Order {
+        order(rng)
     }
 
-    fn query(_client: u64, chance: &mut Chance) -> u64 {
-        chance.below(ITEMS)
+    fn query(_client: u64, rng: &mut Rng) -> u64 {
+        rng.below(ITEMS)
     }
 
-    fn check(after: &After<'_, Self>, (): &mut ()) -> Result<(), String> {
-        let stock = after.machine;
-        let (there, due) = (stock.items(), stock.delivered() - stock.sold());
-        if there == due { Ok(()) } else { Err(format!("the shop has {there} items, but should have {due}")) }
+    fn check(input: &CheckInput<'_, Self>, (): &mut ()) -> Result<(), String> {
+        let stock = input.machine;
+        let (available, expected) = (stock.items(), stock.delivered() - stock.sold());
+        if available == expected {
+            Ok(())
+        } else {
+            Err(format!("the shop has {available} items, but should have {expected}"))
+        }
     }
 }
 
-pub(crate) fn order(chance: &mut Chance) -> Order {
-    let item = chance.below(ITEMS);
-    match chance.below(3) {
-        0 => Order::Deliver { item, count: chance.below(20) },
-        1 => Order::Sell { item, count: chance.below(10) },
-        _ => Order::SellAnything { count: chance.below(5) },
+pub(crate) fn order(rng: &mut Rng) -> Order {
+    let item = rng.below(ITEMS);
+    match rng.below(3) {
+        0 => Order::Deliver { item, count: rng.below(20) },
+        1 => Order::Sell { item, count: rng.below(10) },
+        _ => Order::SellAnything { count: rng.below(5) },
     }
 }

@@ -5,32 +5,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use lovebird_core::error::ProposeError;
 
-use super::{Checker, Invariant, Seen};
-use crate::service::Name;
-use crate::trace::{Stage, What};
+use super::{Checker, Invariant, State};
+use crate::service::ProposalId;
+use crate::trace::{EventKind, Stage};
 
 /// All client handles that share one session. The client sends the commands of these handles in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct Session {
     /// A unique number.
     pub number: u64,
     /// Whether the shared session may expire during the run.
-    pub lapses: bool,
+    pub may_expire: bool,
 }
 
 /// The way in which a command is proposed. Each way has its own guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    /// The command is proposed in the session of this [`Line`]. The command is applied once and in order. The client retries until its
+pub enum ProposeMode {
+    /// The command is proposed in the session of this [`Session`]. The command is applied once and in order. The client retries until its
     /// timeout.
-    Session(Line),
+    Session(Session),
     /// The command has a key. Such a command is applied once, even if several clients propose it several times.
     Key {
         /// Whether keys may expire during the run.
-        lapses: bool,
+        may_expire: bool,
     },
     /// The command has no session and no key. Simulated clients never retry such a command, so it is applied at most once.
-    Alone,
+    NoSession,
 }
 
 /// The time for which a caller waited for a result, and the caller's timeout.
@@ -39,7 +39,7 @@ pub struct Wait {
     /// Time for which the caller waited.
     pub waited: Duration,
     /// The timeout.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// A caller's result: the log index and the reply, or an error.
@@ -47,19 +47,19 @@ pub(crate) type Result = std::result::Result<(u64, Bytes), ProposeError>;
 
 /// A command that a client has sent.
 #[derive(Clone, Debug)]
-pub(super) struct Sent {
-    pub(super) way: Way,
+pub(super) struct SentCommand {
+    pub(super) mode: ProposeMode,
     /// Position of this command among all commands, in the order in which the clients sent them.
-    pub(super) place: u64,
+    pub(super) position: u64,
     operation: u64,
     /// Time when the command was first sent, in nanoseconds since the start of the run.
     pub(super) at_nanos: u64,
     /// The highest log index that any client had seen before this command was sent.
-    floor: u64,
+    observed_before: u64,
     /// The log index and the reply, if the command was acknowledged.
     pub(super) acknowledged: Option<(u64, Bytes)>,
     /// Whether the result is unknown: the command may be in the log or not.
-    pub(super) doubtful: bool,
+    pub(super) is_unknown: bool,
     /// Whether the client was told that the command is not committed.
     pub(super) refused: bool,
     /// Only set if the client was told that its session has expired. The value is the number of commands that all clients had sent before
@@ -67,76 +67,82 @@ pub(super) struct Sent {
     pub(super) expired: Option<u64>,
 }
 
-impl Seen {
-    fn acknowledged(&mut self, name: Name, sent: &mut Sent, told: &(u64, Bytes)) {
-        let index = told.0;
+impl State {
+    fn on_ack(&mut self, name: ProposalId, sent: &mut SentCommand, ack: &(u64, Bytes)) {
+        let index = ack.0;
         if let Some(first) = &sent.acknowledged {
-            self.tally.repeated += 1;
-            if first != told {
-                let sentence = format!(
+            self.stats.repeated += 1;
+            if first != ack {
+                let message = format!(
                     "{name:?} was acknowledged with log index {index} and {}, but earlier with {} and {}",
-                    (self.shown.reply)(&told.1),
+                    (self.formatters.reply)(&ack.1),
                     first.0,
-                    (self.shown.reply)(&first.1)
+                    (self.formatters.reply)(&first.1)
                 );
-                self.broken(Invariant::Once, Vec::new(), sentence);
+                self.report(Invariant::Once, Vec::new(), message);
             }
             return;
         }
-        let floor = sent.floor;
-        self.demand(index > floor, Invariant::Linearizable, || {
+        let observed_before = sent.observed_before;
+        self.require(index > observed_before, Invariant::Linearizable, || {
             format!(
-                "{name:?} got log index {index}, but a client had seen log index {floor} before it was sent"
+                "{name:?} got log index {index}, but a client had seen log index {observed_before} before it was sent"
             )
         });
-        sent.acknowledged = Some(told.clone());
-        self.tally.acknowledged += 1;
-        self.note_index(index);
+        sent.acknowledged = Some(ack.clone());
+        self.stats.acknowledged += 1;
+        self.observe_index(index);
     }
 
     /// Checks that a caller with a session or a key got no error before its timeout. Before this timeout, the client must retry.
-    fn check_timeout(&mut self, name: Name, way: Way, wait: Wait, error: &ProposeError) {
-        self.demand(way == Way::Alone || wait.waited >= wait.patience, Invariant::Patience, || {
-            let Wait { waited, patience } = wait;
+    fn check_timeout(&mut self, name: ProposalId, mode: ProposeMode, wait: Wait, error: &ProposeError) {
+        self.require(mode == ProposeMode::NoSession || wait.waited >= wait.timeout, Invariant::NoEarlyError, || {
+            let Wait { waited, timeout } = wait;
             format!(
-                "the caller of {name:?} got an error after {waited:?}, before its timeout of {patience:?}: {error}"
+                "the caller of {name:?} got an error after {waited:?}, before its timeout of {timeout:?}: {error}"
             )
         });
     }
 
-    fn failed(&mut self, name: Name, sent: &mut Sent, wait: Wait, error: &ProposeError) -> Stage {
-        let way = sent.way;
+    fn on_error(
+        &mut self,
+        name: ProposalId,
+        sent: &mut SentCommand,
+        wait: Wait,
+        error: &ProposeError,
+    ) -> Stage {
+        let mode = sent.mode;
         match error {
             ProposeError::NotCommitted { .. } => {
-                self.check_timeout(name, way, wait, error);
-                self.tally.not_committed += 1;
+                self.check_timeout(name, mode, wait, error);
+                self.stats.not_committed += 1;
                 sent.refused = true;
                 // The result of an earlier attempt may be unknown. If the command has a key, the earlier attempt may still be committed. If
                 // the command has no key, this error means that no attempt is committed.
-                sent.doubtful &= matches!(way, Way::Key { .. });
+                sent.is_unknown &= matches!(mode, ProposeMode::Key { .. });
                 return Stage::Failed;
             }
             ProposeError::Unknown { .. } => {
-                self.check_timeout(name, way, wait, error);
+                self.check_timeout(name, mode, wait, error);
                 lovebird_core::sometimes!("a caller is told that nobody knows");
-                self.tally.unknown += 1;
-                sent.doubtful = true;
+                self.stats.unknown += 1;
+                sent.is_unknown = true;
             }
             ProposeError::Expired { .. } => {
-                self.tally.expired += 1;
-                sent.doubtful = true;
+                self.stats.expired += 1;
+                sent.is_unknown = true;
                 sent.expired = Some(self.commands_sent);
-                let lapses = match way {
-                    Way::Session(line) => line.lapses,
-                    Way::Key { lapses } => lapses,
-                    Way::Alone => false,
+                let may_expire = match mode {
+                    ProposeMode::Session(session) => session.may_expire,
+                    ProposeMode::Key { may_expire } => may_expire,
+                    ProposeMode::NoSession => false,
                 };
-                self.demand(lapses, Invariant::Once, || {
+                self.require(may_expire, Invariant::Once, || {
                     format!("the session of {name:?} was reported as expired too early")
                 });
             }
             ProposeError::ReplyGone { .. } | ProposeError::Codec { .. } => {
-                self.broken(
+                self.report(
                     Invariant::Once,
                     Vec::new(),
                     format!("the caller of {name:?} got an impossible error: {error}"),
@@ -147,7 +153,7 @@ impl Seen {
     }
 
     /// Records the start of a client's operation. Returns the number of the operation.
-    pub(super) fn operation(
+    pub(super) fn begin_operation(
         &mut self,
         client: u64,
         kind: &'static str,
@@ -155,84 +161,86 @@ impl Seen {
     ) -> u64 {
         self.operations += 1;
         let number = self.operations;
-        let what = What::Operation { client, number, kind: kind.into(), stage: Stage::Begins };
-        self.note(what, |_| detail());
+        let event = EventKind::Operation { client, number, kind: kind.into(), stage: Stage::Start };
+        self.record_event(event, |_| detail());
         number
     }
 
-    pub(super) fn operated(
+    pub(super) fn end_operation(
         &mut self,
         client: u64,
         number: u64,
         stage: Stage,
-        detail: impl FnOnce(&Seen) -> String,
+        detail: impl FnOnce(&State) -> String,
     ) {
-        self.note(What::Operation { client, number, kind: "".into(), stage }, detail);
+        self.record_event(EventKind::Operation { client, number, kind: "".into(), stage }, detail);
     }
 }
 
 impl Checker {
-    /// Creates the [`Line`] of a new client handle.
-    pub fn line(&self, lapses: bool) -> Line {
-        let mut seen = self.seen();
-        seen.lines += 1;
-        Line { number: seen.lines, lapses }
+    /// Creates the [`Session`] of a new client handle.
+    pub fn new_session(&self, may_expire: bool) -> Session {
+        let mut state = self.state();
+        state.sessions += 1;
+        Session { number: state.sessions, may_expire }
     }
 
     /// Records that a client sends a command. After the error "not committed", a client may send the command again. Then the client calls
     /// this function again.
-    pub fn sent(&self, name: Name, way: Way, detail: impl FnOnce() -> String) {
-        let mut seen = self.seen();
-        let kind = match way {
-            Way::Session(_) => "propose",
-            Way::Key { .. } => "propose under a key",
-            Way::Alone => "propose without a session",
+    pub fn on_send(&self, name: ProposalId, mode: ProposeMode, detail: impl FnOnce() -> String) {
+        let mut state = self.state();
+        let kind = match mode {
+            ProposeMode::Session(_) => "propose",
+            ProposeMode::Key { .. } => "propose under a key",
+            ProposeMode::NoSession => "propose without a session",
         };
-        let operation = seen.operation(name.client, kind, detail);
-        seen.commands_sent += 1;
-        let at_nanos = seen.commands.get(&name).map_or_else(|| seen.now_nanos(), |sent| sent.at_nanos);
-        let sent = Sent {
-            way,
-            place: seen.commands_sent,
+        let operation = state.begin_operation(name.client, kind, detail);
+        state.commands_sent += 1;
+        let at_nanos = state.commands.get(&name).map_or_else(|| state.now_nanos(), |sent| sent.at_nanos);
+        let sent = SentCommand {
+            mode,
+            position: state.commands_sent,
             operation,
             at_nanos,
-            floor: seen.highest_told,
+            observed_before: state.highest_observed,
             acknowledged: None,
-            doubtful: false,
+            is_unknown: false,
             refused: false,
             expired: None,
         };
-        seen.commands.insert(name, sent);
+        state.commands.insert(name, sent);
     }
 
     /// Records the result that a caller got for its command.
-    pub(crate) fn told(&self, name: Name, wait: Wait, result: &Result) {
-        let mut seen = self.seen();
-        let Some(mut sent) = seen.commands.get(&name).cloned() else {
-            let sentence = format!("a caller got a result for {name:?}, which no client has sent");
-            return seen.broken(Invariant::RefusedIsGone, Vec::new(), sentence);
+    pub(crate) fn on_result(&self, name: ProposalId, wait: Wait, result: &Result) {
+        let mut state = self.state();
+        let Some(mut sent) = state.commands.get(&name).cloned() else {
+            let message = format!("a caller got a result for {name:?}, which no client has sent");
+            return state.report(Invariant::RefusedIsGone, Vec::new(), message);
         };
         let stage = match result {
-            Ok(told) => {
-                seen.acknowledged(name, &mut sent, told);
-                Stage::Succeeded(told.0)
+            Ok(ack) => {
+                state.on_ack(name, &mut sent, ack);
+                Stage::Succeeded(ack.0)
             }
-            Err(error) => seen.failed(name, &mut sent, wait, error),
+            Err(error) => state.on_error(name, &mut sent, wait, error),
         };
-        seen.operated(name.client, sent.operation, stage, |seen| match result {
-            Ok(told) => (seen.shown.reply)(&told.1),
+        state.end_operation(name.client, sent.operation, stage, |state| match result {
+            Ok(ack) => (state.formatters.reply)(&ack.1),
             Err(error) => error.to_string(),
         });
-        seen.commands.insert(name, sent);
+        state.commands.insert(name, sent);
     }
 
     /// Records that a caller stopped waiting before it got a result.
-    pub fn dropped(&self, name: Name) {
-        let mut seen = self.seen();
-        seen.tally.unknown += 1;
-        let Some(sent) = seen.commands.get_mut(&name) else { return };
-        sent.doubtful = true;
+    pub fn on_cancel(&self, name: ProposalId) {
+        let mut state = self.state();
+        state.stats.unknown += 1;
+        let Some(sent) = state.commands.get_mut(&name) else { return };
+        sent.is_unknown = true;
         let operation = sent.operation;
-        seen.operated(name.client, operation, Stage::Unknown, |_| "the caller stopped waiting".to_owned());
+        state.end_operation(name.client, operation, Stage::Unknown, |_| {
+            "the caller stopped waiting".to_owned()
+        });
     }
 }

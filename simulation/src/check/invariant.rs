@@ -42,13 +42,15 @@ pub enum Invariant {
     /// must be the same in both cases.
     Fence,
     /// A caller with a session or a key gets no error before its timeout.
-    Patience,
+    #[serde(rename = "patience")]
+    NoEarlyError,
     /// After all faults are healed, the cluster answers requests again within a time limit. All replicas and subscribers reach the end of
     /// the log.
     Liveness,
     /// A node stops by itself or refuses to start only for one of these reasons: its disk failed, its data was damaged, or the node was
     /// removed.
-    Steadfast,
+    #[serde(rename = "steadfast")]
+    NoUnexpectedStop,
     /// If an operator was told that a membership change is done, the change has taken effect. After all faults are healed, no membership
     /// change remains half done, and all members run.
     Members,
@@ -57,7 +59,8 @@ pub enum Invariant {
     /// Log time advances as fast as true time, even if wall clocks are wrong.
     LogTime,
     /// An invariant that the workload itself checks.
-    Users,
+    #[serde(rename = "users")]
+    Workload,
     /// No part of the run panics.
     NoPanic,
 }
@@ -79,13 +82,13 @@ impl Invariant {
         Invariant::ReadsNeverGoBack,
         Invariant::Subscription,
         Invariant::Fence,
-        Invariant::Patience,
+        Invariant::NoEarlyError,
         Invariant::Liveness,
-        Invariant::Steadfast,
+        Invariant::NoUnexpectedStop,
         Invariant::Members,
         Invariant::Copies,
         Invariant::LogTime,
-        Invariant::Users,
+        Invariant::Workload,
         Invariant::NoPanic,
     ];
 
@@ -106,13 +109,13 @@ impl Invariant {
             Invariant::ReadsNeverGoBack => "reads never go back",
             Invariant::Subscription => "subscriptions have no gaps",
             Invariant::Fence => "a primary's command meets its state",
-            Invariant::Patience => "no error before the timeout",
+            Invariant::NoEarlyError => "no error before the timeout",
             Invariant::Liveness => "serves when healed",
-            Invariant::Steadfast => "no node stops by itself",
+            Invariant::NoUnexpectedStop => "no node stops by itself",
             Invariant::Members => "the members are as agreed",
             Invariant::Copies => "older copies are noticed",
             Invariant::LogTime => "log time runs like true time",
-            Invariant::Users => "the workload's own invariant",
+            Invariant::Workload => "the workload's own invariant",
             Invariant::NoPanic => "no panic",
         }
     }
@@ -130,14 +133,15 @@ pub struct Violation {
     /// The invariant.
     pub invariant: Invariant,
     /// Describes the violation, with the values that the checker found.
-    pub sentence: String,
+    #[serde(rename = "sentence")]
+    pub message: String,
     /// Time when the violation was found, in nanoseconds since the start of the run.
     pub at_nanos: u64,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Violation { invariant, sentence, at_nanos } = self;
-        write!(f, "[{invariant}] at {:.3} s: {sentence}", *at_nanos as f64 / 1e9)
+        let Violation { invariant, message, at_nanos } = self;
+        write!(f, "[{invariant}] at {:.3} s: {message}", *at_nanos as f64 / 1e9)
     }
 }

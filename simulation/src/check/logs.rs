@@ -20,12 +20,12 @@ pub(crate) fn compare(checker: &Checker, logs: &[(u64, Arc<dyn LogStore>)]) {
         let entries = match log.read(0..u64::MAX, usize::MAX) {
             Ok(entries) => entries,
             Err(error) => {
-                let sentence = format!("the log of node {node} cannot be read: {error}");
-                checker.violation(Invariant::Steadfast, sentence);
+                let message = format!("the log of node {node} cannot be read: {error}");
+                checker.violation(Invariant::NoUnexpectedStop, message);
                 continue;
             }
         };
-        check_numbers(checker, *node, &**log, &entries);
+        check_indexes(checker, *node, &**log, &entries);
         for entry in entries {
             let mut bytes = BytesMut::with_capacity(entry.encoded_bytes());
             entry.encode(&mut bytes);
@@ -33,25 +33,25 @@ pub(crate) fn compare(checker: &Checker, logs: &[(u64, Arc<dyn LogStore>)]) {
             let (other, first) =
                 known.entry(entry.header.raft_index).or_insert_with(|| (*node, bytes.clone()));
             if *first != bytes {
-                let sentence = format!("nodes {other} and {node} hold different bytes as entry {entry}");
-                checker.violation(Invariant::LogsMatch, sentence);
+                let message = format!("nodes {other} and {node} hold different bytes as entry {entry}");
+                checker.violation(Invariant::LogsMatch, message);
             }
         }
     }
 }
 
-fn check_numbers(checker: &Checker, node: u64, store: &dyn LogStore, entries: &[Entry]) {
+fn check_indexes(checker: &Checker, node: u64, store: &dyn LogStore, entries: &[Entry]) {
     let log = store.state();
     let purged = log.purged.and_then(|purged| store.numbering_at(purged.raft_index));
     let mut numbering: FenceState = purged.unwrap_or_default();
     let first = log.purged.map_or(0, |purged| purged.raft_index + 1);
-    for (number, entry) in (first..).zip(entries) {
+    for (raft_index, entry) in (first..).zip(entries) {
         let header = &entry.header;
         let (after, first_index) = count(numbering, header);
-        if header.raft_index != number || header.first_index != first_index.unwrap_or(0) {
+        if header.raft_index != raft_index || header.first_index != first_index.unwrap_or(0) {
             checker.violation(
                 Invariant::Consecutive,
-                format!("node {node} holds entry {entry}, but raft index {number} and log index {first_index:?} are next"),
+                format!("node {node} holds entry {entry}, but raft index {raft_index} and log index {first_index:?} are next"),
             );
         }
         if let Some(first_index) = first_index {
@@ -71,7 +71,11 @@ fn check_numbers(checker: &Checker, node: u64, store: &dyn LogStore, entries: &[
 }
 
 fn check_records(checker: &Checker, node: u64, entry: &Entry, first_index: u64) {
-    for (place, record) in records(entry.body.clone()).enumerate() {
-        checker.holds(node, first_index + place as u64, record.ok().map(|record| record.payload));
+    for (position, record) in records(entry.body.clone()).enumerate() {
+        checker.check_log_record(
+            node,
+            first_index + position as u64,
+            record.ok().map(|record| record.payload),
+        );
     }
 }

@@ -7,12 +7,12 @@ use super::{Checker, Invariant};
 
 /// A membership change that the cluster has reported as done.
 #[derive(Clone, Debug)]
-pub(super) struct Done {
+pub(super) struct CompletedChange {
     change: Change,
     version: MembershipVersion,
 }
 
-impl Done {
+impl CompletedChange {
     /// Returns `true` if the change has taken effect in the members that `status` lists.
     fn holds(&self, status: &Status) -> bool {
         let is_member = |node: &u64| status.members.iter().any(|member| member.id == *node);
@@ -29,37 +29,37 @@ impl Done {
 
 impl Checker {
     /// Records the result that an operator got for a request.
-    pub(crate) fn operated_on(
+    pub(crate) fn on_operator_result(
         &self,
         kind: &'static str,
         change: Option<Change>,
-        told: Result<Option<MembershipVersion>, OperatorError>,
+        result: Result<Option<MembershipVersion>, OperatorError>,
     ) {
-        let mut seen = self.seen();
-        let outcome = match &told {
+        let mut state = self.state();
+        let outcome = match &result {
             Ok(_) => "done",
             Err(OperatorError::Refused(_)) => "refused",
             Err(OperatorError::Unavailable(_)) => "unavailable",
         };
-        *seen.tally.changes.entry(format!("{kind}: {outcome}")).or_default() += 1;
-        let detail = format!("{change:?}: {told:?}");
-        seen.note(
-            crate::trace::What::Fault { kind: format!("{kind}: {outcome}").into(), nodes: Vec::new() },
+        *state.stats.changes.entry(format!("{kind}: {outcome}")).or_default() += 1;
+        let detail = format!("{change:?}: {result:?}");
+        state.record_event(
+            crate::trace::EventKind::Fault { kind: format!("{kind}: {outcome}").into(), nodes: Vec::new() },
             |_| detail,
         );
-        if let (Some(change), Ok(Some(version))) = (change, told) {
-            seen.done.push(Done { change, version });
+        if let (Some(change), Ok(Some(version))) = (change, result) {
+            state.done.push(CompletedChange { change, version });
         }
     }
 
     /// Checks the members that the leader reports at the end of the run. If an operator was told that a change is done, this change must
     /// have taken effect.
-    pub(crate) fn members_at_rest(&self, status: &Status) {
-        let mut seen = self.seen();
-        for done in seen.done.clone() {
+    pub(crate) fn check_final_members(&self, status: &Status) {
+        let mut state = self.state();
+        for done in state.done.clone() {
             let version = status.version;
             let lost = version < Some(done.version) || (version == Some(done.version) && !done.holds(status));
-            seen.demand(!lost, Invariant::Members, || {
+            state.require(!lost, Invariant::Members, || {
                 format!("{done:?} was reported as done, but the members at the end are {status:?}")
             });
         }

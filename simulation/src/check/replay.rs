@@ -7,9 +7,9 @@ use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::StateMachine;
 
-use super::reads::Answered;
+use super::reads::ReadResult;
 use super::{Checker, Invariant};
-use crate::service::{Applied, Tagged, encode};
+use crate::service::{ApplyResult, TaggedCommand, encode};
 use crate::workload::{CommandOf, QueryOf, Workload};
 
 /// Maximum number of reported differences. After the first difference, most later states also differ.
@@ -28,18 +28,18 @@ pub(crate) fn replay<W: Workload>(checker: &Checker) {
     replay.answers(0, &mut answers);
     for record in &records {
         replay.apply(record);
-        replay.answers(record.moment.index, &mut answers);
+        replay.answers(record.stamp.index, &mut answers);
         if replay.reported >= REPORTED_MAX {
             return;
         }
     }
-    if let Some(answered) = answers.next() {
-        let Answered { asked, index, .. } = answered;
-        let sentence = format!(
+    if let Some(read) = answers.next() {
+        let ReadResult { request, index, .. } = read;
+        let message = format!(
             "a read ({}) of client {} was answered from log index {index}, but the log ends before that",
-            asked.kind, asked.client
+            request.kind, request.client
         );
-        checker.violation(Invariant::Linearizable, sentence);
+        checker.violation(Invariant::Linearizable, message);
     }
 }
 
@@ -52,18 +52,18 @@ struct Replay<'a, W: Workload> {
 }
 
 impl<W: Workload> Replay<'_, W> {
-    fn report(&mut self, invariant: Invariant, sentence: String) {
+    fn report(&mut self, invariant: Invariant, message: String) {
         self.reported += 1;
-        self.checker.violation(invariant, sentence);
+        self.checker.violation(invariant, message);
     }
 
-    fn apply(&mut self, record: &Applied) {
-        let index = record.moment.index;
-        let Ok(command) = Bincode::decode::<Tagged<CommandOf<W>>>(&record.command) else {
+    fn apply(&mut self, record: &ApplyResult) {
+        let index = record.stamp.index;
+        let Ok(command) = Bincode::decode::<TaggedCommand<CommandOf<W>>>(&record.command) else {
             return self
                 .report(Invariant::LogsMatch, format!("the command at log index {index} cannot be decoded"));
         };
-        let said = format!("{:?}", command.content);
+        let text = format!("{:?}", command.content);
         self.context = record.context.clone();
         let reply = encode(&self.machine.apply(&self.context, command.content));
         let digest = W::digest(&self.machine);
@@ -72,27 +72,27 @@ impl<W: Workload> Replay<'_, W> {
             self.report(
                 Invariant::EqualStates,
                 format!(
-                    "the replay of log index {index}, {said}, gives another reply or state: {digest:016x}. The replicas applied \
+                    "the replay of log index {index}, {text}, gives another reply or state: {digest:016x}. The replicas applied \
                      {known}. The state machine is not deterministic, or it keeps data outside its state"
                 ),
             );
         }
     }
 
-    fn answers(&mut self, index: u64, answers: &mut std::iter::Peekable<std::vec::IntoIter<Answered>>) {
-        while let Some(answered) = answers.next_if(|answered| answered.index <= index) {
-            let Ok(query) = Bincode::decode::<QueryOf<W>>(&answered.asked.query) else { continue };
-            let said = format!("{query:?}");
+    fn answers(&mut self, index: u64, answers: &mut std::iter::Peekable<std::vec::IntoIter<ReadResult>>) {
+        while let Some(read) = answers.next_if(|read| read.index <= index) {
+            let Ok(query) = Bincode::decode::<QueryOf<W>>(&read.request.query) else { continue };
+            let text = format!("{query:?}");
             let answer = encode(&self.machine.query(&self.context, query));
-            if answer != answered.answer {
-                let (given, due) =
-                    (self.checker.show_answer(&answered.answer), self.checker.show_answer(&answer));
-                let Answered { asked, index, .. } = answered;
+            if answer != read.answer {
+                let (received, expected) =
+                    (self.checker.show_answer(&read.answer), self.checker.show_answer(&answer));
+                let ReadResult { request, index, .. } = read;
                 self.report(
                     Invariant::Linearizable,
                     format!(
-                        "client {} asked {said} ({}) and got {given} from log index {index}, but the replay gives {due}",
-                        asked.client, asked.kind
+                        "client {} asked {text} ({}) and got {received} from log index {index}, but the replay gives {expected}",
+                        request.client, request.kind
                     ),
                 );
             }
@@ -101,11 +101,11 @@ impl<W: Workload> Replay<'_, W> {
 }
 
 impl Checker {
-    fn describe(&self, record: &Applied) -> String {
-        self.seen().described(record)
+    fn describe(&self, record: &ApplyResult) -> String {
+        self.state().describe(record)
     }
 
     fn show_answer(&self, answer: &[u8]) -> String {
-        (self.seen().shown.answer)(answer)
+        (self.state().formatters.answer)(answer)
     }
 }

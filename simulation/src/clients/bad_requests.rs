@@ -4,55 +4,58 @@ use lovebird_core::ports::transport::Read;
 use lovebird_core::service::{Model, Service};
 
 use super::{Caller, propose};
-use crate::check::{Invariant, Way};
-use crate::plan::Provocation;
-use crate::service::{Answer, Mark, Question, Subject};
+use crate::check::{Invariant, ProposeMode};
+use crate::plan::BadRequest;
+use crate::service::{Answer, ProposalKind, Query, Subject};
 
 impl<S: Subject> Caller<S> {
-    pub(super) async fn provoke(&mut self, provocation: Provocation) {
-        match provocation {
-            Provocation::PanickingQuery => self.ask_in_vain().await,
-            Provocation::LongAnswer { bytes } => self.ask_much(bytes).await,
+    pub(super) async fn send_bad_request(&mut self, request: BadRequest) {
+        match request {
+            BadRequest::PanickingQuery => self.send_panicking_query().await,
+            BadRequest::LongAnswer { bytes } => self.query_large_answer(bytes).await,
             // In the state machine model, a command that panics would stop every replica. So this request exists only in the primary-backup
             // model.
-            Provocation::PanickingRequest if S::Service::MODEL == Model::PrimaryBackup => {
-                self.propose_marked(Mark::Panics).await;
+            BadRequest::PanickingRequest if S::Service::MODEL == Model::PrimaryBackup => {
+                self.propose_marked(ProposalKind::Panics).await;
             }
-            Provocation::Unreadable => self.propose_marked(Mark::Unreadable).await,
-            Provocation::Newer | Provocation::PanickingRequest => self.propose_marked(Mark::Newer).await,
+            BadRequest::Unreadable => self.propose_marked(ProposalKind::Unreadable).await,
+            BadRequest::Newer | BadRequest::PanickingRequest => {
+                self.propose_marked(ProposalKind::Newer).await
+            }
         }
     }
 
-    /// Proposes a command with this [`Mark`]. If the service refuses this command, it would also refuse a retry. So the client uses no
+    /// Proposes a command with this [`ProposalKind`]. If the service refuses this command, it would also refuse a retry. So the client uses no
     /// session, and does not retry.
-    async fn propose_marked(&mut self, mark: Mark) {
+    async fn propose_marked(&mut self, mark: ProposalKind) {
         let mut proposal = self.next();
         proposal.mark = mark;
         let shared = &self.shared;
         let client = shared.client.without_session();
-        let index = propose::<S>(&client, &shared.checker, proposal, Way::Alone, shared.patience).await;
-        if let (Mark::Panics | Mark::Unreadable, Some(index)) = (mark, index) {
-            let sentence = format!("an invalid command was acknowledged with log index {index}");
-            shared.checker.violation(Invariant::RefusedIsGone, sentence);
+        let index =
+            propose::<S>(&client, &shared.checker, proposal, ProposeMode::NoSession, shared.timeout).await;
+        if let (ProposalKind::Panics | ProposalKind::Unreadable, Some(index)) = (mark, index) {
+            let message = format!("an invalid command was acknowledged with log index {index}");
+            shared.checker.violation(Invariant::RefusedIsGone, message);
         }
     }
 
-    async fn ask_in_vain(&mut self) {
+    async fn send_panicking_query(&mut self) {
         let shared = &self.shared;
-        if let Ok(answered) = shared.other.query(Question::Panics, Read::Stale).await {
-            let sentence = format!("a query that panics was answered at log index {}", answered.index);
-            shared.checker.violation(Invariant::Linearizable, sentence);
+        if let Ok(answered) = shared.other.query(Query::Panics, Read::Stale).await {
+            let message = format!("a query that panics was answered at log index {}", answered.index);
+            shared.checker.violation(Invariant::Linearizable, message);
         }
     }
 
-    async fn ask_much(&mut self, bytes: u32) {
+    async fn query_large_answer(&mut self, bytes: u32) {
         let shared = &self.shared;
         // An error means that no node answered in time.
-        if let Ok(answered) = shared.other.query(Question::Much(bytes), Read::Stale).await
-            && !matches!(&answered.answer, Answer::Much(all) if all.len() == bytes as usize)
+        if let Ok(answered) = shared.other.query(Query::Large(bytes), Read::Stale).await
+            && !matches!(&answered.answer, Answer::Large(all) if all.len() == bytes as usize)
         {
-            let sentence = format!("a long answer of {bytes} bytes arrived damaged");
-            shared.checker.violation(Invariant::Linearizable, sentence);
+            let message = format!("a long answer of {bytes} bytes arrived damaged");
+            shared.checker.violation(Invariant::Linearizable, message);
         }
     }
 }

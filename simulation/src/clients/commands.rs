@@ -10,7 +10,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
 use super::{Caller, ProposalOf, Shared, wait};
-use crate::check::{Checker, Way};
+use crate::check::{Checker, ProposeMode};
 use crate::service::{Subject, encode};
 
 /// Maximum number of attempts for the same command.
@@ -22,19 +22,19 @@ pub(crate) async fn propose<S: Subject>(
     client: &Client<S::Service>,
     checker: &Checker,
     proposal: ProposalOf<S>,
-    way: Way,
-    patience: Duration,
+    mode: ProposeMode,
+    timeout: Duration,
 ) -> Option<u64> {
     let name = proposal.name;
-    checker.sent(name, way, || format!("{:?}", proposal.content));
-    let began = Instant::now();
+    checker.on_send(name, mode, || format!("{:?}", proposal.content));
+    let start = Instant::now();
     let result = client.propose(proposal).await;
-    checker.told(name, wait(began, patience), &plain(&result));
+    checker.on_result(name, wait(start, timeout), &encode_result(&result));
     result.ok().map(|committed| committed.index)
 }
 
 /// Converts a result to the type that the checker uses.
-fn plain<R: Serialize>(result: &Result<Committed<R>, ProposeError>) -> crate::check::Told {
+fn encode_result<R: Serialize>(result: &Result<Committed<R>, ProposeError>) -> crate::check::ProposeResult {
     match result {
         Ok(committed) => Ok((committed.index, encode(&committed.reply))),
         Err(error) => Err(error.clone()),
@@ -49,28 +49,28 @@ impl<S: Subject> Shared<S> {
         key: &Key,
         proposal: ProposalOf<S>,
     ) -> Result<(), ProposeError> {
-        let (name, began) = (proposal.name, Instant::now());
+        let (name, start) = (proposal.name, Instant::now());
         let result = client.propose_as(key, proposal).await;
-        self.checker.told(name, wait(began, self.patience), &plain(&result));
+        self.checker.on_result(name, wait(start, self.timeout), &encode_result(&result));
         result.map(|_| ())
     }
 
     /// Repeats a command until its outcome is known, at most `TRIES` times.
-    async fn insist(&self, client: &Client<S::Service>, way: Way, proposal: ProposalOf<S>) {
-        let (name, said) = (proposal.name, format!("{:?}", proposal.content));
+    async fn retry(&self, client: &Client<S::Service>, mode: ProposeMode, proposal: ProposalOf<S>) {
+        let (name, text) = (proposal.name, format!("{:?}", proposal.content));
         let mut attempt = match client.attempt(proposal) {
             Ok(attempt) => attempt,
-            Err(error) => panic!("{said} cannot be proposed: {error}"),
+            Err(error) => panic!("{text} cannot be proposed: {error}"),
         };
-        self.checker.sent(name, way, || said.clone());
-        let mut began = Instant::now();
+        self.checker.on_send(name, mode, || text.clone());
+        let mut start = Instant::now();
         for tries_left in (0..TRIES).rev() {
             let result = attempt.outcome().await;
-            self.checker.told(name, wait(began, self.patience), &plain(&result));
+            self.checker.on_result(name, wait(start, self.timeout), &encode_result(&result));
             match result {
                 Err(ProposeError::NotCommitted { .. }) if tries_left > 0 => {
-                    self.checker.sent(name, way, || format!("{said} again"));
-                    began = Instant::now();
+                    self.checker.on_send(name, mode, || format!("{text} again"));
+                    start = Instant::now();
                 }
                 Err(ProposeError::Unknown { .. }) => {}
                 _ => return,
@@ -81,44 +81,44 @@ impl<S: Subject> Shared<S> {
 
 impl<S: Subject> Caller<S> {
     /// Proposes a command in the client's session.
-    pub(super) async fn once(&mut self, monotonic: bool) {
+    pub(super) async fn propose_once(&mut self, monotonic: bool) {
         let proposal = self.next();
         let shared = &self.shared;
         let client = if monotonic { &shared.monotonic } else { &shared.client };
-        let way = Way::Session(shared.line);
-        let index = propose::<S>(client, &shared.checker, proposal, way, shared.patience).await;
+        let mode = ProposeMode::Session(shared.session);
+        let index = propose::<S>(client, &shared.checker, proposal, mode, shared.timeout).await;
         if let (true, Some(index)) = (monotonic, index) {
-            shared.see(index);
+            shared.observe_index(index);
         }
     }
 
     /// Proposes a command. If the client's timeout passes, proposes the same command again.
-    pub(super) async fn insist(&mut self) {
-        let (proposal, other) = (self.next(), self.chance.half());
+    pub(super) async fn retry(&mut self) {
+        let (proposal, other) = (self.next(), self.rng.coin_flip());
         let shared = &self.shared;
-        let (client, line) =
-            if other { (&shared.other, shared.other_line) } else { (&shared.client, shared.line) };
-        shared.insist(client, Way::Session(line), proposal).await;
+        let (client, session) =
+            if other { (&shared.other, shared.other_session) } else { (&shared.client, shared.session) };
+        shared.retry(client, ProposeMode::Session(session), proposal).await;
     }
 
     /// Proposes a command, but stops waiting for the result after the time `after`.
-    pub(super) async fn walk_away(&mut self, after: Duration) {
+    pub(super) async fn cancel(&mut self, after: Duration) {
         let proposal = self.next();
         let name = proposal.name;
         let shared = &self.shared;
-        let way = Way::Session(shared.line);
-        let proposed = propose::<S>(&shared.client, &shared.checker, proposal, way, shared.patience);
+        let mode = ProposeMode::Session(shared.session);
+        let proposed = propose::<S>(&shared.client, &shared.checker, proposal, mode, shared.timeout);
         if runtime::timeout(after, proposed).await.is_err() {
-            shared.checker.dropped(name);
+            shared.checker.on_cancel(name);
         }
     }
 
     /// Proposes a command without a session. Makes only one attempt.
-    pub(super) async fn alone(&mut self) {
+    pub(super) async fn without_session(&mut self) {
         let proposal = self.next();
         let shared = &self.shared;
         let client = shared.client.without_session();
-        propose::<S>(&client, &shared.checker, proposal, Way::Alone, shared.patience).await;
+        propose::<S>(&client, &shared.checker, proposal, ProposeMode::NoSession, shared.timeout).await;
     }
 
     /// Proposes a command with a key. Sends the command through one of the client's two handles, or through both at the same time.
@@ -128,17 +128,19 @@ impl<S: Subject> Caller<S> {
         let shared = self.shared.clone();
         let number = shared.keys.fetch_add(1, Ordering::Relaxed);
         let key = Key { name: format!("client {}", shared.id), number };
-        shared.checker.sent(proposal.name, Way::Key { lapses: shared.keys_lapse }, || {
-            format!("{:?}", proposal.content)
-        });
-        if self.chance.once_in(4) {
+        shared.checker.on_send(
+            proposal.name,
+            ProposeMode::Key { may_expire: shared.keys_may_expire },
+            || format!("{:?}", proposal.content),
+        );
+        if self.rng.once_in(4) {
             let first = shared.propose_as(&shared.client, &key, proposal.clone());
             let _ = join(first, shared.propose_as(&shared.other, &key, proposal.clone())).await;
         }
         for _ in 0..TRIES {
-            let client = if self.chance.half() { &shared.client } else { &shared.other };
+            let client = if self.rng.coin_flip() { &shared.client } else { &shared.other };
             match shared.propose_as(client, &key, proposal.clone()).await {
-                Ok(()) if !self.chance.once_in(3) => return,
+                Ok(()) if !self.rng.once_in(3) => return,
                 Ok(()) | Err(ProposeError::Unknown { .. } | ProposeError::NotCommitted { .. }) => {}
                 Err(_) => return,
             }
@@ -146,13 +148,14 @@ impl<S: Subject> Caller<S> {
     }
 
     /// Proposes commands through a new handle, which has a new session.
-    pub(super) async fn newcomer(&mut self, commands: u64) {
-        let first = self.chance.any();
+    pub(super) async fn new_session(&mut self, commands: u64) {
+        let first = self.rng.any();
         let proposals: Vec<_> = (0..commands).map(|_| self.next()).collect();
         let shared = &self.shared;
-        let (client, line) = (shared.handles.handle(first), shared.checker.line(shared.lapses));
+        let (client, session) = (shared.handles.handle(first), shared.checker.new_session(shared.may_expire));
         for proposal in proposals {
-            propose::<S>(&client, &shared.checker, proposal, Way::Session(line), shared.patience).await;
+            propose::<S>(&client, &shared.checker, proposal, ProposeMode::Session(session), shared.timeout)
+                .await;
         }
     }
 
@@ -160,10 +163,10 @@ impl<S: Subject> Caller<S> {
     pub(super) async fn burst(&mut self, commands: u64) {
         let proposals: Vec<_> = (0..commands).map(|_| self.next()).collect();
         let shared = &self.shared;
-        let way = Way::Session(shared.line);
+        let mode = ProposeMode::Session(shared.session);
         let proposed = proposals
             .into_iter()
-            .map(|proposal| propose::<S>(&shared.client, &shared.checker, proposal, way, shared.patience));
+            .map(|proposal| propose::<S>(&shared.client, &shared.checker, proposal, mode, shared.timeout));
         join_all(proposed).await;
     }
 }

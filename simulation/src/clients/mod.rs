@@ -17,20 +17,20 @@ use lovebird_transport::{MemoryNetwork, MemoryTransport};
 use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 
-use crate::check::{Checker, Line, Wait};
+use crate::check::{Checker, Session, Wait};
 use crate::cluster::address;
-use crate::plan::{Act, Chance, Client as Planned, Op, Plan};
-use crate::service::{Mark, Name, Subject, Tagged};
+use crate::plan::{Client as ClientPlan, Op, OpKind, Plan, Rng};
+use crate::service::{ProposalId, ProposalKind, Subject, TaggedCommand};
 use crate::workload::Workload;
 
 pub(crate) use commands::propose;
 pub(crate) use subscribers::Subscribers;
 
 /// Session expiry time for the clients whose sessions should expire during the run.
-const LAPSE: Duration = Duration::from_millis(400);
+const SHORT_EXPIRY: Duration = Duration::from_millis(400);
 
 /// The type of the proposals that clients send to the service of `S`.
-pub(crate) type ProposalOf<S> = Tagged<<<S as Subject>::Load as Workload>::Proposal>;
+pub(crate) type ProposalOf<S> = TaggedCommand<<<S as Subject>::Load as Workload>::Proposal>;
 
 /// The running clients. Each client ends when it is stopped, or after the last operation of its plan.
 pub(crate) struct Clients {
@@ -42,22 +42,22 @@ pub(crate) struct Clients {
 struct Shared<S: Subject> {
     id: u64,
     handles: Handles,
-    lapses: bool,
+    may_expire: bool,
     /// Timeout for one command.
-    patience: Duration,
+    timeout: Duration,
     client: Client<S::Service>,
     /// A monotonic handle, which uses the same session as `client`. Reads through this handle never return an older state than before.
     monotonic: Client<S::Service>,
     /// The highest log index that the handle `monotonic` has seen.
-    seen: AtomicU64,
-    line: Line,
+    monotonic_index: AtomicU64,
+    session: Session,
     /// A second handle with its own session. This handle and `client` begin with different nodes.
     other: Client<S::Service>,
-    other_line: Line,
+    other_session: Session,
     checker: Checker,
     numbers: AtomicU64,
     keys: AtomicU64,
-    keys_lapse: bool,
+    keys_may_expire: bool,
     /// Whether all clocks run at the right rate. If a clock drifts, reads by lease have no guarantee.
     clocks_are_right: bool,
 }
@@ -84,22 +84,23 @@ struct Caller<S: Subject> {
     shared: Arc<Shared<S>>,
     stop: Arc<AtomicBool>,
     /// Random numbers for the current operation.
-    chance: Chance,
+    rng: Rng,
 }
 
 impl<S: Subject> Shared<S> {
     /// Creates both handles of a client. Must be called in a task on the client's own simulated machine.
-    fn open(planned: &Planned, plan: &Plan, network: &MemoryNetwork, checker: Checker) -> Self {
-        let id = planned.address;
-        let nodes = planned.bound.map_or_else(|| plan.everyone().into_iter().collect(), |node| vec![node]);
+    fn open(client_plan: &ClientPlan, plan: &Plan, network: &MemoryNetwork, checker: Checker) -> Self {
+        let id = client_plan.address;
+        let nodes =
+            client_plan.only_node.map_or_else(|| plan.all_nodes().into_iter().collect(), |node| vec![node]);
         // Sessions expire by log time. If all nodes stop while a wall clock is wrong, log time may jump forward, and sessions may expire
         // early.
-        let lapses = planned.lapses || plan.has_leap();
+        let may_expire = client_plan.may_expire || plan.has_clock_jump();
         let transport = network.transport(&address(id));
-        let patience = Duration::from_millis(planned.patience_ms);
-        let options = ClientOptions { timeout: patience, ..ClientOptions::default() };
-        let options = match planned.lapses {
-            true => ClientOptions { session_expiry: LAPSE, ..options },
+        let timeout = Duration::from_millis(client_plan.timeout_ms);
+        let options = ClientOptions { timeout, ..ClientOptions::default() };
+        let options = match client_plan.may_expire {
+            true => ClientOptions { session_expiry: SHORT_EXPIRY, ..options },
             false => options,
         };
         // The two handles begin with different nodes.
@@ -108,24 +109,24 @@ impl<S: Subject> Shared<S> {
         Shared {
             handles,
             id,
-            patience,
+            timeout,
             monotonic: client.monotonic(),
             client,
-            seen: AtomicU64::new(0),
-            lapses,
-            line: checker.line(lapses),
+            monotonic_index: AtomicU64::new(0),
+            may_expire,
+            session: checker.new_session(may_expire),
             other,
-            other_line: checker.line(lapses),
+            other_session: checker.new_session(may_expire),
             checker,
             numbers: AtomicU64::new(0),
             keys: AtomicU64::new(1),
-            keys_lapse: plan.has_leap(),
+            keys_may_expire: plan.has_clock_jump(),
             clocks_are_right: !plan.has_drift(),
         }
     }
 
-    fn see(&self, index: u64) {
-        self.seen.fetch_max(index, Ordering::Relaxed);
+    fn observe_index(&self, index: u64) {
+        self.monotonic_index.fetch_max(index, Ordering::Relaxed);
     }
 }
 
@@ -133,16 +134,15 @@ impl Clients {
     /// Starts each client of a plan at its planned time. Each client has its own simulated machine, which is never killed.
     pub(crate) fn start<S: Subject>(plan: &Plan, network: &MemoryNetwork, checker: &Checker) -> Clients {
         let stop = Arc::new(AtomicBool::new(false));
-        let clients = plan.clients.iter().map(|planned| {
-            let node = Handle::current().create_node().name(address(planned.address)).build();
-            let (planned, plan) = (planned.clone(), plan.clone());
+        let clients = plan.clients.iter().map(|client_plan| {
+            let node = Handle::current().create_node().name(address(client_plan.address)).build();
+            let (client_plan, plan) = (client_plan.clone(), plan.clone());
             let (network, checker, stop) = (network.clone(), checker.clone(), stop.clone());
             node.spawn(async move {
-                runtime::sleep(Duration::from_millis(planned.from_ms)).await;
-                let shared = Arc::new(Shared::<S>::open(&planned, &plan, &network, checker));
-                let callers = planned.callers.into_iter().map(|ops| {
-                    let caller =
-                        Caller { shared: shared.clone(), stop: stop.clone(), chance: Chance::new(0, 0) };
+                runtime::sleep(Duration::from_millis(client_plan.from_ms)).await;
+                let shared = Arc::new(Shared::<S>::open(&client_plan, &plan, &network, checker));
+                let callers = client_plan.callers.into_iter().map(|ops| {
+                    let caller = Caller { shared: shared.clone(), stop: stop.clone(), rng: Rng::new(0, 0) };
                     madsim::task::spawn(caller.run(ops))
                 });
                 for caller in callers.collect::<Vec<_>>() {
@@ -166,24 +166,24 @@ impl Clients {
 
 impl<S: Subject> Caller<S> {
     async fn run(mut self, ops: Vec<Op>) {
-        for Op { pause_ms, chance, act } in ops {
+        for Op { pause_ms, seed, kind } in ops {
             runtime::sleep(Duration::from_millis(pause_ms)).await;
             if self.stop.load(Ordering::Relaxed) {
                 return;
             }
-            self.chance = Chance::new(chance, 0);
-            match act {
-                Act::Propose => self.once(false).await,
-                Act::ProposeMonotonic => self.once(true).await,
-                Act::Insist => self.insist().await,
-                Act::WalkAway { after_ms } => self.walk_away(Duration::from_millis(after_ms)).await,
-                Act::Alone => self.alone().await,
-                Act::Keyed => self.keyed().await,
-                Act::Burst { commands } => self.burst(commands).await,
-                Act::Newcomer { commands } => self.newcomer(commands).await,
-                Act::Read(reading) => self.read(reading).await,
-                Act::ReadBurst { reads } => self.read_burst(reads).await,
-                Act::Provoke(provocation) => self.provoke(provocation).await,
+            self.rng = Rng::new(seed, 0);
+            match kind {
+                OpKind::Propose => self.propose_once(false).await,
+                OpKind::ProposeMonotonic => self.propose_once(true).await,
+                OpKind::Retry => self.retry().await,
+                OpKind::Cancel { after_ms } => self.cancel(Duration::from_millis(after_ms)).await,
+                OpKind::NoSession => self.without_session().await,
+                OpKind::Keyed => self.keyed().await,
+                OpKind::Burst { commands } => self.burst(commands).await,
+                OpKind::NewSession { commands } => self.new_session(commands).await,
+                OpKind::Read(read_kind) => self.read(read_kind).await,
+                OpKind::ReadBurst { reads } => self.read_burst(reads).await,
+                OpKind::BadRequest(request) => self.send_bad_request(request).await,
             }
         }
     }
@@ -192,12 +192,17 @@ impl<S: Subject> Caller<S> {
     fn next(&mut self) -> ProposalOf<S> {
         let number = self.shared.numbers.fetch_add(1, Ordering::Relaxed);
         let client = self.shared.id;
-        let content = S::Load::next(client, &mut self.chance);
-        Tagged { mark: Mark::Plain, name: Name { client, number }, content, met: None }
+        let content = S::Load::next(client, &mut self.rng);
+        TaggedCommand {
+            mark: ProposalKind::Plain,
+            name: ProposalId { client, number },
+            content,
+            pre_state: None,
+        }
     }
 }
 
 /// The time that has passed since the caller began to wait.
-fn wait(began: Instant, patience: Duration) -> Wait {
-    Wait { waited: began.until(Instant::now()), patience }
+fn wait(start: Instant, timeout: Duration) -> Wait {
+    Wait { waited: start.until(Instant::now()), timeout }
 }

@@ -9,33 +9,33 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
 use super::{Caller, Shared};
-use crate::check::{Asked, Invariant};
-use crate::plan::Reading;
-use crate::service::{Answer, Question, Subject, encode};
+use crate::check::{Invariant, ReadRequest};
+use crate::plan::ReadKind;
+use crate::service::{Answer, Query, Subject, encode};
 use crate::workload::{QueryOf, Workload};
 
 impl<S: Subject> Shared<S> {
     /// Sends a query. Returns the log index of the answer.
-    async fn ask(
+    async fn query(
         &self,
         client: &Client<S::Service>,
         read: Read,
-        asked: Asked,
+        request: ReadRequest,
         query: QueryOf<S::Load>,
     ) -> Option<u64> {
-        let number = self.checker.asks(&asked);
-        match client.query(Question::Users(query), read).await {
+        let number = self.checker.on_read(&request);
+        match client.query(Query::User(query), read).await {
             Ok(answered) => match answered.answer {
-                Answer::Users(answer) => {
-                    self.checker.read(number, asked, answered.index, encode(&answer));
+                Answer::User(answer) => {
+                    self.checker.on_answer(number, request, answered.index, encode(&answer));
                     return Some(answered.index);
                 }
-                Answer::Digest(..) | Answer::Much(_) => {
-                    let sentence = format!("client {} got the answer to another query", self.id);
-                    self.checker.violation(Invariant::Linearizable, sentence);
+                Answer::Digest(..) | Answer::Large(_) => {
+                    let message = format!("client {} got the answer to another query", self.id);
+                    self.checker.violation(Invariant::Linearizable, message);
                 }
             },
-            Err(error) => self.checker.read_failed(number, &asked, &error),
+            Err(error) => self.checker.on_read_error(number, &request, &error),
         }
         None
     }
@@ -45,45 +45,53 @@ impl<S: Subject> Caller<S> {
     /// Sends several reads to one node, a millisecond apart. So a read may arrive while the node still asks the leader about an earlier
     /// read.
     pub(super) async fn read_burst(&mut self, reads: u64) {
-        let queries: Vec<_> = (0..reads).map(|_| S::Load::query(self.shared.id, &mut self.chance)).collect();
+        let queries: Vec<_> = (0..reads).map(|_| S::Load::query(self.shared.id, &mut self.rng)).collect();
         let shared = &self.shared;
-        let asked = (0..).zip(queries).map(|(place, query)| async move {
-            runtime::sleep(Duration::from_millis(place)).await;
-            let (kind, least) = (Reading::Linearizable.kind(), shared.checker.highest_told());
-            let promise = Invariant::Linearizable;
-            let asked = Asked { kind, client: shared.id, query: encode(&query), least, promise };
-            shared.ask(&shared.other, Read::Linearizable, asked, query).await;
+        let calls = (0..).zip(queries).map(|(position, query)| async move {
+            runtime::sleep(Duration::from_millis(position)).await;
+            let (kind, index_min) = (ReadKind::Linearizable.kind(), shared.checker.highest_observed());
+            let invariant = Invariant::Linearizable;
+            let request =
+                ReadRequest { kind, client: shared.id, query: encode(&query), index_min, invariant };
+            shared.query(&shared.other, Read::Linearizable, request, query).await;
         });
-        join_all(asked).await;
+        join_all(calls).await;
     }
 
     /// Sends one read. Each kind of read has its own guarantee.
-    pub(super) async fn read(&mut self, reading: Reading) {
+    pub(super) async fn read(&mut self, read_kind: ReadKind) {
         let shared = &self.shared;
-        let (told, seen) = (shared.checker.highest_told(), shared.seen.load(Ordering::Relaxed));
+        let (observed, seen) =
+            (shared.checker.highest_observed(), shared.monotonic_index.load(Ordering::Relaxed));
         let Shared { client, monotonic, other, .. } = &**shared;
-        let (handle, read, least) = match reading {
-            Reading::Linearizable => (client, Read::Linearizable, told),
+        let (handle, read, index_min) = match read_kind {
+            ReadKind::Linearizable => (client, Read::Linearizable, observed),
             // If clocks drift, a lease guarantees nothing. But the answer must still match the state at its log index.
-            Reading::Lease => (client, Read::Lease, if shared.clocks_are_right { told } else { 0 }),
-            Reading::AtLeast(ahead) => (other, Read::AtLeast(told + ahead), told + ahead),
+            ReadKind::Lease => (client, Read::Lease, if shared.clocks_are_right { observed } else { 0 }),
+            ReadKind::AtLeast(ahead) => (other, Read::AtLeast(observed + ahead), observed + ahead),
             // `other` must see everything that `monotonic` has seen.
-            Reading::HandedOn => (other, Read::AtLeast(monotonic.seen()), seen),
-            Reading::Stale => (client, Read::Stale, 0),
-            Reading::Monotonic => (monotonic, Read::Stale, seen),
-            Reading::MonotonicLinearizable => (monotonic, Read::Linearizable, told.max(seen)),
+            ReadKind::AfterOtherHandle => (other, Read::AtLeast(monotonic.seen()), seen),
+            ReadKind::Stale => (client, Read::Stale, 0),
+            ReadKind::Monotonic => (monotonic, Read::Stale, seen),
+            ReadKind::MonotonicLinearizable => (monotonic, Read::Linearizable, observed.max(seen)),
         };
-        let promise = match reading {
-            Reading::Linearizable | Reading::Lease | Reading::MonotonicLinearizable => {
+        let invariant = match read_kind {
+            ReadKind::Linearizable | ReadKind::Lease | ReadKind::MonotonicLinearizable => {
                 Invariant::Linearizable
             }
             _ => Invariant::ReadsNeverGoBack,
         };
-        let query = S::Load::query(shared.id, &mut self.chance);
-        let asked = Asked { kind: reading.kind(), client: shared.id, query: encode(&query), least, promise };
-        let index = shared.ask(handle, read, asked, query).await;
-        if let (Reading::Monotonic | Reading::MonotonicLinearizable, Some(index)) = (reading, index) {
-            shared.see(index);
+        let query = S::Load::query(shared.id, &mut self.rng);
+        let request = ReadRequest {
+            kind: read_kind.kind(),
+            client: shared.id,
+            query: encode(&query),
+            index_min,
+            invariant,
+        };
+        let index = shared.query(handle, read, request, query).await;
+        if let (ReadKind::Monotonic | ReadKind::MonotonicLinearizable, Some(index)) = (read_kind, index) {
+            shared.observe_index(index);
         }
     }
 }

@@ -11,121 +11,123 @@ use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::{Fault as DiskFault, Lost, Space};
 use madsim::runtime::Handle;
 
-use super::{Cluster, Ends, NodeState, lock};
+use super::{Cluster, Crash, NodeState, lock};
 use crate::cluster::sync_latency::Latency;
-use crate::plan::{Chance, Direction, Fault, Survives, Who};
+use crate::plan::{Direction, Fault, Rng, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
 
 impl<S: Subject> Cluster<S> {
     /// Inflicts a fault.
-    pub(crate) fn inflict(&self, fault: &Fault) {
-        let struck = self.struck(fault);
-        self.setting.checker.fault(fault.kind(), struck.clone(), || format!("{fault:?}"));
+    pub(crate) fn inject(&self, fault: &Fault) {
+        let targets = self.targets(fault);
+        self.env.checker.on_fault(fault.kind(), targets.clone(), || format!("{fault:?}"));
         match fault {
-            Fault::Kill { .. } => struck.iter().for_each(|node| self.kill(*node, Ends::Process)),
-            Fault::PowerLoss { survives, .. } => self.lose_power(&struck, *survives),
-            Fault::CrashInDisk { operation, survives, .. } => {
-                struck.iter().for_each(|node| self.crash_in_disk(*node, *operation, *survives));
+            Fault::Kill { .. } => targets.iter().for_each(|node| self.kill(*node, Crash::Process)),
+            Fault::PowerLoss { unsynced, .. } => self.lose_power(&targets, *unsynced),
+            Fault::CrashInDisk { operation, unsynced, .. } => {
+                targets.iter().for_each(|node| self.crash_in_disk(*node, *operation, *unsynced));
             }
             Fault::Restart { node } => self.restart(*node),
-            Fault::Revive => self.ids().into_iter().for_each(|id| self.restart(id)),
-            Fault::Pause { for_ms, .. } => struck.iter().for_each(|node| self.pause(*node, *for_ms)),
+            Fault::RestartAll => self.ids().into_iter().for_each(|id| self.restart(id)),
+            Fault::Pause { for_ms, .. } => targets.iter().for_each(|node| self.pause(*node, *for_ms)),
             Fault::Cut { from, to } => self.links().cut(*from, *to),
             Fault::Heal { from, to } => self.links().heal(*from, *to),
             Fault::Isolate { direction, .. } => {
-                struck.iter().for_each(|node| self.isolate(*node, *direction))
+                targets.iter().for_each(|node| self.isolate(*node, *direction))
             }
-            Fault::Rejoin => self.rejoin(),
-            Fault::Weather { .. } => self.weather(fault),
+            Fault::HealPartitions => self.heal_partitions(),
+            Fault::BadNetwork { .. } => self.bad_network(fault),
             Fault::Drift { node, ppm } => self.with_clock(*node, |clocks, id| clocks.set_drift(id, *ppm)),
-            Fault::Leap { node, ahead_ms } => {
+            Fault::ClockJump { node, ahead_ms } => {
                 self.with_clock(*node, |clocks, id| clocks.set_wall_error(id, ahead_ms * 1_000_000));
             }
             Fault::SlowDisk { node, sync_ms } => {
                 self.with_state(*node, |state| state.sync_latency.set(latency(*sync_ms)));
             }
             Fault::SyncFails { nth, .. } => {
-                struck.iter().for_each(|node| self.with_running(*node, |state| state.fail_a_sync(*nth)));
+                targets.iter().for_each(|node| self.with_running(*node, |state| state.fail_sync(*nth)));
             }
-            Fault::Full { node } => self.with_state(*node, |state| state.set_space(Space::Full)),
-            Fault::Space { node } => self.with_state(*node, |state| state.set_space(Space::Free)),
+            Fault::DiskFull { node } => self.with_state(*node, |state| state.set_space(Space::Full)),
+            Fault::FreeSpace { node } => self.with_state(*node, |state| state.set_space(Space::Free)),
             Fault::FlipBit { node, choice } => self.damage(*node, |disk| {
-                let which = |path: &Path| path.starts_with(part(*choice));
+                let is_target = |path: &Path| path.starts_with(damaged_path(*choice));
                 match choice / 8 % 4 {
-                    0 => disk.lose_sector(choice / 32, Lost::Garbage, which),
-                    _ => disk.flip_bit(choice / 32, which),
+                    0 => disk.lose_sector(choice / 32, Lost::Garbage, is_target),
+                    _ => disk.flip_bit(choice / 32, is_target),
                 };
             }),
             Fault::Wipe { node } => self.damage(*node, MemoryDisk::wipe),
             Fault::Join { node } => self.join(*node),
-            Fault::Renew { node } => self.renew(*node),
-            Fault::Ask { request, patience_ms } => self.ask(*request, *patience_ms),
-            Fault::Relive { .. } => {
-                struck.iter().for_each(|node| self.with_running(*node, |state| state.again.notify_one()));
+            Fault::ReplaceDisk { node } => self.replace_disk(*node),
+            Fault::OperatorRequest { request, timeout_ms } => self.send_request(*request, *timeout_ms),
+            Fault::RestartInProcess { .. } => {
+                targets
+                    .iter()
+                    .for_each(|node| self.with_running(*node, |state| state.restart_signal.notify_one()));
             }
             Fault::Busy { for_ms, .. } => {
                 let busy = Duration::from_millis(*for_ms);
-                struck
+                targets
                     .iter()
                     .for_each(|node| self.with_clock(*node, |clocks, id| clocks.keep_busy(id, busy)));
             }
             Fault::SnapshotsPanic { node, times } => {
-                self.with_clock(*node, |_, id| service::faults::have_snapshots_panic(id, *times));
+                self.with_clock(*node, |_, id| service::faults::set_snapshot_panics(id, *times));
             }
             Fault::Deploy { node, newer } => {
                 self.deploy(*node, if *newer { Build::Newer } else { Build::Older });
             }
-            // These two faults take a long time, so other functions execute them: `Cluster::restore_a_copy` and `Cluster::restart_voters`.
+            // These two faults take a long time, so other functions execute them: `Cluster::restore_older_copy` and `Cluster::restart_voters`.
             Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}
-            Fault::AbsurdTerm { node, term } => self.claim_a_term(*node, *term),
+            Fault::AbsurdTerm { node, term } => self.forge_vote(*node, *term),
         }
     }
 
     /// The nodes that a fault affects.
-    fn struck(&self, fault: &Fault) -> Vec<u64> {
+    fn targets(&self, fault: &Fault) -> Vec<u64> {
         match fault {
             Fault::PowerLoss { nodes, .. } => nodes.clone(),
-            Fault::Kill { who }
-            | Fault::CrashInDisk { who, .. }
-            | Fault::Pause { who, .. }
-            | Fault::Isolate { who, .. }
-            | Fault::SyncFails { who, .. }
-            | Fault::Relive { who }
-            | Fault::Busy { who, .. } => self.who(*who).into_iter().collect(),
-            fault => fault.node().and_then(|node| self.who(Who::Node(node))).into_iter().collect(),
+            Fault::Kill { target }
+            | Fault::CrashInDisk { target, .. }
+            | Fault::Pause { target, .. }
+            | Fault::Isolate { target, .. }
+            | Fault::SyncFails { target, .. }
+            | Fault::RestartInProcess { target }
+            | Fault::Busy { target, .. } => self.resolve(*target).into_iter().collect(),
+            fault => fault.node().and_then(|node| self.resolve(Target::Node(node))).into_iter().collect(),
         }
     }
 
-    fn lose_power(&self, nodes: &[u64], survives: Survives) {
-        let mut keep = keeping(survives);
+    fn lose_power(&self, nodes: &[u64], unsynced: UnsyncedData) {
+        let mut keep = sector_filter(unsynced);
         for node in nodes {
-            self.kill(*node, Ends::Machine(&mut keep));
+            self.kill(*node, Crash::Machine(&mut keep));
         }
     }
 
-    fn crash_in_disk(&self, node: u64, operation: u64, survives: Survives) {
+    fn crash_in_disk(&self, node: u64, operation: u64, unsynced: UnsyncedData) {
         let Some(machine) = self.machines.get(&node) else { return };
         if Handle::current().is_exit(machine.handle.id()) {
             // The node does not run now. So the power loss happens during the next start of the node.
-            *lock(&machine.state.crash_at_start) = Some((operation, survives));
+            *lock(&machine.state.crash_at_start) = Some((operation, unsynced));
         } else {
-            self.arm(&machine.state, operation, survives);
+            self.schedule_crash(&machine.state, operation, unsynced);
         }
     }
 
     /// Makes the machine lose power in the middle of a disk operation. If the current run of the node ends before this operation, the
     /// machine does not lose power.
-    pub(super) fn arm(&self, state: &Arc<NodeState<S>>, operation: u64, survives: Survives) {
-        if state.is_damaged_unseen() {
+    pub(super) fn schedule_crash(&self, state: &Arc<NodeState<S>>, operation: u64, unsynced: UnsyncedData) {
+        if state.has_undetected_damage() {
             // This machine must not lose power yet. A comment in `Cluster::kill` explains the reason.
             return;
         }
-        state.excuse();
-        let (of_node, struck) = (state.clone(), self.struck.clone());
-        state.disk.crash_at(operation, keeping(survives), move || {
-            of_node.revoke();
+        state.expect_disk_fault();
+        let (node_state, power_losses) = (state.clone(), self.power_losses.clone());
+        state.disk.crash_at(operation, sector_filter(unsynced), move || {
+            node_state.revoke();
             // An error means that the simulated run has ended.
-            let _ = struck.send(of_node.id);
+            let _ = power_losses.send(node_state.id);
         });
     }
 
@@ -137,26 +139,26 @@ impl<S: Subject> Cluster<S> {
             let formed =
                 state.running().as_ref().is_some_and(|replica| replica.log.state().committed.is_some());
             if formed && !state.may_stop() {
-                state.lost.store(true, Ordering::Relaxed);
-                self.kill(node, Ends::Process);
+                state.data_lost.store(true, Ordering::Relaxed);
+                self.kill(node, Crash::Process);
                 damage(&state.disk);
             }
         });
     }
 
-    /// Calls `act` only if the node's process runs. If the process does not run, a disk fault would only take effect in a later run of the
+    /// Calls `action` only if the node's process runs. If the process does not run, a disk fault would only take effect in a later run of the
     /// node.
-    fn with_running(&self, node: u64, act: impl FnOnce(&Arc<NodeState<S>>)) {
+    fn with_running(&self, node: u64, action: impl FnOnce(&Arc<NodeState<S>>)) {
         let runs =
             self.machines.get(&node).is_some_and(|machine| !Handle::current().is_exit(machine.handle.id()));
         if runs {
-            self.with_state(node, act);
+            self.with_state(node, action);
         }
     }
 
-    fn with_state(&self, node: u64, act: impl FnOnce(&Arc<NodeState<S>>)) {
+    fn with_state(&self, node: u64, action: impl FnOnce(&Arc<NodeState<S>>)) {
         if let Some(machine) = self.machines.get(&node) {
-            act(&machine.state);
+            action(&machine.state);
         }
     }
 
@@ -165,12 +167,12 @@ impl<S: Subject> Cluster<S> {
         if Handle::current().is_exit(id) {
             return;
         }
-        let life = self.machines[&node].state.life();
+        let run = self.machines[&node].state.run();
         let state = self.machines[&node].state.clone();
         Handle::current().pause(id);
         madsim::task::spawn(async move {
             runtime::sleep(Duration::from_millis(for_ms)).await;
-            if state.lives.load(Ordering::Relaxed) == life {
+            if state.runs.load(Ordering::Relaxed) == run {
                 Handle::current().resume(id);
             }
         });
@@ -187,7 +189,7 @@ impl<S: Subject> Cluster<S> {
         }
     }
 
-    pub(super) fn rejoin(&self) {
+    pub(super) fn heal_partitions(&self) {
         let ids = self.ids();
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
             self.links().heal(from, to);
@@ -196,13 +198,14 @@ impl<S: Subject> Cluster<S> {
 
     /// Sets how many messages are lost, how many are doubled, and how many break their connection. Also sets the delay of messages. This
     /// affects all links, including the links to and from clients.
-    fn weather(&self, weather: &Fault) {
-        let Fault::Weather { lost_per_mille, doubled_per_mille, reset_per_mille, slow_ms } = *weather else {
+    fn bad_network(&self, bad_network: &Fault) {
+        let Fault::BadNetwork { lost_per_mille, doubled_per_mille, reset_per_mille, slow_ms } = *bad_network
+        else {
             return;
         };
         let ids = self.ids();
-        let everyone: Vec<u64> = ids.iter().copied().chain(self.outsiders.iter().copied()).collect();
-        for (node, other) in ids.iter().flat_map(|node| everyone.iter().map(move |other| (*node, *other))) {
+        let addresses: Vec<u64> = ids.iter().copied().chain(self.client_addresses.iter().copied()).collect();
+        for (node, other) in ids.iter().flat_map(|node| addresses.iter().map(move |other| (*node, *other))) {
             for (from, to) in [(node, other), (other, node)] {
                 self.links().set(from, to, |link| {
                     link.loss_per_mille = lost_per_mille.into();
@@ -218,7 +221,7 @@ impl<S: Subject> Cluster<S> {
     fn deploy(&self, node: u64, build: Build) {
         let Some(machine) = self.machines.get(&node) else { return };
         let runs = !Handle::current().is_exit(machine.handle.id());
-        self.kill(node, Ends::Process);
+        self.kill(node, Crash::Process);
         machine.state.deploy(machine.handle.id(), build);
         if runs {
             self.restart(node);
@@ -233,9 +236,9 @@ impl<S: Subject> Cluster<S> {
 
     /// Ends all faults: operators stop, links work, clocks are right, disks work and all nodes run.
     pub(crate) fn heal(&self) {
-        self.setting.checker.fault("heal everything", Vec::new(), String::new);
+        self.env.checker.on_fault("heal everything", Vec::new(), String::new);
         self.links().heal_all();
-        self.dismiss_operators();
+        self.stop_operators();
         for node in self.ids() {
             self.with_clock(node, |clocks, id| clocks.set_drift(id, 0));
             self.with_clock(node, |clocks, id| clocks.set_wall_error(id, 0));
@@ -248,8 +251,8 @@ impl<S: Subject> Cluster<S> {
                 self.deploy(node, Build::Newer);
             }
             // If a disk fault is planned for this node and has not happened yet, the node restarts without this fault.
-            if state.excused.load(Ordering::Relaxed) {
-                self.kill(node, Ends::Process);
+            if state.has_disk_fault.load(Ordering::Relaxed) {
+                self.kill(node, Crash::Process);
             }
             self.restart(node);
         }
@@ -257,8 +260,8 @@ impl<S: Subject> Cluster<S> {
 }
 
 impl<S: Subject> NodeState<S> {
-    fn fail_a_sync(&self, nth: u64) {
-        self.excuse();
+    fn fail_sync(&self, nth: u64) {
+        self.expect_disk_fault();
         self.disk.fail(DiskFault::Sync, nth, io::ErrorKind::Other);
     }
 
@@ -266,7 +269,7 @@ impl<S: Subject> NodeState<S> {
     /// free space again.
     fn set_space(&self, space: Space) {
         if self.full.swap(space == Space::Full, Ordering::Relaxed) || space == Space::Full {
-            self.excuse();
+            self.expect_disk_fault();
         }
         self.disk.set_space(space);
     }
@@ -274,7 +277,7 @@ impl<S: Subject> NodeState<S> {
 
 /// Selects the part of a data directory that is damaged. Snapshots fill most of the disk. But the log is more important than the snapshots,
 /// so the log is damaged most often.
-fn part(choice: u64) -> &'static str {
+fn damaged_path(choice: u64) -> &'static str {
     match choice % 8 {
         0..=3 => "/data/log",
         4 | 5 => "/data/snapshots",
@@ -292,10 +295,10 @@ fn latency(sync_ms: u64) -> Latency {
 }
 
 /// The returned function says for each unsynced sector whether the disk keeps it.
-fn keeping(survives: Survives) -> impl FnMut() -> bool + Send + 'static {
-    let mut chance = match survives {
-        Survives::Nothing => None,
-        Survives::Subset(number) => Some(Chance::new(number, 0)),
+fn sector_filter(unsynced: UnsyncedData) -> impl FnMut() -> bool + Send + 'static {
+    let mut rng = match unsynced {
+        UnsyncedData::Nothing => None,
+        UnsyncedData::Subset(number) => Some(Rng::new(number, 0)),
     };
-    move || chance.as_mut().is_some_and(Chance::half)
+    move || rng.as_mut().is_some_and(Rng::coin_flip)
 }

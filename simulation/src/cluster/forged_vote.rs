@@ -16,23 +16,23 @@ use crate::service::Subject;
 const STRANGER: u64 = 98;
 
 /// Timeout for the answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<S: Subject> Cluster<S> {
     /// Sends a forged vote request to `node`. The request has the id of another node and an absurdly high term. The rest of the request is
     /// correct.
-    pub(super) fn claim_a_term(&self, node: u64, term: u64) {
+    pub(super) fn forge_vote(&self, node: u64, term: u64) {
         let Some((machine, replica)) = self.machines.get(&node).zip(self.replica(node)) else { return };
-        let life =
+        let raft_id =
             |state: &super::NodeState<S>| RaftId::new(state.id, state.incarnation.load(Ordering::Relaxed));
         let Some(other) = self.machines.values().find(|other| other.state.id != node) else { return };
-        let (from, status) = (life(&other.state), replica.node.status());
+        let (from, status) = (raft_id(&other.state), replica.node.status());
         let route = Route {
             cluster: status.cluster.id,
             cluster_key: status.cluster.key,
             group: 0,
             from,
-            to: life(&machine.state),
+            to: raft_id(&machine.state),
         };
         let request = VoteRequest {
             vote: Vote { term, node: from, committed: false },
@@ -40,10 +40,10 @@ impl<S: Subject> Cluster<S> {
             leadership_transfer: true,
             runs: Vec::new(),
         };
-        let endpoint = self.setting.network.transport(&address(STRANGER)).endpoint(&address(node));
+        let endpoint = self.env.network.transport(&address(STRANGER)).endpoint(&address(node));
         runtime::spawn(async move {
             // The answer does not matter. The cluster must continue to work.
-            let _ = runtime::timeout(PATIENCE, endpoint.vote(route, request)).await;
+            let _ = runtime::timeout(TIMEOUT, endpoint.vote(route, request)).await;
         });
     }
 }

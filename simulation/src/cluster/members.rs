@@ -14,7 +14,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Change, Member, MembershipVersion, Role, Standing, Status};
 use madsim::runtime::Handle;
 
-use super::{Cluster, Ends, NodeState, address, lock};
+use super::{Cluster, Crash, NodeState, address, lock};
 use crate::plan::Request;
 use crate::service::{Build, Subject};
 
@@ -48,17 +48,17 @@ impl<S: Subject> Cluster<S> {
 
     /// Returns the members, if all of them run and follow the leader, and no membership change is half done. Otherwise, returns an error
     /// that says what is missing.
-    pub(crate) fn members_at_rest(&self) -> Result<Vec<u64>, String> {
+    pub(crate) fn stable_members(&self) -> Result<Vec<u64>, String> {
         let status = self.leader_status().ok_or("no node leads")?;
         if status.is_joint() {
             return Err(format!("a change of the members is half done: {:?}", status.members));
         }
         for Member { id, incarnation, .. } in &status.members {
-            let life =
+            let disk_incarnation =
                 self.machines.get(id).map_or(0, |machine| machine.state.incarnation.load(Ordering::Relaxed));
-            if life != *incarnation {
+            if disk_incarnation != *incarnation {
                 return Err(format!(
-                    "node {id} is a member with incarnation {incarnation:x}, but its disk has {life:x}"
+                    "node {id} is a member with incarnation {incarnation:x}, but its disk has {disk_incarnation:x}"
                 ));
             }
             let version = self.replica(*id).and_then(|replica| replica.node.status().version);
@@ -90,8 +90,8 @@ impl<S: Subject> Cluster<S> {
 
     /// Stops a node and marks it as removed. This simulates a node that was told about its removal.
     #[cfg(test)]
-    pub(crate) fn take_for_removed(&self, node: u64) {
-        self.kill(node, Ends::Process);
+    pub(crate) fn mark_removed(&self, node: u64) {
+        self.kill(node, Crash::Process);
         let state = &self.machines[&node].state;
         [&state.ended, &state.removed].iter().for_each(|flag| flag.store(true, Ordering::Relaxed));
     }
@@ -108,49 +108,49 @@ impl<S: Subject> Cluster<S> {
             if !gone {
                 return;
             }
-            self.kill(node, Ends::Process);
+            self.kill(node, Crash::Process);
             state.take_new_disk(IfEmpty::Wait);
             // The cluster may already use a version that only the newer build supports. So the node gets the newer build.
             state.deploy(machine.handle.id(), Build::Newer);
         }
-        state.here.store(true, Ordering::Relaxed);
+        state.exists.store(true, Ordering::Relaxed);
         self.restart(node);
     }
 
     /// Replaces a member's disk by an empty disk. Does nothing if another member has lost its disk and has not rejoined yet.
-    pub(super) fn renew(&self, node: u64) {
+    pub(super) fn replace_disk(&self, node: u64) {
         let Some((machine, status)) = self.machines.get(&node).zip(self.leader_status()) else { return };
         let is_member = status.members.iter().any(|member| member.id == node);
         let has_disk = |state: &NodeState<S>| {
-            let life = state.incarnation.load(Ordering::Relaxed);
-            let mut lives = status.members.iter().filter(|member| member.id == state.id);
-            lives.all(|member| member.incarnation == life)
+            let disk_incarnation = state.incarnation.load(Ordering::Relaxed);
+            let mut entries = status.members.iter().filter(|member| member.id == state.id);
+            entries.all(|member| member.incarnation == disk_incarnation)
         };
-        let all_there = self.machines.values().all(|machine| has_disk(&machine.state));
-        if !is_member || !all_there || !self.is_agreed(&status) || status.voters().len() < VOTERS_MIN {
+        let all_have_disks = self.machines.values().all(|machine| has_disk(&machine.state));
+        if !is_member || !all_have_disks || !self.is_agreed(&status) || status.voters().len() < VOTERS_MIN {
             return;
         }
         let state = &machine.state;
         let formed = state.running().as_ref().is_some_and(|r| r.log.state().committed.is_some());
         if formed && !state.may_stop() {
-            self.kill(node, Ends::Process);
+            self.kill(node, Crash::Process);
             state.take_new_disk(IfEmpty::Replace);
         }
     }
 
     /// An operator sends a request, with a timeout.
-    pub(super) fn ask(&self, request: Request, patience_ms: u64) {
+    pub(super) fn send_request(&self, request: Request, timeout_ms: u64) {
         let (Some(host), Some(action)) = (&self.operator, self.action(request)) else { return };
-        let (checker, network) = (self.setting.checker.clone(), self.setting.network.clone());
+        let (checker, network) = (self.env.checker.clone(), self.env.network.clone());
         let mut addresses: Vec<String> = self.ids().into_iter().map(address).collect();
         // The timeout also selects the node that the operator contacts first.
-        let first = patience_ms as usize % addresses.len();
+        let first = timeout_ms as usize % addresses.len();
         addresses.rotate_left(first);
-        let patience = Duration::from_millis(patience_ms);
+        let timeout = Duration::from_millis(timeout_ms);
         host.spawn(async move {
             let operator = Operator::over(&network.transport(&address(OPERATOR)), addresses);
-            let operator = operator.with_timeout(patience);
-            let asked = async {
+            let operator = operator.with_timeout(timeout);
+            let call = async {
                 match &action {
                     Action::Change(change, expected) => {
                         operator.change(change.clone(), *expected, |_| {}).await.map(Some)
@@ -158,13 +158,13 @@ impl<S: Subject> Cluster<S> {
                     Action::HandOver(to) => operator.hand_over(*to).await.map(|_| None),
                 }
             };
-            let told = runtime::timeout(patience, asked).await;
-            let told = told.unwrap_or_else(|_| Err(OperatorError::Unavailable("no answer".to_owned())));
+            let result = runtime::timeout(timeout, call).await;
+            let result = result.unwrap_or_else(|_| Err(OperatorError::Unavailable("no answer".to_owned())));
             let change = match action {
                 Action::Change(change, _) => Some(change),
                 Action::HandOver(_) => None,
             };
-            checker.operated_on(request.kind(), change, told);
+            checker.on_operator_result(request.kind(), change, result);
         });
     }
 
@@ -172,35 +172,35 @@ impl<S: Subject> Cluster<S> {
     /// `None` if the request must be skipped.
     fn action(&self, request: Request) -> Option<Action> {
         let add = |node, standing| Change::Add { node, address: address(node), standing };
-        let (change, gone, comes) = match request {
+        let (change, gone, added) = match request {
             Request::AddVoter { node } => return Some(Action::Change(add(node, Standing::Voter), None)),
             Request::AddLearner { node } => return Some(Action::Change(add(node, Standing::Learner), None)),
             Request::Promote { node } => return Some(Action::Change(Change::Promote { node }, None)),
             Request::HandOver { to } => return Some(Action::HandOver(to)),
-            Request::Remove { who } => {
-                let node = self.who(who)?;
+            Request::Remove { target } => {
+                let node = self.resolve(target)?;
                 (Change::Remove { node }, node, None)
             }
             Request::Replace { old, node } => {
-                let old = self.who(old).filter(|old| *old != node)?;
+                let old = self.resolve(old).filter(|old| *old != node)?;
                 (Change::Replace { old, node, address: address(node) }, old, Some(node))
             }
         };
         let status = self.leader_status()?;
         let mut voters: BTreeSet<u64> = status.voters();
         if voters.remove(&gone) {
-            voters.extend(comes);
+            voters.extend(added);
             if voters.len() < VOTERS_MIN {
                 return None;
             }
         }
         let machine = self.machines.get(&gone)?;
-        machine.state.dismissed.store(true, Ordering::Relaxed);
+        machine.state.removal_requested.store(true, Ordering::Relaxed);
         Some(Action::Change(change, Some(status.version?)))
     }
 
     /// Stops all operators, even if they wait for an answer.
-    pub(super) fn dismiss_operators(&self) {
+    pub(super) fn stop_operators(&self) {
         if let Some(host) = &self.operator {
             Handle::current().kill(host.id());
         }
@@ -213,10 +213,10 @@ impl<S: Subject> NodeState<S> {
     fn take_new_disk(&self, if_empty: IfEmpty) {
         self.disk.wipe();
         *lock(&self.if_empty) = if_empty;
-        let former = self.incarnation.swap(0, Ordering::Relaxed);
-        self.former.store(former, Ordering::Relaxed);
+        let previous_incarnation = self.incarnation.swap(0, Ordering::Relaxed);
+        self.previous_incarnation.store(previous_incarnation, Ordering::Relaxed);
         self.term.store(0, Ordering::Relaxed);
         self.removed.store(false, Ordering::Relaxed);
-        self.dismissed.store(false, Ordering::Relaxed);
+        self.removal_requested.store(false, Ordering::Relaxed);
     }
 }

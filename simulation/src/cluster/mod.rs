@@ -33,24 +33,24 @@ use crate::cluster::network::Links;
 pub(crate) use crate::cluster::network::address;
 use crate::cluster::node_disk::NodeDisk;
 use crate::cluster::sync_latency::{SyncEvent, SyncLatency};
-use crate::plan::{Plan, Survives, Who};
+use crate::plan::{Plan, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
-use crate::trace::{Turn, What};
+use crate::trace::{EventKind, Transition};
 
 /// The nodes and the network between them. The run's main task owns the cluster.
 pub(crate) struct Cluster<S: Subject> {
-    setting: Arc<Setting>,
+    env: Arc<Environment>,
     /// The addresses of clients, subscribers and operators.
-    outsiders: Vec<u64>,
+    client_addresses: Vec<u64>,
     /// A channel for the ids of nodes whose machines have lost power in the middle of a disk operation.
-    struck: mpsc::UnboundedSender<u64>,
+    power_losses: mpsc::UnboundedSender<u64>,
     machines: BTreeMap<u64, Machine<S>>,
     /// The machine of the operators, if the plan changes the members.
     operator: Option<NodeHandle>,
 }
 
 /// Data that all nodes share.
-struct Setting {
+struct Environment {
     /// The seed for random differences between the runs of a node.
     seed: u64,
     links: Links,
@@ -72,37 +72,37 @@ struct Machine<S: Subject> {
 struct NodeState<S: Subject> {
     id: u64,
     disk: MemoryDisk,
-    lives: AtomicU64,
+    runs: AtomicU64,
     /// Whether the node's machine exists already.
-    here: AtomicBool,
+    exists: AtomicBool,
     /// If the node's log is empty at its start, this option selects what the node does.
     if_empty: Mutex<IfEmpty>,
-    /// `incarnation`: the incarnation of the current disk. `former`: the incarnation of the previous disk. The value 0 means that the disk
+    /// `incarnation`: the incarnation of the current disk. `previous_incarnation`: the incarnation of the previous disk. The value 0 means that the disk
     /// does not exist, or that no node has opened it yet.
     incarnation: AtomicU64,
-    former: AtomicU64,
-    /// `dismissed`: an operator has requested the node's removal. `removed`: the node was told that it was removed.
-    dismissed: AtomicBool,
+    previous_incarnation: AtomicU64,
+    /// `removal_requested`: an operator has requested the node's removal. `removed`: the node was told that it was removed.
+    removal_requested: AtomicBool,
     removed: AtomicBool,
     /// The highest term that the node has reported, in all its runs. A node reports a term only after the term is durable. So the term on
     /// the node's disk must not be lower.
     term: AtomicU64,
     sync_latency: SyncLatency,
     /// Whether a disk fault is planned for the current run of the node. Such a fault may make the node stop by itself.
-    excused: AtomicBool,
+    has_disk_fault: AtomicBool,
     /// If this value is set, the machine loses power during the node's next start. The number selects the disk operation in which the power
     /// fails.
-    crash_at_start: Mutex<Option<(u64, Survives)>>,
+    crash_at_start: Mutex<Option<(u64, UnsyncedData)>>,
     /// Whether the disk is full. A full disk may make the node stop by itself or refuse to start.
     full: AtomicBool,
     /// Whether the node's data is damaged or lost. Such a node may stop by itself or refuse to start, now and after every restart.
-    lost: AtomicBool,
+    data_lost: AtomicBool,
     /// Whether the node has stopped by itself, or has refused to start.
     ended: AtomicBool,
     /// The disk handles of the current process, one for each run of the node.
     node_disks: Mutex<Vec<NodeDisk>>,
     /// Tells the node to shut down and to start again in the same process.
-    again: Notify,
+    restart_signal: Notify,
     /// The build of the service that the node uses after its next start.
     build: Mutex<Build>,
     /// Whether the node has ever run the newer build.
@@ -111,7 +111,7 @@ struct NodeState<S: Subject> {
 }
 
 /// The ways to end a node.
-enum Ends<'a> {
+enum Crash<'a> {
     /// The process is killed. The disk keeps all written data. But a later power loss can still destroy the data that was not synced.
     Process,
     /// The machine loses power. The function says for each unsynced sector whether the disk keeps it.
@@ -137,8 +137,8 @@ impl<S: Subject> NodeState<S> {
         lock(&self.running)
     }
 
-    fn life(&self) -> u64 {
-        self.lives.load(Ordering::Relaxed)
+    fn run(&self) -> u64 {
+        self.runs.load(Ordering::Relaxed)
     }
 
     /// Opens the disk for a new run of the node.
@@ -157,42 +157,42 @@ impl<S: Subject> NodeState<S> {
         NodeState {
             id,
             disk: MemoryDisk::new(),
-            lives: AtomicU64::new(0),
-            here: AtomicBool::new(is_initial),
+            runs: AtomicU64::new(0),
+            exists: AtomicBool::new(is_initial),
             if_empty: Mutex::new(if is_initial { IfEmpty::Form } else { IfEmpty::Wait }),
             incarnation: AtomicU64::new(0),
-            former: AtomicU64::new(0),
-            dismissed: AtomicBool::new(false),
+            previous_incarnation: AtomicU64::new(0),
+            removal_requested: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             term: AtomicU64::new(0),
             sync_latency: SyncLatency::default(),
-            excused: AtomicBool::new(false),
+            has_disk_fault: AtomicBool::new(false),
             crash_at_start: Mutex::default(),
             full: AtomicBool::new(false),
-            lost: AtomicBool::new(false),
+            data_lost: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             node_disks: Mutex::default(),
-            again: Notify::new(),
+            restart_signal: Notify::new(),
             build: Mutex::default(),
             was_newer: AtomicBool::new(false),
             running: Mutex::default(),
         }
     }
 
-    fn excuse(&self) {
-        self.excused.store(true, Ordering::Relaxed);
+    fn expect_disk_fault(&self) {
+        self.has_disk_fault.store(true, Ordering::Relaxed);
     }
 
     /// Returns `true` if the node's data is damaged, and the node has not opened its disk since the damage.
-    fn is_damaged_unseen(&self) -> bool {
+    fn has_undetected_damage(&self) -> bool {
         let opened = self.ended.load(Ordering::Relaxed) || self.running().is_some();
-        self.lost.load(Ordering::Relaxed) && !opened
+        self.data_lost.load(Ordering::Relaxed) && !opened
     }
 
     /// `found` says whether the node was told that it was removed. If an operator has also requested this removal, the function records the
     /// removal and returns `true`.
     fn is_removed(&self, found: bool) -> bool {
-        let removed = found && self.dismissed.load(Ordering::Relaxed);
+        let removed = found && self.removal_requested.load(Ordering::Relaxed);
         self.removed.fetch_or(removed, Ordering::Relaxed);
         removed
     }
@@ -211,7 +211,9 @@ impl<S: Subject> NodeState<S> {
     }
 
     fn may_stop(&self) -> bool {
-        [&self.excused, &self.full, &self.lost].iter().any(|reason| reason.load(Ordering::Relaxed))
+        [&self.has_disk_fault, &self.full, &self.data_lost]
+            .iter()
+            .any(|reason| reason.load(Ordering::Relaxed))
     }
 }
 
@@ -221,11 +223,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Ends the processes of machines that have lost power.
-async fn reap<S: Subject>(cluster: Weak<Cluster<S>>, mut struck: mpsc::UnboundedReceiver<u64>) {
-    while let Some(id) = struck.recv().await {
+async fn reap<S: Subject>(cluster: Weak<Cluster<S>>, mut power_losses: mpsc::UnboundedReceiver<u64>) {
+    while let Some(id) = power_losses.recv().await {
         let Some(cluster) = cluster.upgrade() else { return };
         // When the machine lost power, its disk already lost the unsynced data. Now only the process must end.
-        cluster.kill(id, Ends::Process);
+        cluster.kill(id, Crash::Process);
     }
 }
 
@@ -237,18 +239,18 @@ impl<S: Subject> Cluster<S> {
         let links = Links::new();
         let network = MemoryNetwork::under(Arc::new(links.clone()));
         let changes = plan.has_changes();
-        let contacts = if changes { plan.everyone().into_iter().collect() } else { Vec::new() };
-        let setting = Arc::new(Setting { seed, links, network, members, contacts, checker });
+        let contacts = if changes { plan.all_nodes().into_iter().collect() } else { Vec::new() };
+        let env = Arc::new(Environment { seed, links, network, members, contacts, checker });
         let machines = plan
-            .everyone()
+            .all_nodes()
             .into_iter()
             .map(|id| {
                 let state = Arc::new(NodeState::new(id, id <= nodes));
-                let (setting, of_node) = (setting.clone(), state.clone());
+                let (env, node_state) = (env.clone(), state.clone());
                 let handle = Handle::current()
                     .create_node()
                     .name(address(id))
-                    .init(move || node_process::live(setting.clone(), of_node.clone()))
+                    .init(move || node_process::run_process(env.clone(), node_state.clone()))
                     .build();
                 if plan.has_builds() && id <= nodes {
                     state.deploy(handle.id(), Build::Older);
@@ -260,36 +262,37 @@ impl<S: Subject> Cluster<S> {
                 (id, Machine { handle, state })
             })
             .collect();
-        let (struck, striking) = mpsc::unbounded_channel();
+        let (power_losses, receiver) = mpsc::unbounded_channel();
         let operator =
             changes.then(|| Handle::current().create_node().name(address(members::OPERATOR)).build());
-        let mut outsiders = plan.outsiders();
-        outsiders.extend(operator.iter().map(|_| members::OPERATOR));
-        let cluster = Arc::new(Cluster { setting, outsiders, struck, machines, operator });
-        runtime::spawn(reap(Arc::downgrade(&cluster), striking));
+        let mut client_addresses = plan.client_addresses();
+        client_addresses.extend(operator.iter().map(|_| members::OPERATOR));
+        let cluster = Arc::new(Cluster { env, client_addresses, power_losses, machines, operator });
+        runtime::spawn(reap(Arc::downgrade(&cluster), receiver));
         cluster
     }
 
     /// Creates a client that knows these nodes. `from` is the client's own address. Must be called in the client's own task.
     pub(crate) fn client(&self, from: u64, nodes: impl IntoIterator<Item = u64>) -> Client<S::Service> {
-        Client::over(&self.setting.network.transport(&address(from)), nodes.into_iter().map(address))
+        Client::over(&self.env.network.transport(&address(from)), nodes.into_iter().map(address))
     }
 
     /// The network, for tasks that have no access to the cluster.
     pub(crate) fn network(&self) -> MemoryNetwork {
-        self.setting.network.clone()
+        self.env.network.clone()
     }
 
     /// The links between nodes, and between nodes and clients.
     pub(crate) fn links(&self) -> &Links {
-        &self.setting.links
+        &self.env.links
     }
 
     /// The nodes with undamaged data. After all faults are healed, all these nodes must answer requests, unless the plan changes the
     /// members.
-    pub(crate) fn whole(&self) -> Vec<u64> {
-        let whole = self.machines.iter().filter(|(_, machine)| !machine.state.lost.load(Ordering::Relaxed));
-        whole.map(|(id, _)| *id).collect()
+    pub(crate) fn undamaged(&self) -> Vec<u64> {
+        let undamaged =
+            self.machines.iter().filter(|(_, machine)| !machine.state.data_lost.load(Ordering::Relaxed));
+        undamaged.map(|(id, _)| *id).collect()
     }
 
     /// The ids of all nodes.
@@ -310,7 +313,7 @@ impl<S: Subject> Cluster<S> {
     }
 
     /// Records the term that the observer has read from a node's status.
-    pub(crate) fn saw(&self, id: u64, term: u64) {
+    pub(crate) fn record_term(&self, id: u64, term: u64) {
         if let Some(machine) = self.machines.get(&id) {
             machine.state.term.fetch_max(term, Ordering::Relaxed);
         }
@@ -324,20 +327,20 @@ impl<S: Subject> Cluster<S> {
         leaders.max_by_key(|(id, status)| (status.term, *id)).map(|(id, _)| id)
     }
 
-    fn who(&self, who: Who) -> Option<u64> {
-        match who {
-            Who::Node(id) => self.machines.contains_key(&id).then_some(id),
-            Who::Leader => self.leader(),
+    fn resolve(&self, target: Target) -> Option<u64> {
+        match target {
+            Target::Node(id) => self.machines.contains_key(&id).then_some(id),
+            Target::Leader => self.leader(),
         }
     }
 
     /// Reports every sync to the checker, with its node and duration.
     pub(crate) fn observe_syncs(&self) {
         for (id, machine) in &self.machines {
-            let (node, checker) = (*id, self.setting.checker.clone());
+            let (node, checker) = (*id, self.env.checker.clone());
             machine.state.sync_latency.observe(Arc::new(move |sync: &SyncEvent| {
-                let lasts_nanos = sync.took.as_nanos() as u64;
-                checker.happens(|| What::Sync { node, lasts_nanos });
+                let duration_nanos = sync.took.as_nanos() as u64;
+                checker.trace_event(|| EventKind::Sync { node, duration_nanos });
             }));
         }
     }
@@ -346,39 +349,39 @@ impl<S: Subject> Cluster<S> {
     /// request to add the node. So the next restart of the whole cluster also starts these nodes again.
     pub(crate) fn end_others(&self, members: &[u64]) {
         for id in self.machines.keys().filter(|id| !members.contains(id)) {
-            self.kill(*id, Ends::Process);
+            self.kill(*id, Crash::Process);
         }
     }
 
     /// Ends the run. The nodes refer to each other, so they stay in memory until they are killed.
     pub(crate) fn end(&self) {
         for id in self.ids() {
-            self.kill(id, Ends::Process);
+            self.kill(id, Crash::Process);
         }
     }
 
     /// Stops a node immediately.
-    fn kill(&self, id: u64, ends: Ends<'_>) {
+    fn kill(&self, id: u64, crash: Crash<'_>) {
         let Some(machine) = self.machines.get(&id) else { return };
         if Handle::current().is_exit(machine.handle.id()) {
             return;
         }
-        self.setting.checker.life(id, machine.state.life(), Turn::Killed, String::new);
+        self.env.checker.on_lifecycle(id, machine.state.run(), Transition::Killed, String::new);
         // When the node's tasks are dropped, they may try to write to the disk. So the access to the disk ends first.
         machine.state.revoke();
-        match ends {
+        match crash {
             // If a disk is damaged, the machine must not lose power before the node has opened the disk. When the node opens the disk, it
             // writes and syncs a proof that the last frame is damaged. If power failed before that, the damage would look like a torn
             // write.
-            Ends::Machine(keep) if !machine.state.is_damaged_unseen() => {
+            Crash::Machine(keep) if !machine.state.has_undetected_damage() => {
                 machine.state.disk.crash_keeping(keep);
             }
-            Ends::Process | Ends::Machine(_) => machine.state.disk.kill(),
+            Crash::Process | Crash::Machine(_) => machine.state.disk.kill(),
         }
         // A paused node resumes first, so that its tasks end in the same way as the tasks of other nodes.
         Handle::current().resume(machine.handle.id());
         Handle::current().kill(machine.handle.id());
-        self.setting.network.unregister(&address(id));
+        self.env.network.unregister(&address(id));
         let replica = machine.state.running().take();
         drop(replica);
     }
@@ -386,21 +389,21 @@ impl<S: Subject> Cluster<S> {
     /// Starts a node that does not run, or that has stopped by itself.
     fn restart(&self, id: u64) {
         let Some(machine) =
-            self.machines.get(&id).filter(|machine| machine.state.here.load(Ordering::Relaxed))
+            self.machines.get(&id).filter(|machine| machine.state.exists.load(Ordering::Relaxed))
         else {
             return;
         };
         if machine.state.ended.load(Ordering::Relaxed) {
             // The node may have stopped because a sync failed. In this case, the unsynced data is lost when the process ends.
-            self.kill(id, Ends::Machine(&mut || false));
+            self.kill(id, Crash::Machine(&mut || false));
         }
         if Handle::current().is_exit(machine.handle.id()) {
             // Disk faults are planned for one run of the node, and this run has ended.
             machine.state.ended.store(false, Ordering::Relaxed);
-            machine.state.excused.store(false, Ordering::Relaxed);
+            machine.state.has_disk_fault.store(false, Ordering::Relaxed);
             let crash = lock(&machine.state.crash_at_start).take();
-            if let Some((operation, survives)) = crash {
-                self.arm(&machine.state, operation, survives);
+            if let Some((operation, unsynced)) = crash {
+                self.schedule_crash(&machine.state, operation, unsynced);
             }
             Handle::current().restart(machine.handle.id());
         }

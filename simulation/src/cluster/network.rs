@@ -22,7 +22,7 @@ use lovebird_transport::{Conditions, Fate, Sending};
 use madsim::time::{Sleep, TimeHandle};
 
 /// If a message arrives twice, this is the longest delay between the two arrivals. An election can happen during this time.
-const AGAIN_MICROS_MAX: u64 = 2_000_000;
+const DUPLICATE_DELAY_MICROS_MAX: u64 = 2_000_000;
 
 /// The condition of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Condition {
 
 /// A message on a link, as an observer sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Passing {
+pub struct MessageEvent {
     /// The sender.
     pub from: u64,
     /// The receiver.
@@ -56,7 +56,7 @@ pub struct Passing {
     pub fate: Fate,
 }
 
-type Observer = Box<dyn Fn(&Passing) + Send + Sync>;
+type Observer = Box<dyn Fn(&MessageEvent) + Send + Sync>;
 
 /// All links of a run. Clones share their state.
 #[derive(Clone, Default)]
@@ -129,7 +129,7 @@ impl Links {
     ///
     /// # Panics
     /// If there is already an observer.
-    pub fn observe(&self, observer: impl Fn(&Passing) + Send + Sync + 'static) {
+    pub fn observe(&self, observer: impl Fn(&MessageEvent) + Send + Sync + 'static) {
         assert!(self.0.observer.set(Box::new(observer)).is_ok(), "the links have an observer already");
     }
 
@@ -151,9 +151,9 @@ impl Links {
             return Fate::Arrives { at, again: None };
         }
         // On a link with faults, one random number decides whether the message is lost, breaks its connection, or arrives twice.
-        let drawn = runtime::random_u64();
+        let random = runtime::random_u64();
         // Each decision uses sixteen bits of the random number.
-        let per_mille = |shift: u32| ((((drawn >> shift) & 0xFFFF) * 1000) >> 16) as u32;
+        let per_mille = |shift: u32| ((((random >> shift) & 0xFFFF) * 1000) >> 16) as u32;
         if per_mille(0) < condition.loss_per_mille {
             return Fate::Lost;
         }
@@ -161,14 +161,15 @@ impl Links {
             return Fate::Reset;
         }
         let doubled = sending.repeatable && per_mille(32) < condition.doubling_per_mille;
-        let again = doubled.then(|| at + Duration::from_micros(runtime::random_u64() % AGAIN_MICROS_MAX));
+        let again =
+            doubled.then(|| at + Duration::from_micros(runtime::random_u64() % DUPLICATE_DELAY_MICROS_MAX));
         Fate::Arrives { at, again }
     }
 }
 
 /// The delay of a message on a link without faults, from 64 random bits.
-fn latency(drawn: u64) -> Duration {
-    let (choice, rest) = (drawn % 2048, drawn / 2048);
+fn latency(random: u64) -> Duration {
+    let (choice, rest) = (random % 2048, random / 2048);
     let micros = match choice {
         0 => 30_000 + rest % 220_000,
         _ if choice % 64 == 1 => 3_000 + rest % 27_000,
@@ -195,7 +196,7 @@ impl Conditions for Links {
         let fate = self.decide(from, to, now, sending);
         if let Some(observer) = self.0.observer.get() {
             let Sending { kind, bytes, .. } = *sending;
-            observer(&Passing { from, to, kind, bytes, sent: now, fate });
+            observer(&MessageEvent { from, to, kind, bytes, sent: now, fate });
         }
         fate
     }
@@ -210,7 +211,7 @@ impl Conditions for Links {
                 // madsim rounds the time of a new sleep up to a whole millisecond. But messages must arrive at their exact times, so this
                 // code then sets the exact deadline.
                 sleep.as_mut().reset(deadline);
-                Arrival { sleep, woken: None }.boxed()
+                Arrival { sleep, timer_waker: None }.boxed()
             }
         }
     }
@@ -221,7 +222,7 @@ impl Conditions for Links {
 struct Arrival {
     sleep: Pin<Box<Sleep>>,
     /// The waker for which the last timer was set.
-    woken: Option<Waker>,
+    timer_waker: Option<Waker>,
 }
 
 impl Future for Arrival {
@@ -229,11 +230,13 @@ impl Future for Arrival {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let waker = context.waker();
-        if !self.sleep.is_elapsed() && self.woken.as_ref().is_some_and(|woken| woken.will_wake(waker)) {
+        if !self.sleep.is_elapsed()
+            && self.timer_waker.as_ref().is_some_and(|timer_waker| timer_waker.will_wake(waker))
+        {
             return Poll::Pending;
         }
         let polled = self.sleep.as_mut().poll(context);
-        self.woken = Some(waker.clone());
+        self.timer_waker = Some(waker.clone());
         polled
     }
 }
@@ -250,103 +253,109 @@ mod tests {
         Sending { from: "at-1", to: "at-2", kind, bytes: 100, earliest, repeatable }
     }
 
-    fn told(links: &Links) -> Arc<Mutex<Vec<Passing>>> {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let observed = told.clone();
-        links.observe(move |passing| observed.lock().unwrap().push(*passing));
-        told
+    fn recorded(links: &Links) -> Arc<Mutex<Vec<MessageEvent>>> {
+        let recorded = Arc::new(Mutex::new(Vec::new()));
+        let observed = recorded.clone();
+        links.observe(move |message| observed.lock().unwrap().push(*message));
+        recorded
     }
 
     /// Sends a thousand messages over a link with the faults that `change` adds. Returns what happened to each message.
-    fn thousand(seed: u64, kind: &'static str, change: impl FnOnce(&Links)) -> Vec<Passing> {
+    fn send_thousand(seed: u64, kind: &'static str, change: impl FnOnce(&Links)) -> Vec<MessageEvent> {
         let links = Links::new();
         change(&links);
-        let told = told(&links);
+        let recorded = recorded(&links);
         Simulation::new(seed).block_on(async {
             for _ in 0..1000 {
                 links.fate(&sending(kind, Duration::ZERO));
                 runtime::sleep(Duration::from_millis(1)).await;
             }
         });
-        std::mem::take(&mut told.lock().unwrap())
+        std::mem::take(&mut recorded.lock().unwrap())
     }
 
-    fn count(passings: &[Passing], of: impl Fn(&Fate) -> bool) -> usize {
-        passings.iter().filter(|passing| of(&passing.fate)).count()
+    fn count(messages: &[MessageEvent], of: impl Fn(&Fate) -> bool) -> usize {
+        messages.iter().filter(|message| of(&message.fate)).count()
     }
 
     /// The delays of the messages that arrived, in ascending order.
-    fn took(passings: &[Passing]) -> Vec<Duration> {
-        let mut took: Vec<Duration> = passings
+    fn delays(messages: &[MessageEvent]) -> Vec<Duration> {
+        let mut delays: Vec<Duration> = messages
             .iter()
-            .filter_map(|passing| match passing.fate {
-                Fate::Arrives { at, .. } => Some(at - passing.sent),
+            .filter_map(|message| match message.fate {
+                Fate::Arrives { at, .. } => Some(at - message.sent),
                 _ => None,
             })
             .collect();
-        took.sort();
-        took
+        delays.sort();
+        delays
     }
 
     #[test]
-    fn messages_take_their_time_and_now_and_then_much_longer() {
-        let took = took(&thousand(1, "vote", |_| {}));
-        assert_eq!(took.len(), 1000, "a message was lost on a link that is as it should be");
-        assert!(took[0] >= Duration::from_micros(300) && took[500] < Duration::from_millis(3), "{took:?}");
-        assert!(took[970] < Duration::from_millis(3) && took[999] > Duration::from_millis(10), "{took:?}");
+    fn latency_has_a_long_tail() {
+        let delays = delays(&send_thousand(1, "vote", |_| {}));
+        assert_eq!(delays.len(), 1000, "a message was lost on a link that is as it should be");
+        assert!(
+            delays[0] >= Duration::from_micros(300) && delays[500] < Duration::from_millis(3),
+            "{delays:?}"
+        );
+        assert!(
+            delays[970] < Duration::from_millis(3) && delays[999] > Duration::from_millis(10),
+            "{delays:?}"
+        );
     }
 
     #[test]
     fn a_slow_link_is_slow_in_one_direction() {
         let slow = |links: &Links| links.set_slow(1, 2, Duration::from_secs(1));
-        assert!(took(&thousand(1, "vote", slow))[0] >= Duration::from_secs(1));
+        assert!(delays(&send_thousand(1, "vote", slow))[0] >= Duration::from_secs(1));
         let other = |links: &Links| links.set_slow(2, 1, Duration::from_secs(1));
-        assert!(took(&thousand(1, "vote", other))[999] < Duration::from_secs(1));
+        assert!(delays(&send_thousand(1, "vote", other))[999] < Duration::from_secs(1));
     }
 
     #[test]
-    fn each_fault_strikes_as_often_as_it_was_told() {
+    fn faults_happen_at_their_configured_rates() {
         let about = |count: usize| (50..150).contains(&count);
         let doubled = |fate: &Fate| matches!(fate, Fate::Arrives { again: Some(_), .. });
-        let lossy = thousand(1, "vote", |links| links.set_loss(1, 2, 100));
+        let lossy = send_thousand(1, "vote", |links| links.set_loss(1, 2, 100));
         assert!(about(count(&lossy, |fate| *fate == Fate::Lost)));
-        let resetting = thousand(1, "vote", |links| links.set_resets(1, 2, 100));
+        let resetting = send_thousand(1, "vote", |links| links.set_resets(1, 2, 100));
         assert!(about(count(&resetting, |fate| *fate == Fate::Reset)));
-        let doubling = thousand(1, "vote", |links| links.set_doubling(1, 2, 100));
+        let doubling = send_thousand(1, "vote", |links| links.set_doubling(1, 2, 100));
         assert!(about(count(&doubling, doubled)));
-        assert_eq!(took(&doubling).len(), 1000);
-        let unrepeatable = thousand(1, "propose", |links| links.set_doubling(1, 2, 100));
+        assert_eq!(delays(&doubling).len(), 1000);
+        let unrepeatable = send_thousand(1, "propose", |links| links.set_doubling(1, 2, 100));
         assert_eq!(count(&unrepeatable, doubled), 0);
     }
 
     #[test]
     fn a_cut_link_carries_nothing_until_it_is_healed() {
         let lost = |fate: &Fate| *fate == Fate::Lost;
-        assert_eq!(count(&thousand(1, "vote", |links| links.cut(1, 2)), lost), 1000);
+        assert_eq!(count(&send_thousand(1, "vote", |links| links.cut(1, 2)), lost), 1000);
         let healed = |links: &Links| {
             links.cut(1, 2);
             links.set_slow(1, 2, Duration::from_secs(1));
             links.heal(1, 2);
         };
-        assert_eq!(took(&thousand(1, "vote", healed)).len(), 1000);
+        assert_eq!(delays(&send_thousand(1, "vote", healed)).len(), 1000);
         let all = |links: &Links| {
             links.cut(1, 2);
             links.set_loss(1, 2, 1000);
             links.heal_all();
             assert_eq!(links.condition(1, 2), Condition::default());
         };
-        assert_eq!(took(&thousand(1, "vote", all)).len(), 1000);
+        assert_eq!(delays(&send_thousand(1, "vote", all)).len(), 1000);
     }
 
     #[test]
-    fn the_same_seed_decides_the_same() {
+    fn same_seed_gives_the_same_deliveries() {
         let bad = |links: &Links| {
             links.set_loss(1, 2, 100);
             links.set_resets(1, 2, 100);
             links.set_doubling(1, 2, 100);
         };
-        assert_eq!(thousand(1, "vote", bad), thousand(1, "vote", bad));
-        assert_ne!(thousand(1, "vote", bad), thousand(2, "vote", bad));
+        assert_eq!(send_thousand(1, "vote", bad), send_thousand(1, "vote", bad));
+        assert_ne!(send_thousand(1, "vote", bad), send_thousand(2, "vote", bad));
     }
 
     #[test]
@@ -374,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_says_to_itself_meets_nothing() {
+    fn loopback_has_no_delay_and_no_faults() {
         let links = Links::new();
         links.cut(1, 1);
         Simulation::new(1).block_on(async {

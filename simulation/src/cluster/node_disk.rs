@@ -19,12 +19,12 @@ use crate::cluster::sync_latency::SyncLatency;
 #[derive(Clone)]
 pub(crate) struct NodeDisk {
     disk: Arc<dyn Disk>,
-    gone: Arc<AtomicBool>,
+    is_revoked: Arc<AtomicBool>,
     sync_latency: SyncLatency,
 }
 
 /// A file that was opened through a [`NodeDisk`].
-struct MountedFile {
+struct NodeFile {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     sync_latency: SyncLatency,
@@ -33,20 +33,20 @@ struct MountedFile {
 impl NodeDisk {
     /// Creates access to `disk`. Reports each sync to `sync_latency`.
     pub(crate) fn new(disk: Arc<dyn Disk>, sync_latency: SyncLatency) -> NodeDisk {
-        NodeDisk { disk, gone: Arc::default(), sync_latency }
+        NodeDisk { disk, is_revoked: Arc::default(), sync_latency }
     }
 
-    fn mounted(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(MountedFile { file, path: path.to_owned(), sync_latency: self.sync_latency.clone() })
+    fn wrap(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        Arc::new(NodeFile { file, path: path.to_owned(), sync_latency: self.sync_latency.clone() })
     }
 
     /// Ends this run's access to the disk.
     pub(crate) fn revoke(&self) {
-        self.gone.store(true, Ordering::Relaxed);
+        self.is_revoked.store(true, Ordering::Relaxed);
     }
 
     fn disk(&self) -> io::Result<&dyn Disk> {
-        if self.gone.load(Ordering::Relaxed) {
+        if self.is_revoked.load(Ordering::Relaxed) {
             return Err(io::Error::other("the process that asks was killed"));
         }
         Ok(&*self.disk)
@@ -55,11 +55,11 @@ impl NodeDisk {
 
 impl Disk for NodeDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.mounted(path, self.disk()?.create(path)?))
+        Ok(self.wrap(path, self.disk()?.create(path)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.mounted(path, self.disk()?.open(path)?))
+        Ok(self.wrap(path, self.disk()?.open(path)?))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -88,7 +88,7 @@ impl Disk for NodeDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let result = self.disk()?.sync_dir(dir);
-        self.sync_latency.synced(dir, &result);
+        self.sync_latency.on_sync(dir, &result);
         result
     }
 
@@ -97,7 +97,7 @@ impl Disk for NodeDisk {
     }
 }
 
-impl DiskFile for MountedFile {
+impl DiskFile for NodeFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(offset, bytes)
     }
@@ -108,7 +108,7 @@ impl DiskFile for MountedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let result = self.file.sync_data();
-        self.sync_latency.synced(&self.path, &result);
+        self.sync_latency.on_sync(&self.path, &result);
         result
     }
 

@@ -22,18 +22,18 @@ use lovebird_transport::Host;
 use madsim::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::{NodeState, Replica, Setting, address, lock};
+use super::{Environment, NodeState, Replica, address, lock};
 use crate::check::Invariant;
-use crate::cluster::sync_latency::take_turns;
-use crate::plan::Chance;
-use crate::service::{self, Build, Subject, Watched};
-use crate::trace::Turn;
+use crate::cluster::sync_latency::drive_writer;
+use crate::plan::Rng;
+use crate::service::{self, Build, Subject, Wrapper};
+use crate::trace::Transition;
 
 const GROUP: u32 = 0;
 
 /// Time limit for the shutdown of a node. This time is long enough even if the node transfers its leadership, its state machine is busy and
 /// its disk is slow.
-const END: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The model of the service: state machine or primary-backup.
 const fn model<S: Subject>() -> lovebird_core::service::Model {
@@ -42,11 +42,11 @@ const fn model<S: Subject>() -> lovebird_core::service::Model {
 
 /// Creates options with small limits. So even a run of a few seconds has elections, new segments, snapshots and purges. Users may change a
 /// node's configuration when they restart the node. So later starts of a simulated node may also get other options.
-fn options(seed: u64, node: u64, life: u64) -> Options {
-    let mut chance = Chance::new(seed, 1_000_000 * node + life);
-    let usual = life == 1 || chance.half();
+fn options(seed: u64, node: u64, run: u64) -> Options {
+    let mut rng = Rng::new(seed, 1_000_000 * node + run);
+    let usual = run == 1 || rng.coin_flip();
     let (snapshot_records, keep_records) =
-        if usual { (150, 40) } else { (chance.between(20, 400), chance.below(100)) };
+        if usual { (150, 40) } else { (rng.between(20, 400), rng.below(100)) };
     Options {
         snapshot_records,
         keep_records,
@@ -57,9 +57,9 @@ fn options(seed: u64, node: u64, life: u64) -> Options {
 }
 
 /// The process of a node. The process can start the node several times, one run after the other.
-pub(super) async fn live<S: Subject>(setting: Arc<Setting>, state: Arc<NodeState<S>>) {
-    while let Some(replica) = live_once(&setting, &state).await {
-        shut_down(&setting, &state, replica).await;
+pub(super) async fn run_process<S: Subject>(env: Arc<Environment>, state: Arc<NodeState<S>>) {
+    while let Some(replica) = run_node(&env, &state).await {
+        shut_down(&env, &state, replica).await;
     }
     state.ended.store(true, Ordering::Relaxed);
     // If this task ended, madsim would end the node. But only the plan may end a node, so this task waits forever.
@@ -68,37 +68,38 @@ pub(super) async fn live<S: Subject>(setting: Arc<Setting>, state: Arc<NodeState
 
 /// Runs a node. Returns `None` after the node has stopped by itself. Returns the running node if it must shut down and start again in the
 /// same process.
-async fn live_once<S: Subject>(setting: &Arc<Setting>, state: &Arc<NodeState<S>>) -> Option<Replica<S>> {
+async fn run_node<S: Subject>(env: &Arc<Environment>, state: &Arc<NodeState<S>>) -> Option<Replica<S>> {
     let id = state.id;
-    let life = state.lives.fetch_add(1, Ordering::Relaxed) + 1;
-    setting.checker.life(id, life, Turn::Starts, String::new);
-    match open(setting, state, life).await {
+    let run = state.runs.fetch_add(1, Ordering::Relaxed) + 1;
+    env.checker.on_lifecycle(id, run, Transition::Start, String::new);
+    match open(env, state, run).await {
         Ok(replica) => {
-            setting.checker.life(id, life, Turn::Serves, String::new);
-            let reason = match select(pin!(replica.node.stopped()), pin!(state.again.notified())).await {
-                Either::Left((reason, _)) => Some(reason),
-                Either::Right(_) => None,
-            };
+            env.checker.on_lifecycle(id, run, Transition::Ready, String::new);
+            let reason =
+                match select(pin!(replica.node.stopped()), pin!(state.restart_signal.notified())).await {
+                    Either::Left((reason, _)) => Some(reason),
+                    Either::Right(_) => None,
+                };
             let Some(reason) = reason else { return Some(replica) };
-            setting.checker.life(id, life, Turn::Stopped, || reason.to_string());
+            env.checker.on_lifecycle(id, run, Transition::Stopped, || reason.to_string());
             let removed = matches!(reason, Stopped::Removed(_) | Stopped::Refused(_));
             if !state.is_removed(removed) && !state.may_stop() && !state.is_outdated(&reason) {
-                let sentence = format!("node {id} stopped by itself in run {life}: {reason}");
-                setting.checker.violation(Invariant::Steadfast, sentence);
+                let message = format!("node {id} stopped by itself in run {run}: {reason}");
+                env.checker.violation(Invariant::NoUnexpectedStop, message);
             }
         }
         Err(error) => {
-            setting.checker.life(id, life, Turn::Refused, || error.to_string());
+            env.checker.on_lifecycle(id, run, Transition::Refused, || error.to_string());
             let removed = matches!(error, StartError::Removed { .. });
             let outdated = matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason));
             if !state.is_removed(removed) && !state.may_stop() && !outdated {
-                let sentence = format!("node {id} refused to start run {life}: {error}");
-                setting.checker.violation(Invariant::Steadfast, sentence);
+                let message = format!("node {id} refused to start run {run}: {error}");
+                env.checker.violation(Invariant::NoUnexpectedStop, message);
             }
             // The node refused to start. The `lovebird` crate shuts down such a node in the same way.
             let refused = state.running().take();
             if let Some(refused) = refused {
-                setting.network.unregister(&address(id));
+                env.network.unregister(&address(id));
                 refused.node.abort().await;
             }
         }
@@ -108,25 +109,26 @@ async fn live_once<S: Subject>(setting: &Arc<Setting>, state: &Arc<NodeState<S>>
 
 /// Shuts down a node, but does not end its process. Keeps one handle to the node for some time. The handle is dropped at a random time
 /// during the next run of the node.
-async fn shut_down<S: Subject>(setting: &Setting, state: &NodeState<S>, replica: Replica<S>) {
-    let (id, life) = (state.id, state.life());
-    let mut chance = Chance::new(setting.seed, 3_000_000 * id + life);
+async fn shut_down<S: Subject>(env: &Environment, state: &NodeState<S>, replica: Replica<S>) {
+    let (id, run) = (state.id, state.run());
+    let mut rng = Rng::new(env.seed, 3_000_000 * id + run);
     // No other task may use the node during the shutdown, so the node is removed from the shared state. `_running` is dropped at the end of
     // this function.
     let _running = state.running().take();
     let end = async {
-        match chance.half() {
+        match rng.coin_flip() {
             true => replica.node.shutdown().await,
             false => replica.node.abort().await,
         }
     };
-    if runtime::timeout(END, end).await.is_err() {
-        let sentence = format!("node {id}, run {life}, has not shut down within {END:?}");
-        setting.checker.violation(Invariant::Liveness, sentence);
+    if runtime::timeout(SHUTDOWN_TIMEOUT, end).await.is_err() {
+        let message = format!("node {id}, run {run}, has not shut down within {SHUTDOWN_TIMEOUT:?}");
+        env.checker.violation(Invariant::Liveness, message);
     }
-    setting.network.unregister(&address(id));
-    setting.checker.life(id, life, Turn::Killed, || "shut down, to start again in this process".to_owned());
-    let held = Duration::from_millis(chance.below(600));
+    env.network.unregister(&address(id));
+    env.checker
+        .on_lifecycle(id, run, Transition::Killed, || "shut down, to start again in this process".to_owned());
+    let held = Duration::from_millis(rng.below(600));
     runtime::spawn(async move {
         runtime::sleep(held).await;
         drop(replica);
@@ -135,24 +137,25 @@ async fn shut_down<S: Subject>(setting: &Setting, state: &NodeState<S>, replica:
 
 /// Returns the incarnation number for a new disk.
 fn incarnation<S: Subject>(state: &NodeState<S>) -> u64 {
-    let (random, former) = (runtime::random_u64(), state.former.load(Ordering::Relaxed));
-    if planted::is(Bug::ReuseLife) && former > 0 { former } else { random }
+    let (random, previous_incarnation) =
+        (runtime::random_u64(), state.previous_incarnation.load(Ordering::Relaxed));
+    if planted::is(Bug::ReuseLife) && previous_incarnation > 0 { previous_incarnation } else { random }
 }
 
 /// The members in the configuration of a node. The configuration of an initial member contains all initial members. The configuration of a
 /// node that joins later contains only this node.
-fn members<S: Subject>(setting: &Setting, state: &NodeState<S>) -> BTreeMap<u64, String> {
-    if setting.members.contains_key(&state.id) && *lock(&state.if_empty) != IfEmpty::Wait {
-        return setting.members.clone();
+fn members<S: Subject>(env: &Environment, state: &NodeState<S>) -> BTreeMap<u64, String> {
+    if env.members.contains_key(&state.id) && *lock(&state.if_empty) != IfEmpty::Wait {
+        return env.members.clone();
     }
     BTreeMap::from([(state.id, address(state.id))])
 }
 
 /// The `if_empty` option of a node. If a member has lost its disk, its first start on the new disk needs `Replace`. After this start, the
 /// log is not empty any more. So for later starts, the operator may keep this option or remove it.
-fn if_empty<S: Subject>(state: &NodeState<S>, seed: u64, life: u64, is_empty: bool) -> IfEmpty {
+fn if_empty<S: Subject>(state: &NodeState<S>, seed: u64, run: u64, is_empty: bool) -> IfEmpty {
     match *lock(&state.if_empty) {
-        IfEmpty::Replace if !is_empty && Chance::new(seed, 2_000_000 * state.id + life).half() => {
+        IfEmpty::Replace if !is_empty && Rng::new(seed, 2_000_000 * state.id + run).coin_flip() => {
             IfEmpty::Form
         }
         if_empty => if_empty,
@@ -160,19 +163,19 @@ fn if_empty<S: Subject>(state: &NodeState<S>, seed: u64, life: u64, is_empty: bo
 }
 
 /// Checks that a node never returns to a lower term.
-fn check_vote<S: Subject>(setting: &Setting, state: &NodeState<S>, term: u64) {
-    let seen = state.term.load(Ordering::Relaxed);
-    if term < seen && !state.lost.load(Ordering::Relaxed) {
-        let sentence = format!("node {} was in term {seen}, but its disk says term {term}", state.id);
-        setting.checker.violation(Invariant::VoteIsKept, sentence);
+fn check_vote<S: Subject>(env: &Environment, state: &NodeState<S>, term: u64) {
+    let reported_term = state.term.load(Ordering::Relaxed);
+    if term < reported_term && !state.data_lost.load(Ordering::Relaxed) {
+        let message = format!("node {} was in term {reported_term}, but its disk says term {term}", state.id);
+        env.checker.violation(Invariant::VoteIsKept, message);
     }
 }
 
 /// Opens and starts a node, in the same way as the `lovebird` crate.
 async fn open<S: Subject>(
-    setting: &Setting,
+    env: &Environment,
     state: &NodeState<S>,
-    life: u64,
+    run: u64,
 ) -> Result<Replica<S>, StartError> {
     let own = address(state.id);
     let path = Path::new("/data");
@@ -180,7 +183,7 @@ async fn open<S: Subject>(
     let expected = Expected {
         cluster_name: "simulated".to_owned(),
         node: state.id,
-        origin: Origin::Initial(setting.members.keys().copied().collect()),
+        origin: Origin::Initial(env.members.keys().copied().collect()),
         model: model::<S>(),
     };
     let mut directory = DataDirectory::open(disk.clone(), path, &expected, incarnation(state))?;
@@ -195,35 +198,35 @@ async fn open<S: Subject>(
     let work = Arc::new(Notify::new());
     let more = work.clone();
     let opened = Log::open_in_turns(disk.clone(), &path.join("log"), &log_options, move || more.notify_one());
-    let (log, turns) = opened.map_err(StartError::Storage)?;
-    runtime::spawn(take_turns(turns, work, state.sync_latency.clone()));
+    let (log, writer) = opened.map_err(StartError::Storage)?;
+    runtime::spawn(drive_writer(writer, work, state.sync_latency.clone()));
     let snapshots = SnapshotDirectory::open(disk, &path.join("snapshots"), GROUP, SnapshotOptions::default())
         .map_err(StartError::Storage)?;
     directory.count_start()?;
     let group = log.group(GROUP);
-    check_vote(setting, state, group.state().vote.map_or(0, |vote| vote.term));
+    check_vote(env, state, group.state().vote.map_or(0, |vote| vote.term));
     let parts = Parts {
         identity: directory.identity().clone(),
         group: GROUP,
-        members: members(setting, state),
-        contacts: setting.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect(),
-        if_empty: if_empty(state, setting.seed, life, group.state().last.is_none()),
+        members: members(env, state),
+        contacts: env.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect(),
+        if_empty: if_empty(state, env.seed, run, group.state().last.is_none()),
         log: group.clone(),
         snapshots,
         metadata: Arc::new(directory.metadata()),
-        transport: Arc::new(setting.network.transport(&own)),
+        transport: Arc::new(env.network.transport(&own)),
         guard: Box::new(directory),
     };
-    let replica = service::Replica { node: state.id, life, model: model::<S>() };
+    let replica = service::Replica { node: state.id, run, model: model::<S>() };
     let build = *lock(&state.build);
     state.was_newer.fetch_or(build == Build::Newer, Ordering::Relaxed);
-    let service = S::service(Watched::new(setting.checker.clone(), replica), build);
-    let node = Node::open(service, parts, options(setting.seed, state.id, life)).await?;
-    let here = Handle::current().get_node(madsim::plugin::node()).unwrap_or_else(|| {
+    let service = S::service(Wrapper::new(env.checker.clone(), replica), build);
+    let node = Node::open(service, parts, options(env.seed, state.id, run)).await?;
+    let host_node = Handle::current().get_node(madsim::plugin::node()).unwrap_or_else(|| {
         panic!("the task of node {} runs on no node", state.id);
     });
-    let host: Arc<dyn Host> = Arc::new(move |task| drop(here.spawn(task)));
-    setting.network.register_on(&own, node.endpoint(), host);
+    let host: Arc<dyn Host> = Arc::new(move |task| drop(host_node.spawn(task)));
+    env.network.register_on(&own, node.endpoint(), host);
     let replica = Replica { node, log: group };
     *state.running() = Some(replica.clone());
     replica.node.join().await?;

@@ -63,9 +63,9 @@ struct State {
     stall: Duration,
     /// Some syncs are too short for a simulated sleep. This field is the sum of their durations. When the sum is long enough, a sync sleeps
     /// for this time.
-    owed: Duration,
+    sleep_debt: Duration,
     /// The time for which the current sync sleeps.
-    passed: Duration,
+    current_sleep: Duration,
     syncs: u64,
     observer: Option<Observer>,
 }
@@ -108,9 +108,9 @@ impl SyncLatency {
     }
 
     /// Sleeps for the duration of one sync. Must run in a task of the node.
-    async fn pass(&self) {
-        let drawn = runtime::random_u64();
-        let wait = self.state().begin(drawn);
+    async fn sleep(&self) {
+        let random = runtime::random_u64();
+        let wait = self.state().begin(random);
         if wait.is_zero() {
             runtime::yield_now().await;
         } else {
@@ -119,10 +119,10 @@ impl SyncLatency {
     }
 
     /// Counts a finished sync and reports it.
-    pub(crate) fn synced(&self, path: &Path, result: &io::Result<()>) {
+    pub(crate) fn on_sync(&self, path: &Path, result: &io::Result<()>) {
         let mut state = self.state();
         state.syncs += 1;
-        let took = std::mem::take(&mut state.passed);
+        let took = std::mem::take(&mut state.current_sleep);
         let Some(observer) = state.observer.clone() else { return };
         drop(state);
         let result = result.as_ref().copied().map_err(io::Error::kind);
@@ -132,32 +132,33 @@ impl SyncLatency {
 
 impl State {
     /// Returns how long the next sync must sleep. If this time is too short for a simulated sleep, returns zero.
-    fn begin(&mut self, drawn: u64) -> Duration {
-        let takes = self.next(drawn);
-        self.owed += takes;
-        self.passed = if self.owed < SLEEP_MIN { Duration::ZERO } else { std::mem::take(&mut self.owed) };
-        self.passed
+    fn begin(&mut self, random: u64) -> Duration {
+        let takes = self.next(random);
+        self.sleep_debt += takes;
+        self.current_sleep =
+            if self.sleep_debt < SLEEP_MIN { Duration::ZERO } else { std::mem::take(&mut self.sleep_debt) };
+        self.current_sleep
     }
 
-    /// Returns the duration of the next sync. `drawn` is a random number.
-    fn next(&mut self, drawn: u64) -> Duration {
+    /// Returns the duration of the next sync. `random` is a random number.
+    fn next(&mut self, random: u64) -> Duration {
         if self.stalled > 0 {
             self.stalled -= 1;
             return self.stall;
         }
         let jitter = u64::try_from(self.latency.jitter.as_nanos()).unwrap_or(u64::MAX);
-        self.latency.base + Duration::from_nanos(drawn % jitter.max(1))
+        self.latency.base + Duration::from_nanos(random % jitter.max(1))
     }
 }
 
 /// Writes and syncs a node's log until the log is closed. Must run in a task of this node. When the log has new data, `work` wakes this
 /// task.
-pub(crate) async fn take_turns(turns: ManualWriter, work: Arc<Notify>, sync_latency: SyncLatency) {
+pub(crate) async fn drive_writer(writer: ManualWriter, work: Arc<Notify>, sync_latency: SyncLatency) {
     loop {
-        match turns.write() {
+        match writer.write() {
             NextStep::Sync => {
-                sync_latency.pass().await;
-                turns.sync();
+                sync_latency.sleep().await;
+                writer.sync();
             }
             // If a notification comes before this call, `Notify` remembers the notification. No other task can take it, because only this
             // task waits for notifications.
@@ -177,10 +178,10 @@ mod tests {
     #[test]
     fn latency_lies_between_its_bounds_and_stalls_end() {
         let mut state = State { latency: Latency { base: 2 * MS, jitter: 3 * MS }, ..State::default() };
-        let drawn = [0, 1, 2_999_999, 3_000_000, u64::MAX].map(|drawn| state.next(drawn));
-        assert!(drawn.iter().all(|time| (2 * MS..5 * MS).contains(time)), "{drawn:?}");
+        let random = [0, 1, 2_999_999, 3_000_000, u64::MAX].map(|random| state.next(random));
+        assert!(random.iter().all(|time| (2 * MS..5 * MS).contains(time)), "{random:?}");
         (state.stalled, state.stall) = (2, 800 * MS);
-        assert_eq!([0; 3].map(|drawn| state.next(drawn)), [800 * MS, 800 * MS, 2 * MS]);
+        assert_eq!([0; 3].map(|random| state.next(random)), [800 * MS, 800 * MS, 2 * MS]);
         state.latency = Latency { base: MS, jitter: Duration::ZERO };
         assert_eq!(state.next(7), MS);
     }
@@ -189,24 +190,24 @@ mod tests {
     fn syncs_that_are_too_short_for_a_sleep_add_up() {
         let latency = Latency { base: MS * 2 / 5, jitter: Duration::ZERO };
         let mut state = State { latency, ..State::default() };
-        let waits = [0; 6].map(|drawn| state.begin(drawn));
+        let waits = [0; 6].map(|random| state.begin(random));
         let (none, some) = (Duration::ZERO, MS * 6 / 5);
         assert_eq!(waits, [none, none, some, none, none, some]);
     }
 
     #[test]
-    fn observer_hears_of_each_sync_once() {
-        let (sync_latency, heard) = (SyncLatency::default(), Arc::new(Mutex::new(Vec::new())));
-        sync_latency.synced(Path::new("/before"), &Ok(()));
-        let list = heard.clone();
+    fn observer_is_called_for_each_sync_once() {
+        let (sync_latency, events) = (SyncLatency::default(), Arc::new(Mutex::new(Vec::new())));
+        sync_latency.on_sync(Path::new("/before"), &Ok(()));
+        let list = events.clone();
         sync_latency.observe(Arc::new(move |event: &SyncEvent| list.lock().unwrap().push(event.clone())));
-        sync_latency.state().passed = 3 * MS;
-        sync_latency.synced(Path::new("/a"), &Ok(()));
-        sync_latency.synced(Path::new("/b"), &Err(io::ErrorKind::StorageFull.into()));
+        sync_latency.state().current_sleep = 3 * MS;
+        sync_latency.on_sync(Path::new("/a"), &Ok(()));
+        sync_latency.on_sync(Path::new("/b"), &Err(io::ErrorKind::StorageFull.into()));
         let event = |path: &str, took, result| SyncEvent { path: path.into(), took, result };
         let expected =
             [event("/a", 3 * MS, Ok(())), event("/b", Duration::ZERO, Err(io::ErrorKind::StorageFull))];
-        assert_eq!(*heard.lock().unwrap(), expected);
+        assert_eq!(*events.lock().unwrap(), expected);
         assert_eq!(sync_latency.syncs(), 3);
     }
 }

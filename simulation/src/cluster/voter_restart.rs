@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 
-use super::{Cluster, Ends};
+use super::{Cluster, Crash};
 use crate::plan::Direction;
 use crate::service::Subject;
 
 /// This time is long enough to elect a leader, and to replicate the leader's log to all nodes.
-const CALM: Duration = Duration::from_millis(700);
+const QUIET_PERIOD: Duration = Duration::from_millis(700);
 
 /// For this time, one voter cannot reach the leader. The time is longer than a lease, but so short that the leader continues to lead with
 /// the other voter.
-const LEASE: Duration = Duration::from_millis(350);
+const CUT_DURATION: Duration = Duration::from_millis(350);
 
 /// After this time, the leader's lease has ended and another node leads.
-const AFTER: Duration = Duration::from_millis(600);
+const FAILOVER_DURATION: Duration = Duration::from_millis(600);
 
 impl<S: Subject> Cluster<S> {
     /// Needs three voters: the leader, voter A and voter B. First, the links between the leader and A are cut for longer than a lease.
@@ -28,29 +28,29 @@ impl<S: Subject> Cluster<S> {
     pub(crate) async fn restart_voters(&self, times: u32) {
         self.heal();
         for time in 0..times {
-            runtime::sleep(CALM).await;
+            runtime::sleep(QUIET_PERIOD).await;
             let Some((leader, [restarts, other])) = self.leader_of_three(time) else { continue };
             self.links().cut(leader, other);
             self.links().cut(other, leader);
-            runtime::sleep(LEASE).await;
-            self.kill(restarts, Ends::Process);
+            runtime::sleep(CUT_DURATION).await;
+            self.kill(restarts, Crash::Process);
             self.isolate(leader, Direction::Both);
             self.restart(restarts);
             lovebird_core::sometimes!(
                 "a voter restarts while the lease of a leader that is cut off still runs"
             );
-            runtime::sleep(AFTER).await;
-            self.rejoin();
+            runtime::sleep(FAILOVER_DURATION).await;
+            self.heal_partitions();
         }
     }
 
     /// Returns the leader and the two other voters. Returns `None` if the cluster does not have exactly three voters, or if one of them
-    /// does not run. `turn` changes the order of the two other voters.
-    fn leader_of_three(&self, turn: u32) -> Option<(u64, [u64; 2])> {
+    /// does not run. `round` changes the order of the two other voters.
+    fn leader_of_three(&self, round: u32) -> Option<(u64, [u64; 2])> {
         let status = self.leader_status()?;
         let voters = status.voters();
         let mut others: Vec<u64> = voters.iter().copied().filter(|id| *id != status.id).collect();
-        if turn % 2 == 1 {
+        if round % 2 == 1 {
             others.reverse();
         }
         let all_run = voters.iter().all(|id| self.replica(*id).is_some());

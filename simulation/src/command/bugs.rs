@@ -11,18 +11,18 @@ use clap::Args;
 use indicatif::ProgressBar;
 use lovebird_core::planted::Bug;
 
-use super::shrink::{least, size};
-use super::subprocess::{How, Until, apart, cores};
+use super::shrink::{minimize, size};
+use super::subprocess::{RunOptions, Until, cores, run_in_subprocess};
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Violation};
 use crate::plan::Plan;
-use crate::run::{Scenario, chosen};
+use crate::run::{Scenario, scenario_of_seed};
 
 /// The command may search for the same bug several times. Each search uses the seeds of the previous search plus this number.
-const APART: u64 = 10_000;
+const SEED_STRIDE: u64 = 10_000;
 
 /// Bugs that no run has found yet. Each entry says under which conditions a run would find the bug.
-const NOT_YET: &[(Bug, &str)] = &[
+const UNDETECTED: &[(Bug, &str)] = &[
     (
         Bug::KeepContradiction,
         "a crash after an installed snapshot is named, and before the log's contradicting tail is cut",
@@ -82,7 +82,7 @@ pub(super) struct Options {
 }
 
 /// Finds a bug by its name.
-pub(super) fn named(name: &str) -> Result<Bug, Failure> {
+pub(super) fn by_name(name: &str) -> Result<Bug, Failure> {
     let bug = Bug::ALL.iter().find(|bug| bug.name() == name);
     bug.copied().ok_or_else(|| {
         let known: Vec<&str> = Bug::ALL.iter().map(|bug| bug.name()).collect();
@@ -97,16 +97,16 @@ struct Search {
     found: Option<(u64, Plan, Violation)>,
 }
 
-fn how(bug: Bug) -> How {
-    How { until: Some(Until::Broken), bug: Some(bug.name().to_owned()), ..How::default() }
+fn run_options(bug: Bug) -> RunOptions {
+    RunOptions { until: Some(Until::Broken), bug: Some(bug.name().to_owned()), ..RunOptions::default() }
 }
 
 fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<Search, Failure> {
     for tried in 1..=seeds {
-        let seed = sample * APART + tried;
-        let plan = Plan::of(seed, chosen(scenarios, seed).name());
-        let report = apart(&plan, &how(bug))?;
-        if let Some(violation) = report.outcome.tally.violations.into_iter().next() {
+        let seed = sample * SEED_STRIDE + tried;
+        let plan = Plan::of(seed, scenario_of_seed(scenarios, seed).name());
+        let report = run_in_subprocess(&plan, &run_options(bug))?;
+        if let Some(violation) = report.outcome.stats.violations.into_iter().next() {
             return Ok(Search { bug, found: Some((tried, plan, violation)) });
         }
     }
@@ -124,7 +124,7 @@ fn search_all(scenarios: &[Scenario], bugs: &[Bug], options: &Options) -> Result
             while let Some((bug, sample)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
                 let search =
                     search(scenarios, *bug, *sample, options.seeds).map_err(|error| error.to_string())?;
-                bar.suspend(|| println!("{}", told(&search, options.seeds)));
+                bar.suspend(|| println!("{}", describe(&search, options.seeds)));
                 bar.inc(1);
                 if let Ok(mut searches) = searches.lock() {
                     searches.push(search);
@@ -142,22 +142,22 @@ fn search_all(scenarios: &[Scenario], bugs: &[Bug], options: &Options) -> Result
     Ok(searches.into_inner().unwrap_or_default())
 }
 
-fn told(search: &Search, seeds: u64) -> String {
+fn describe(search: &Search, seeds: u64) -> String {
     let name = search.bug.name();
     match &search.found {
         None => format!("{name:28} NOT FOUND in {seeds} seeds"),
         Some((tried, _, violation)) => {
-            let said: String = violation.sentence.replace('\n', " ").chars().take(160).collect();
-            format!("{name:28} {tried:4} seeds [{}] {said}", violation.invariant)
+            let text: String = violation.message.replace('\n', " ").chars().take(160).collect();
+            format!("{name:28} {tried:4} seeds [{}] {text}", violation.invariant)
         }
     }
 }
 
 pub(super) fn bugs(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
-    let chosen = options.only.iter().map(|name| named(name)).collect::<Result<Vec<Bug>, _>>()?;
+    let chosen = options.only.iter().map(|name| by_name(name)).collect::<Result<Vec<Bug>, _>>()?;
     let mut bugs = if chosen.is_empty() { Bug::ALL.to_vec() } else { chosen };
     if options.quick {
-        bugs.retain(|bug| !RARE.contains(bug) && NOT_YET.iter().all(|(other, _)| other != bug));
+        bugs.retain(|bug| !RARE.contains(bug) && UNDETECTED.iter().all(|(other, _)| other != bug));
     }
     let searches = search_all(scenarios, &bugs, options)?;
     let mut table = format!(
@@ -168,7 +168,7 @@ pub(super) fn bugs(scenarios: &[Scenario], options: &Options) -> Result<Verdict,
     let mut missed = Vec::new();
     for bug in bugs {
         let of_bug: Vec<&Search> = searches.iter().filter(|search| search.bug == bug).collect();
-        let needs = NOT_YET.iter().find(|(other, _)| *other == bug).map(|(_, needs)| *needs);
+        let needs = UNDETECTED.iter().find(|(other, _)| *other == bug).map(|(_, needs)| *needs);
         if needs.is_none() && of_bug.iter().any(|search| search.found.is_none()) {
             missed.push(bug.name());
         }
@@ -194,7 +194,8 @@ fn row(bug: Bug, searches: &[&Search], needs: Option<&str>, options: &Options) -
         return Ok(format!("| {} | 0 of {} | — | — | {why} | — |", bug.name(), searches.len()));
     };
     let cut = if options.shrink && violation.invariant != Invariant::NoPanic {
-        let (plan, _) = least(plan, violation, &how(bug), 2, Duration::from_secs(options.seconds))?;
+        let (plan, _) =
+            minimize(plan, violation, &run_options(bug), 2, Duration::from_secs(options.seconds))?;
         size(&plan)
     } else {
         "—".to_owned()

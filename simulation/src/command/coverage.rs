@@ -17,8 +17,8 @@ pub(super) struct Options {
 }
 
 pub(super) fn coverage(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
-    let sum = sweep(scenarios, &options.sweep)?;
-    let mut points: Vec<_> = sum.points.iter().collect();
+    let totals = sweep(scenarios, &options.sweep)?;
+    let mut points: Vec<_> = totals.points.iter().collect();
     points.sort_by_key(|((file, what), (_, runs))| (*runs, file, what));
     println!("{:>6} {:>10}  mark", "runs", "times");
     for ((file, what), (times, runs)) in &points {
@@ -26,6 +26,6 @@ pub(super) fn coverage(scenarios: &[Scenario], options: &Options) -> Result<Verd
         println!("{runs:>6} {times:>10}  {what} ({file}){note}");
     }
     let never = points.iter().filter(|(_, (_, runs))| *runs == 0).count();
-    println!("{} of {} marks were reached in {} runs", points.len() - never, points.len(), sum.runs);
-    Ok(Verdict::of(sum.broken.is_empty() && !(options.deny && never > 0)))
+    println!("{} of {} marks were reached in {} runs", points.len() - never, points.len(), totals.runs);
+    Ok(Verdict::of(totals.broken.is_empty() && !(options.deny && never > 0)))
 }

@@ -47,11 +47,11 @@ fn callers(plan: &Plan) -> usize {
 
 fn without_callers(plan: &Plan, range: Range<usize>) -> Plan {
     let mut plan = plan.clone();
-    let mut place = 0;
+    let mut position = 0;
     for client in &mut plan.clients {
         client.callers.retain(|_| {
-            place += 1;
-            !range.contains(&(place - 1))
+            position += 1;
+            !range.contains(&(position - 1))
         });
     }
     plan
@@ -60,12 +60,12 @@ fn without_callers(plan: &Plan, range: Range<usize>) -> Plan {
 /// Removes operations. The remaining operations still happen at the same times.
 fn without_operations(plan: &Plan, range: Range<usize>) -> Plan {
     let mut plan = plan.clone();
-    let mut place = 0;
+    let mut position = 0;
     for ops in plan.clients.iter_mut().flat_map(|client| &mut client.callers) {
         let mut waited = 0;
         ops.retain_mut(|op| {
-            place += 1;
-            if range.contains(&(place - 1)) {
+            position += 1;
+            if range.contains(&(position - 1)) {
                 waited += op.pause_ms;
                 return false;
             }
@@ -97,36 +97,36 @@ fn smaller(plan: &Plan) -> Plan {
         fault => fault.node().is_none_or(|node| node <= 3),
     });
     for subscriber in &mut plan.subscribers {
-        subscriber.bound = subscriber.bound.map(|node| node.min(3));
+        subscriber.only_node = subscriber.only_node.map(|node| node.min(3));
     }
     plan
 }
 
-/// Makes a plan as small as possible. `holds` gets a list of smaller plans, and looks for a plan that still breaks the invariant. `holds`
+/// Makes a plan as small as possible. `find_failing` gets a list of smaller plans, and looks for a plan that still breaks the invariant. `find_failing`
 /// returns this plan, and the position of the plan in the list. The returned plan may have another seed. `at_ms` is the time when the
 /// invariant was broken.
 ///
 /// # Errors
-/// Fails if `holds` fails.
+/// Fails if `find_failing` fails.
 pub(super) fn reduce<E>(
     plan: Plan,
     at_ms: u64,
     window: usize,
-    holds: &mut dyn FnMut(Vec<Plan>) -> Result<Option<(usize, Plan)>, E>,
+    find_failing: &mut dyn FnMut(Vec<Plan>) -> Result<Option<(usize, Plan)>, E>,
 ) -> Result<Plan, E> {
-    let mut plan = shorten(plan, at_ms, holds)?;
+    let mut plan = shorten(plan, at_ms, find_failing)?;
     if plan.nodes > 3
-        && let Some((_, smaller)) = holds(vec![smaller(&plan)])?
+        && let Some((_, smaller)) = find_failing(vec![smaller(&plan)])?
     {
         plan = smaller;
     }
     loop {
         let before = (plan.size(), plan.length_ms);
         for part in &PARTS {
-            plan = thin_out(plan, part, window, holds)?;
+            plan = remove_parts(plan, part, window, find_failing)?;
         }
         let length_ms = plan.length_ms;
-        plan = shorten(plan, length_ms, holds)?;
+        plan = shorten(plan, length_ms, find_failing)?;
         if (plan.size(), plan.length_ms) == before {
             return Ok(plan);
         }
@@ -137,17 +137,17 @@ pub(super) fn reduce<E>(
 fn shorten<E>(
     mut plan: Plan,
     at_ms: u64,
-    holds: &mut dyn FnMut(Vec<Plan>) -> Result<Option<(usize, Plan)>, E>,
+    find_failing: &mut dyn FnMut(Vec<Plan>) -> Result<Option<(usize, Plan)>, E>,
 ) -> Result<Plan, E> {
     if at_ms + 100 < plan.length_ms
-        && let Some((_, shorter)) = holds(vec![until(&plan, at_ms + 100)])?
+        && let Some((_, shorter)) = find_failing(vec![until(&plan, at_ms + 100)])?
     {
         plan = shorter;
     }
     for parts in [2, 4, 8] {
         while plan.length_ms > 500 {
             let shorter = until(&plan, plan.length_ms - plan.length_ms / parts);
-            let Some((_, shorter)) = holds(vec![shorter])? else { break };
+            let Some((_, shorter)) = find_failing(vec![shorter])? else { break };
             plan = shorter;
         }
     }
@@ -155,11 +155,11 @@ fn shorten<E>(
 }
 
 /// Tries to remove parts of one kind: first all parts, then halves, quarters, and so on down to single parts.
-fn thin_out<E>(
+fn remove_parts<E>(
     mut plan: Plan,
     part: &Part,
     window: usize,
-    holds: &mut dyn FnMut(Vec<Plan>) -> Result<Option<(usize, Plan)>, E>,
+    find_failing: &mut dyn FnMut(Vec<Plan>) -> Result<Option<(usize, Plan)>, E>,
 ) -> Result<Plan, E> {
     let mut chunk = (part.count)(&plan);
     while chunk > 0 {
@@ -171,10 +171,10 @@ fn thin_out<E>(
             if starts.is_empty() {
                 break;
             }
-            let offered =
+            let candidates =
                 starts.iter().map(|start| (part.without)(&plan, *start..(start + chunk).min(count)));
-            match holds(offered.collect())? {
-                Some((place, reduced)) => (plan, from) = (reduced, starts[place]),
+            match find_failing(candidates.collect())? {
+                Some((position, reduced)) => (plan, from) = (reduced, starts[position]),
                 None => from += window * chunk,
             }
         }
@@ -187,20 +187,20 @@ fn thin_out<E>(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::plan::Who;
+    use crate::plan::Target;
 
     /// Looks for the smallest plan that kills node 2 and has one operation.
     #[test]
-    fn what_is_not_needed_goes() {
+    fn unneeded_parts_are_removed() {
         let mut plan = Plan::of(1, "arithmetic");
-        plan.steps.push(crate::plan::Step { at_ms: 900, fault: Fault::Kill { who: Who::Node(2) } });
+        plan.steps.push(crate::plan::Step { at_ms: 900, fault: Fault::Kill { target: Target::Node(2) } });
         plan.steps.sort_by_key(|step| step.at_ms);
         let mut tried = 0;
         let reduced = reduce(plan, 1000, 4, &mut |plans: Vec<Plan>| {
             tried += plans.len();
             let found = plans.into_iter().enumerate().find(|(_, plan)| {
                 plan.operations() > 0
-                    && plan.steps.iter().any(|step| step.fault == Fault::Kill { who: Who::Node(2) })
+                    && plan.steps.iter().any(|step| step.fault == Fault::Kill { target: Target::Node(2) })
             });
             Ok::<_, ()>(found)
         })
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_keeps_its_time() {
+    fn remaining_operations_keep_their_times() {
         let plan = Plan::of(3, "arithmetic");
         let at = |plan: &Plan| plan.clients[0].callers[0].iter().take(6).map(|op| op.pause_ms).sum::<u64>();
         let mut less = without_operations(&plan, 1..4);

@@ -13,7 +13,7 @@ mod delta_debugging;
 mod bugs;
 mod speed;
 
-pub use saved_plan::Kept;
+pub use saved_plan::SavedPlan;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 
 use crate::plan::Plan;
-use crate::run::{Scenario, chosen};
+use crate::run::{Scenario, scenario_of_seed};
 
 /// The reason why a command failed, as a text for the user.
 type Failure = Box<dyn std::error::Error>;
@@ -29,7 +29,7 @@ type Failure = Box<dyn std::error::Error>;
 /// Runs whole clusters in virtual time. A seed decides which faults happen.
 #[derive(Parser)]
 #[command(name = "sim", version)]
-struct Line {
+struct Cli {
     #[command(subcommand)]
     command: Command,
 }
@@ -43,7 +43,7 @@ enum Command {
     /// Reduce a failing seed to the smallest plan that breaks the same promise, and save this plan as a regression test.
     Shrink(shrink::Options),
     /// Draw the run of one seed as an HTML page.
-    Explain(replay::Picture),
+    Explain(replay::ExplainOptions),
     /// Run many seeds, and list the marks in the code that were never reached.
     Coverage(coverage::Options),
     /// Measure the speed of the simulator, with five nodes, faults and a steady load.
@@ -53,13 +53,13 @@ enum Command {
     Bugs(bugs::Options),
     /// Execute one run. Read the plan of the run from the standard input, and write the report to the standard output. The other commands
     /// use this command.
-    #[command(hide = true)]
-    Apart,
+    #[command(name = "apart", hide = true)]
+    Subprocess,
 }
 
 /// Selects a run.
 #[derive(Args, Clone, Debug)]
-struct Which {
+struct PlanSelector {
     /// The seed.
     #[arg(required_unless_present = "plan")]
     seed: Option<u64>,
@@ -74,12 +74,12 @@ struct Which {
     plan: Option<PathBuf>,
 }
 
-impl Which {
+impl PlanSelector {
     fn plan(&self, scenarios: &[Scenario]) -> Result<Plan, Failure> {
         match (&self.plan, self.seed) {
-            (Some(path), _) => Ok(saved_plan::Kept::read(path)?.plan),
+            (Some(path), _) => Ok(saved_plan::SavedPlan::read(path)?.plan),
             (None, Some(seed)) => {
-                Ok(drawn(seed, named(scenarios, self.scenario.as_deref(), seed)?, self.beyond))
+                Ok(generate_plan(seed, by_name(scenarios, self.scenario.as_deref(), seed)?, self.beyond))
             }
             (None, None) => Err("missing run: give a seed, or a plan with --plan".into()),
         }
@@ -87,14 +87,14 @@ impl Which {
 }
 
 /// Creates the random plan that belongs to a seed.
-fn drawn(seed: u64, scenario: &Scenario, beyond: bool) -> Plan {
+fn generate_plan(seed: u64, scenario: &Scenario, beyond: bool) -> Plan {
     let plan = Plan::of(seed, scenario.name());
     if beyond { plan.beyond() } else { plan }
 }
 
 /// Returns the scenario with this name. If no name is given, the seed selects the scenario.
-fn named<'a>(scenarios: &'a [Scenario], name: Option<&str>, seed: u64) -> Result<&'a Scenario, Failure> {
-    let Some(name) = name else { return Ok(chosen(scenarios, seed)) };
+fn by_name<'a>(scenarios: &'a [Scenario], name: Option<&str>, seed: u64) -> Result<&'a Scenario, Failure> {
+    let Some(name) = name else { return Ok(scenario_of_seed(scenarios, seed)) };
     scenarios.iter().find(|scenario| scenario.name() == name).ok_or_else(|| {
         let known: Vec<&str> = scenarios.iter().map(Scenario::name).collect();
         format!("unknown scenario {name:?}: expected one of {}", known.join(", ")).into()
@@ -108,7 +108,7 @@ fn named<'a>(scenarios: &'a [Scenario], name: Option<&str>, seed: u64) -> Result
 /// Panics if `scenarios` is empty.
 pub fn main(scenarios: &[Scenario]) -> ExitCode {
     assert!(!scenarios.is_empty(), "no scenarios: give at least one");
-    let done = match Line::parse().command {
+    let done = match Cli::parse().command {
         Command::Run(options) => sweep::run(scenarios, &options),
         Command::Replay(options) => replay::replay(scenarios, &options),
         Command::Shrink(options) => shrink::shrink(scenarios, &options),
@@ -117,11 +117,11 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Speed(options) => speed::speed(scenarios, &options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
-        Command::Apart => subprocess::make(scenarios),
+        Command::Subprocess => subprocess::child_main(scenarios),
     };
     match done {
-        Ok(Verdict::Kept) => ExitCode::SUCCESS,
-        Ok(Verdict::Broken) => ExitCode::FAILURE,
+        Ok(Verdict::Pass) => ExitCode::SUCCESS,
+        Ok(Verdict::Fail) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("error: {error}");
             ExitCode::from(2)
@@ -138,12 +138,12 @@ fn program() -> String {
 /// Whether every promise was kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    Kept,
-    Broken,
+    Pass,
+    Fail,
 }
 
 impl Verdict {
-    fn of(is_kept: bool) -> Verdict {
-        if is_kept { Verdict::Kept } else { Verdict::Broken }
+    fn of(passed: bool) -> Verdict {
+        if passed { Verdict::Pass } else { Verdict::Fail }
     }
 }

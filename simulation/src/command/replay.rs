@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::shrink::size;
-use super::subprocess::{How, apart};
-use super::{Failure, Verdict, Which};
-use crate::check::Tally;
+use super::subprocess::{RunOptions, run_in_subprocess};
+use super::{Failure, PlanSelector, Verdict};
+use crate::check::Stats;
 use crate::plan::Plan;
 use crate::run::{Outcome, Scenario};
 use crate::trace::Event;
@@ -16,9 +16,9 @@ use crate::trace::explain::{Heading, page};
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
     #[command(flatten)]
-    which: Which,
+    selector: PlanSelector,
     #[command(flatten)]
-    how: How,
+    run_options: RunOptions,
     /// Writes all events to this file, one on each line.
     #[arg(long)]
     trace: Option<PathBuf>,
@@ -28,54 +28,56 @@ pub(super) struct Options {
 }
 
 #[derive(Args, Clone, Debug)]
-pub(super) struct Picture {
+pub(super) struct ExplainOptions {
     #[command(flatten)]
-    which: Which,
+    selector: PlanSelector,
     #[command(flatten)]
-    how: How,
+    run_options: RunOptions,
     /// The file for the page. By default, this is `seed-N.html` in the current folder.
     #[arg(long)]
     out: Option<PathBuf>,
 }
 
 pub(super) fn replay(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
-    let plan = options.which.plan(scenarios)?;
+    let plan = options.selector.plan(scenarios)?;
     if options.show_plan {
         println!("{}", serde_json::to_string_pretty(&plan)?);
     }
-    let how = How { story: true, ..options.how.clone() };
-    let (first, second) = (apart(&plan, &how)?.outcome, apart(&plan, &how)?.outcome);
+    let run_options = RunOptions { keep_events: true, ..options.run_options.clone() };
+    let (first, second) =
+        (run_in_subprocess(&plan, &run_options)?.outcome, run_in_subprocess(&plan, &run_options)?.outcome);
     println!("{first}");
     if let Some(path) = &options.trace {
-        let lines: String = first.story.iter().map(|event| format!("{event}\n")).collect();
+        let lines: String = first.events.iter().map(|event| format!("{event}\n")).collect();
         std::fs::write(path, lines)?;
-        println!("{} events are in {}", first.story.len(), path.display());
+        println!("{} events are in {}", first.events.len(), path.display());
     }
-    let same = first.tally.trace == second.tally.trace;
+    let same = first.stats.trace == second.stats.trace;
     if same {
-        println!("a second process gave the same {} events", first.tally.events);
+        println!("a second process gave the same {} events", first.stats.events);
     } else {
-        println!("{}", difference(&first.story, &second.story));
+        println!("{}", difference(&first.events, &second.events));
     }
     Ok(Verdict::of(same && first.broken().is_none()))
 }
 
 /// Describes the first difference between two runs.
 fn difference(first: &[Event], second: &[Event]) -> String {
-    let place = first.iter().zip(second).position(|(one, other)| one != other);
-    let place = place.unwrap_or_else(|| first.len().min(second.len()));
-    let told = |events: &[Event]| events.get(place).map_or("no more events".to_owned(), ToString::to_string);
+    let position = first.iter().zip(second).position(|(one, other)| one != other);
+    let position = position.unwrap_or_else(|| first.len().min(second.len()));
+    let text =
+        |events: &[Event]| events.get(position).map_or("no more events".to_owned(), ToString::to_string);
     format!(
-        "NOT THE SAME: the two processes differ from event {place} on:\n  {}\n  {}\nafter\n  {}",
-        told(first),
-        told(second),
-        place.checked_sub(1).map_or("nothing".to_owned(), |before| first[before].to_string())
+        "NOT THE SAME: the two processes differ from event {position} on:\n  {}\n  {}\nafter\n  {}",
+        text(first),
+        text(second),
+        position.checked_sub(1).map_or("nothing".to_owned(), |before| first[before].to_string())
     )
 }
 
 /// Creates the title of the page, and the facts about the run.
 fn heading(plan: &Plan, outcome: &Outcome) -> Heading {
-    let Tally { acknowledged, unknown, not_committed, terms, restores, trace, .. } = &outcome.tally;
+    let Stats { acknowledged, unknown, not_committed, terms, restores, trace, .. } = &outcome.stats;
     let fact = |name: &str, value: String| (name.to_owned(), value);
     Heading {
         title: format!("{} under seed {}", outcome.scenario, outcome.seed),
@@ -93,12 +95,13 @@ fn heading(plan: &Plan, outcome: &Outcome) -> Heading {
     }
 }
 
-pub(super) fn explain(scenarios: &[Scenario], options: &Picture) -> Result<Verdict, Failure> {
-    let plan = options.which.plan(scenarios)?;
-    let outcome = apart(&plan, &How { story: true, ..options.how.clone() })?.outcome;
+pub(super) fn explain(scenarios: &[Scenario], options: &ExplainOptions) -> Result<Verdict, Failure> {
+    let plan = options.selector.plan(scenarios)?;
+    let outcome =
+        run_in_subprocess(&plan, &RunOptions { keep_events: true, ..options.run_options.clone() })?.outcome;
     println!("{outcome}");
     let path = options.out.clone().unwrap_or_else(|| format!("seed-{}.html", plan.seed).into());
-    std::fs::write(&path, page(&heading(&plan, &outcome), &outcome.story))?;
+    std::fs::write(&path, page(&heading(&plan, &outcome), &outcome.events))?;
     println!("open {} in a browser", path.display());
     Ok(Verdict::of(outcome.broken().is_none()))
 }
@@ -106,28 +109,28 @@ pub(super) fn explain(scenarios: &[Scenario], options: &Picture) -> Result<Verdi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trace::What;
+    use crate::trace::EventKind;
 
     fn event(at_nanos: u64) -> Event {
-        let what = What::Sync { node: 1, lasts_nanos: at_nanos };
-        Event { at_nanos, what, detail: String::new() }
+        let kind = EventKind::Sync { node: 1, duration_nanos: at_nanos };
+        Event { at_nanos, kind, detail: String::new() }
     }
 
     #[test]
-    fn first_event_that_differs_is_told_with_the_one_before_it() {
+    fn first_event_that_differs_is_reported_with_the_one_before_it() {
         let first: Vec<Event> = (1..5).map(event).collect();
         let second = vec![event(1), event(2), event(9), event(4)];
-        let told = difference(&first, &second);
-        assert!(told.contains("from event 2 on"), "{told}");
-        assert!(told.contains("lasts_nanos: 3") && told.contains("lasts_nanos: 9"), "{told}");
-        assert!(told.ends_with(&event(2).to_string()), "{told}");
+        let text = difference(&first, &second);
+        assert!(text.contains("from event 2 on"), "{text}");
+        assert!(text.contains("duration_nanos: 3") && text.contains("duration_nanos: 9"), "{text}");
+        assert!(text.ends_with(&event(2).to_string()), "{text}");
     }
 
     #[test]
-    fn story_that_ends_earlier_is_told() {
+    fn shorter_trace_is_reported() {
         let first: Vec<Event> = (1..3).map(event).collect();
-        let told = difference(&first, &first[..1]);
-        assert!(told.contains("from event 1 on") && told.contains("no more events"), "{told}");
+        let text = difference(&first, &first[..1]);
+        assert!(text.contains("from event 1 on") && text.contains("no more events"), "{text}");
         assert!(difference(&[], &first).ends_with("nothing"));
     }
 }

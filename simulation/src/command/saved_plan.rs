@@ -10,21 +10,22 @@ use crate::plan::Plan;
 
 /// A plan that was saved in a file because it found a defect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct SavedPlan {
     /// The defect that the plan found, described in one line.
-    pub story: String,
+    #[serde(rename = "story")]
+    pub description: String,
     /// The invariant that the plan broke.
     pub invariant: Invariant,
     /// The plan.
     pub plan: Plan,
 }
 
-impl Kept {
+impl SavedPlan {
     /// Reads a saved plan from its file.
     ///
     /// # Errors
     /// Fails if the file cannot be read, or if it does not contain a saved plan.
-    pub fn read(path: &Path) -> Result<Kept, Box<dyn std::error::Error>> {
+    pub fn read(path: &Path) -> Result<SavedPlan, Box<dyn std::error::Error>> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
         serde_json::from_str(&text).map_err(|error| format!("{}: {error}", path.display()).into())
     }
@@ -33,12 +34,12 @@ impl Kept {
     ///
     /// # Errors
     /// Fails if the folder or one of the plans cannot be read.
-    pub fn all(folder: &Path) -> Result<Vec<(PathBuf, Kept)>, Box<dyn std::error::Error>> {
+    pub fn all(folder: &Path) -> Result<Vec<(PathBuf, SavedPlan)>, Box<dyn std::error::Error>> {
         let entries = std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, std::io::Error>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
         paths.sort();
-        paths.into_iter().map(|path| Ok((path.clone(), Kept::read(&path)?))).collect()
+        paths.into_iter().map(|path| Ok((path.clone(), SavedPlan::read(&path)?))).collect()
     }
 
     pub(super) fn write(&self, path: &Path) -> Result<(), Failure> {

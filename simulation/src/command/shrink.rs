@@ -7,9 +7,9 @@ use clap::Args;
 use indicatif::ProgressBar;
 
 use super::delta_debugging::reduce;
-use super::saved_plan::Kept;
-use super::subprocess::{How, Until, apart, cores, many};
-use super::{Failure, Verdict, Which, program};
+use super::saved_plan::SavedPlan;
+use super::subprocess::{RunOptions, Until, cores, run_in_subprocess, run_parallel};
+use super::{Failure, PlanSelector, Verdict, program};
 use crate::check::{Invariant, Violation};
 use crate::plan::Plan;
 use crate::run::Scenario;
@@ -17,9 +17,9 @@ use crate::run::Scenario;
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
     #[command(flatten)]
-    which: Which,
+    selector: PlanSelector,
     #[command(flatten)]
-    how: How,
+    run_options: RunOptions,
     /// The folder in which the smallest plan is saved.
     #[arg(long, default_value = ".")]
     keep_in: PathBuf,
@@ -36,45 +36,49 @@ pub(super) struct Options {
 }
 
 /// Searches for plans that break an invariant.
-pub(crate) struct Hunt {
+pub(crate) struct ViolationSearch {
     pub(crate) invariant: Invariant,
-    pub(crate) how: How,
+    pub(crate) run_options: RunOptions,
     pub(crate) tries: u64,
     pub(crate) deadline: Instant,
     /// Number of runs so far.
     pub(crate) runs: u64,
 }
 
-impl Hunt {
+impl ViolationSearch {
     /// Returns the first plan in `plans` that breaks the invariant, and its position in `plans`. Tries each plan with several seeds.
     pub(crate) fn first(&mut self, plans: Vec<Plan>) -> Result<Option<(usize, Plan)>, Failure> {
         if Instant::now() >= self.deadline {
             return Ok(None);
         }
         let tries = self.tries;
-        let offered = plans.into_iter().enumerate().flat_map(|(place, plan)| {
-            (0..tries).map(move |salt| (place, Plan { seed: plan.seed.wrapping_add(salt), ..plan.clone() }))
+        let candidates = plans.into_iter().enumerate().flat_map(|(position, plan)| {
+            (0..tries)
+                .map(move |salt| (position, Plan { seed: plan.seed.wrapping_add(salt), ..plan.clone() }))
         });
-        let mut offered = offered.collect::<Vec<_>>().into_iter();
-        let (found, places) = (std::sync::Mutex::new(None), std::sync::Mutex::new(Vec::new()));
+        let mut candidates = candidates.collect::<Vec<_>>().into_iter();
+        let (found, positions) = (std::sync::Mutex::new(None), std::sync::Mutex::new(Vec::new()));
         let next = || {
             if found.lock().is_ok_and(|found| found.is_some()) {
                 return None;
             }
-            let (place, plan) = offered.next()?;
-            places.lock().ok()?.push((place, plan.clone()));
+            let (position, plan) = candidates.next()?;
+            positions.lock().ok()?.push((position, plan.clone()));
             Some(plan)
         };
-        let tell = |plan: Plan, report: super::subprocess::Report| {
+        let on_report = |plan: Plan, report: super::subprocess::Report| {
             self.runs += 1;
-            if breaks(&report.outcome.tally.violations, self.invariant)
-                && let (Ok(mut found), Ok(places)) = (found.lock(), places.lock())
+            if breaks(&report.outcome.stats.violations, self.invariant)
+                && let (Ok(mut found), Ok(positions)) = (found.lock(), positions.lock())
             {
-                let place = places.iter().find(|(_, offered)| *offered == plan).map(|(place, _)| *place);
-                *found = place.map(|place| (place, plan));
+                let position = positions
+                    .iter()
+                    .find(|(_, candidates)| *candidates == plan)
+                    .map(|(position, _)| *position);
+                *found = position.map(|position| (position, plan));
             }
         };
-        many(cores(), &self.how, next, tell)?;
+        run_parallel(cores(), &self.run_options, next, on_report)?;
         Ok(found.into_inner().unwrap_or_default())
     }
 }
@@ -84,28 +88,28 @@ fn breaks(violations: &[Violation], invariant: Invariant) -> bool {
 }
 
 /// Reduces a plan that breaks an invariant. Returns the smallest plan and the number of runs.
-pub(crate) fn least(
+pub(crate) fn minimize(
     plan: &Plan,
     broken: &Violation,
-    how: &How,
+    run_options: &RunOptions,
     tries: u64,
     time: Duration,
 ) -> Result<(Plan, u64), Failure> {
-    let how = How { until: Some(Until::BrokenIs(broken.invariant)), ..how.clone() };
+    let run_options = RunOptions { until: Some(Until::BrokenIs(broken.invariant)), ..run_options.clone() };
     let deadline = Instant::now() + time;
-    let mut hunt = Hunt { invariant: broken.invariant, how, tries, deadline, runs: 0 };
+    let mut search = ViolationSearch { invariant: broken.invariant, run_options, tries, deadline, runs: 0 };
     let bar = ProgressBar::new_spinner();
     let at_ms = broken.at_nanos / 1_000_000;
     let reduced = reduce(plan.clone(), at_ms, cores(), &mut |plans: Vec<Plan>| {
-        let found = hunt.first(plans)?;
+        let found = search.first(plans)?;
         if let Some((_, plan)) = &found {
-            bar.set_message(format!("{} runs: {}", hunt.runs, size(plan)));
+            bar.set_message(format!("{} runs: {}", search.runs, size(plan)));
         }
         bar.tick();
         Ok::<_, Failure>(found)
     })?;
     bar.finish_and_clear();
-    Ok((reduced, hunt.runs))
+    Ok((reduced, search.runs))
 }
 
 pub(crate) fn size(plan: &Plan) -> String {
@@ -121,17 +125,17 @@ pub(crate) fn size(plan: &Plan) -> String {
 }
 
 pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
-    let plan = options.which.plan(scenarios)?;
-    let outcome = apart(&plan, &options.how)?.outcome;
-    let Some(broken) = outcome.tally.violations.first() else {
+    let plan = options.selector.plan(scenarios)?;
+    let outcome = run_in_subprocess(&plan, &options.run_options)?.outcome;
+    let Some(broken) = outcome.stats.violations.first() else {
         println!("{outcome}\nthis run keeps every promise: there is nothing to shrink");
-        return Ok(Verdict::Kept);
+        return Ok(Verdict::Pass);
     };
     println!("{broken}\nwith {}", size(&plan));
     let (reduced, runs) =
-        least(&plan, broken, &options.how, options.tries, Duration::from_secs(options.seconds))?;
-    let outcome = apart(&reduced, &options.how)?.outcome;
-    let violations = &outcome.tally.violations;
+        minimize(&plan, broken, &options.run_options, options.tries, Duration::from_secs(options.seconds))?;
+    let outcome = run_in_subprocess(&reduced, &options.run_options)?.outcome;
+    let violations = &outcome.stats.violations;
     let left = violations.iter().find(|violation| violation.invariant == broken.invariant);
     let left = left.ok_or_else(|| {
         format!(
@@ -146,12 +150,12 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
     println!("{left}\nwith {}, after {runs} runs", size(&reduced));
     let name = options.name.clone().unwrap_or_else(|| format!("{}-{}", plan.scenario, plan.seed));
     let path = options.keep_in.join(format!("{name}.json"));
-    let story = left.sentence.clone();
-    Kept { story, invariant: broken.invariant, plan: reduced }.write(&path)?;
+    let description = left.message.clone();
+    SavedPlan { description, invariant: broken.invariant, plan: reduced }.write(&path)?;
     let (path, program) = (path.display(), program());
     println!("kept as {path}: run it again with `{program} replay --plan {path}`");
     println!(
         "Describe the defect in its `story`. Commit the plan once it passes: `run --kept FOLDER` runs all plans of a folder."
     );
-    Ok(Verdict::Broken)
+    Ok(Verdict::Fail)
 }

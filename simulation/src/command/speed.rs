@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use clap::Args;
 
-use super::subprocess::{How, Report, many};
-use super::{Failure, Verdict, named};
+use super::subprocess::{Report, RunOptions, run_parallel};
+use super::{Failure, Verdict, by_name};
 use crate::plan::Plan;
 use crate::run::Scenario;
 
@@ -23,27 +23,32 @@ pub(super) struct Options {
 }
 
 pub(super) fn speed(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
-    let name = named(scenarios, options.scenario.as_deref(), 0)?.name();
+    let name = by_name(scenarios, options.scenario.as_deref(), 0)?.name();
     let mut seeds = 1..=options.seeds;
-    let (mut simulated, mut busy, mut broken, mut acknowledged) = (0.0, 0.0, 0, 0);
-    let begun = Instant::now();
-    let tell = |_: Plan, report: Report| {
+    let (mut simulated, mut cpu_time, mut broken, mut acknowledged) = (0.0, 0.0, 0, 0);
+    let start = Instant::now();
+    let on_report = |_: Plan, report: Report| {
         simulated += report.outcome.simulated.as_secs_f64();
-        busy += report.took.as_secs_f64();
-        acknowledged += report.outcome.tally.acknowledged;
+        cpu_time += report.took.as_secs_f64();
+        acknowledged += report.outcome.stats.acknowledged;
         if report.outcome.broken().is_some() {
             println!("{}", report.outcome);
             broken += 1;
         }
     };
-    many(1, &How::default(), || seeds.next().map(|seed| Plan::measured(seed, name, options.rate)), tell)?;
+    run_parallel(
+        1,
+        &RunOptions::default(),
+        || seeds.next().map(|seed| Plan::benchmark(seed, name, options.rate)),
+        on_report,
+    )?;
     println!(
         "{} runs of {name} with five nodes, faults and {} commands a second: {:.0} simulated seconds a second of one core ({acknowledged} \
-         commands acknowledged in {simulated:.0} simulated seconds, {busy:.1} s of runs, {:.1} s in all)",
+         commands acknowledged in {simulated:.0} simulated seconds, {cpu_time:.1} s of runs, {:.1} s in all)",
         options.seeds,
         options.rate,
-        simulated / busy,
-        begun.elapsed().as_secs_f64()
+        simulated / cpu_time,
+        start.elapsed().as_secs_f64()
     );
     Ok(Verdict::of(broken == 0))
 }

@@ -13,19 +13,19 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, Verdict};
-use crate::check::{Invariant, Keep, Tally, Violation};
+use crate::check::{Invariant, Retention, Stats, Violation};
 use crate::plan::Plan;
 use crate::run::{self, Outcome, Run, Scenario};
 
 /// Time limit for a run in real time. In an endless loop, simulated time does not advance, so only a limit in real time ends such a run.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Options for a run.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct How {
+pub(crate) struct RunOptions {
     /// Keeps every event.
     #[arg(skip)]
-    pub(crate) story: bool,
+    pub(crate) keep_events: bool,
     /// Ends the run as soon as an invariant is broken.
     #[arg(skip)]
     pub(crate) until: Option<Until>,
@@ -36,9 +36,9 @@ pub(crate) struct How {
 
 /// The input of the process.
 #[derive(Serialize, Deserialize)]
-struct Order {
+struct Job {
     plan: Plan,
-    story: bool,
+    keep_events: bool,
     until: Option<Until>,
     bug: Option<String>,
 }
@@ -63,27 +63,30 @@ pub(crate) struct Report {
 }
 
 /// Executes the run that the standard input describes.
-pub(super) fn make(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
+pub(super) fn child_main(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
-    let Order { plan, story, until, bug } = serde_json::from_str(&text)?;
-    let scenario = super::named(scenarios, Some(&plan.scenario), plan.seed)?.clone();
+    let Job { plan, keep_events, until, bug } = serde_json::from_str(&text)?;
+    let scenario = super::by_name(scenarios, Some(&plan.scenario), plan.seed)?.clone();
     let until = match until {
         None => run::Until::End,
         Some(Until::Broken) => run::Until::Broken(None),
         Some(Until::BrokenIs(invariant)) => run::Until::Broken(Some(invariant)),
     };
-    let run = scenario.plan(plan.clone()).keep(if story { Keep::Story } else { Keep::Tally }).until(until);
+    let run = scenario
+        .plan(plan.clone())
+        .keep(if keep_events { Retention::Events } else { Retention::Stats })
+        .until(until);
     let run = with_bug(run, bug.as_deref())?;
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         // An error means that the time limit has passed. This case is reported below.
-        let _ = tell.send(run.run());
+        let _ = sender.send(run.run());
     });
-    let outcome = told.recv_timeout(PATIENCE).unwrap_or_else(|_| {
-        let sentence =
-            format!("the run has not ended after {PATIENCE:?} of real time: look for an endless loop");
-        failed(&plan, Invariant::Liveness, sentence)
+    let outcome = receiver.recv_timeout(TIMEOUT).unwrap_or_else(|_| {
+        let message =
+            format!("the run has not ended after {TIMEOUT:?} of real time: look for an endless loop");
+        failure_outcome(&plan, Invariant::Liveness, message)
     });
     let took = processor_time();
     let points = sometimes::points().into_iter();
@@ -92,12 +95,12 @@ pub(super) fn make(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(&serde_json::to_vec(&report)?)?;
     out.flush()?;
-    Ok(Verdict::Kept)
+    Ok(Verdict::Pass)
 }
 
 #[cfg(feature = "planted")]
 fn with_bug(run: Run, name: Option<&str>) -> Result<Run, Failure> {
-    Ok(run.with_bug(name.map(super::bugs::named).transpose()?))
+    Ok(run.with_bug(name.map(super::bugs::by_name).transpose()?))
 }
 
 #[cfg(not(feature = "planted"))]
@@ -108,14 +111,14 @@ fn with_bug(run: Run, name: Option<&str>) -> Result<Run, Failure> {
     }
 }
 
-fn failed(plan: &Plan, invariant: Invariant, sentence: String) -> Outcome {
-    let violations = vec![Violation { invariant, sentence, at_nanos: 0 }];
+fn failure_outcome(plan: &Plan, invariant: Invariant, message: String) -> Outcome {
+    let violations = vec![Violation { invariant, message, at_nanos: 0 }];
     Outcome {
         scenario: plan.scenario.clone(),
         seed: plan.seed,
         simulated: Duration::ZERO,
-        tally: Tally { violations, ..Tally::default() },
-        story: Vec::new(),
+        stats: Stats { violations, ..Stats::default() },
+        events: Vec::new(),
     }
 }
 
@@ -123,7 +126,7 @@ fn failed(plan: &Plan, invariant: Invariant, sentence: String) -> Outcome {
 ///
 /// # Errors
 /// Fails if the process cannot be started, or if its report cannot be read.
-pub(crate) fn apart(plan: &Plan, how: &How) -> Result<Report, Failure> {
+pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result<Report, Failure> {
     let mut command = process::Command::new(std::env::current_exe()?);
     command.arg("apart").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     // With `RUST_LOG`, the process would write log lines to its standard error. These lines would fill the memory, and would be shown only
@@ -131,16 +134,16 @@ pub(crate) fn apart(plan: &Plan, how: &How) -> Result<Report, Failure> {
     command.env_remove("RUST_LOG");
     let mut child = command.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        let How { story, until, bug } = how.clone();
-        stdin.write_all(&serde_json::to_vec(&Order { plan: plan.clone(), story, until, bug })?)?;
+        let RunOptions { keep_events, until, bug } = run_options.clone();
+        stdin.write_all(&serde_json::to_vec(&Job { plan: plan.clone(), keep_events, until, bug })?)?;
     }
     let output = child.wait_with_output()?;
     if output.status.success() {
         return Ok(serde_json::from_slice(&output.stdout)?);
     }
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let sentence = format!("the process ended with {} and wrote {said:?}", output.status);
-    let outcome = failed(plan, Invariant::NoPanic, sentence);
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    let message = format!("the process ended with {} and wrote {text:?}", output.status);
+    let outcome = failure_outcome(plan, Invariant::NoPanic, message);
     Ok(Report { outcome, took: Duration::ZERO, points: Vec::new() })
 }
 
@@ -155,26 +158,26 @@ pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Executes several runs in parallel. `plan` returns the next plan, or `None` if there are no more plans. `tell` is called with the report
+/// Executes several runs in parallel. `plan` returns the next plan, or `None` if there are no more plans. `on_report` is called with the report
 /// of each run, in any order.
 ///
 /// # Errors
-/// Fails if [`apart`] fails. After an error, no more runs are started.
-pub(crate) fn many(
+/// Fails if [`run_in_subprocess`] fails. After an error, no more runs are started.
+pub(crate) fn run_parallel(
     jobs: usize,
-    how: &How,
+    run_options: &RunOptions,
     plan: impl FnMut() -> Option<Plan> + Send,
-    tell: impl FnMut(Plan, Report) + Send,
+    on_report: impl FnMut(Plan, Report) + Send,
 ) -> Result<(), Failure> {
     let plan = std::sync::Mutex::new(plan);
-    let tell = std::sync::Mutex::new(tell);
+    let on_report = std::sync::Mutex::new(on_report);
     let next = || plan.lock().ok().and_then(|mut plan| plan());
     thread::scope(|scope| {
         let work = || {
             while let Some(plan) = next() {
-                let report = apart(&plan, how).map_err(|error| error.to_string())?;
-                if let Ok(mut tell) = tell.lock() {
-                    tell(plan, report);
+                let report = run_in_subprocess(&plan, run_options).map_err(|error| error.to_string())?;
+                if let Ok(mut on_report) = on_report.lock() {
+                    on_report(plan, report);
                 }
             }
             Ok::<(), String>(())

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::saved_plan::Kept;
-use super::subprocess::{How, Report, cores, many};
-use super::{Failure, Verdict, drawn, named, program};
-use crate::check::Tally;
+use super::saved_plan::SavedPlan;
+use super::subprocess::{Report, RunOptions, cores, run_parallel};
+use super::{Failure, Verdict, by_name, generate_plan, program};
+use crate::check::Stats;
 use crate::plan::Plan;
 use crate::run::{Outcome, Scenario};
 
@@ -40,7 +40,7 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) keep_going: bool,
     #[command(flatten)]
-    pub(super) how: How,
+    pub(super) run_options: RunOptions,
     /// Prints the result as JSON.
     #[arg(long)]
     pub(super) json: bool,
@@ -48,12 +48,12 @@ pub(super) struct Options {
 
 /// The combined results of many runs.
 #[derive(Default)]
-pub(super) struct Sum {
+pub(super) struct Totals {
     pub(super) runs: u64,
     pub(super) simulated: Duration,
     /// Processor time of all runs.
-    pub(super) busy: Duration,
-    pub(super) tally: Tally,
+    pub(super) cpu_time: Duration,
+    pub(super) stats: Stats,
     /// The runs that broke a promise. Each entry has the command-line arguments that select the plan of the run.
     pub(super) broken: Vec<(String, Outcome)>,
     /// The marks that were reached. Each key has the file and the text of a mark. The two values count how often the mark was reached, and
@@ -61,82 +61,86 @@ pub(super) struct Sum {
     pub(super) points: BTreeMap<(String, String), (u64, u64)>,
 }
 
-impl Sum {
-    fn add(&mut self, which: String, report: Report) {
+impl Totals {
+    fn add(&mut self, selector: String, report: Report) {
         let Report { outcome, took, points } = report;
         self.runs += 1;
         self.simulated += outcome.simulated;
-        self.busy += took;
-        self.tally.add(&outcome.tally);
+        self.cpu_time += took;
+        self.stats.add(&outcome.stats);
         for (file, what, reached) in points {
             let (times, runs) = self.points.entry((file, what)).or_default();
             *times += reached;
             *runs += u64::from(reached > 0);
         }
         if outcome.broken().is_some() {
-            self.broken.push((which, outcome));
+            self.broken.push((selector, outcome));
         }
     }
 }
 
 pub(super) fn run(scenarios: &[Scenario], options: &Options) -> Result<Verdict, Failure> {
-    let begun = Instant::now();
-    let sum = sweep(scenarios, options)?;
-    let took = begun.elapsed();
+    let start = Instant::now();
+    let totals = sweep(scenarios, options)?;
+    let took = start.elapsed();
     if options.json {
-        println!("{}", summary(&sum, took));
+        println!("{}", summary(&totals, took));
     } else {
-        print(&sum, took);
+        print(&totals, took);
     }
-    Ok(Verdict::of(sum.broken.is_empty()))
+    Ok(Verdict::of(totals.broken.is_empty()))
 }
 
 /// Executes the runs that the options select.
-pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Sum, Failure> {
-    let from = options.from.unwrap_or_else(fresh);
-    named(scenarios, options.scenario.as_deref(), from)?;
-    let kept = options.kept.as_ref().map_or(Ok(Vec::new()), |folder| Kept::all(folder))?;
+pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals, Failure> {
+    let from = options.from.unwrap_or_else(random_seed);
+    by_name(scenarios, options.scenario.as_deref(), from)?;
+    let kept = options.kept.as_ref().map_or(Ok(Vec::new()), |folder| SavedPlan::all(folder))?;
     let bar = bar(kept.len() as u64 + options.seeds);
     let mut plans = kept.iter().map(|(_, kept)| kept.plan.clone()).chain(
         (from..from + options.seeds).filter_map(|seed| {
-            Some(drawn(seed, named(scenarios, options.scenario.as_deref(), seed).ok()?, options.beyond))
+            Some(generate_plan(
+                seed,
+                by_name(scenarios, options.scenario.as_deref(), seed).ok()?,
+                options.beyond,
+            ))
         }),
     );
     let stop = std::sync::atomic::AtomicBool::new(false);
-    let (mut sum, begun) = (Sum::default(), Instant::now());
+    let (mut totals, start) = (Totals::default(), Instant::now());
     let next = || if stop.load(std::sync::atomic::Ordering::Relaxed) { None } else { plans.next() };
-    let which = |plan: &Plan| {
+    let selector = |plan: &Plan| {
         let path = kept.iter().find(|(_, kept)| kept.plan == *plan).map(|(path, _)| path);
-        let mut which = match path {
+        let mut selector = match path {
             Some(path) => format!("--plan {}", path.display()),
             None => format!("{} --scenario {}", plan.seed, plan.scenario),
         };
         if path.is_none() && options.beyond {
-            which += " --beyond";
+            selector += " --beyond";
         }
-        which + &options.how.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"))
+        selector + &options.run_options.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"))
     };
-    let tell = |plan: Plan, report: Report| {
+    let on_report = |plan: Plan, report: Report| {
         if report.outcome.broken().is_some() {
             bar.suspend(|| println!("{}", report.outcome));
             stop.store(!options.keep_going, std::sync::atomic::Ordering::Relaxed);
         }
-        sum.add(which(&plan), report);
+        totals.add(selector(&plan), report);
         bar.inc(1);
-        let hourly = sum.runs as f64 / begun.elapsed().as_secs_f64() * 3600.0;
-        let simulated = sum.simulated.as_secs_f64() / 3600.0;
+        let hourly = totals.runs as f64 / start.elapsed().as_secs_f64() * 3600.0;
+        let simulated = totals.simulated.as_secs_f64() / 3600.0;
         bar.set_message(format!(
             "{hourly:.0} seeds an hour, {simulated:.1} h simulated, {} broken",
-            sum.broken.len()
+            totals.broken.len()
         ));
     };
-    many(options.jobs.unwrap_or_else(cores), &options.how, next, tell)?;
+    run_parallel(options.jobs.unwrap_or_else(cores), &options.run_options, next, on_report)?;
     bar.finish_and_clear();
-    Ok(sum)
+    Ok(totals)
 }
 
 /// A random seed that probably nobody has tried. The seed has at most eight digits, so that you can easily share it with a colleague.
-fn fresh() -> u64 {
+fn random_seed() -> u64 {
     RandomState::new().build_hasher().finish() % 100_000_000
 }
 
@@ -150,21 +154,23 @@ fn bar(length: u64) -> ProgressBar {
     bar
 }
 
-fn print(sum: &Sum, took: Duration) {
-    let Tally { acknowledged, repeated, unknown, not_committed, expired, .. } = &sum.tally;
-    let Tally { reads, followed, followed_states, restores, terms, stops, faults, changes, .. } = &sum.tally;
-    let (simulated, busy) = (sum.simulated.as_secs_f64(), sum.busy.as_secs_f64());
+fn print(totals: &Totals, took: Duration) {
+    let Stats { acknowledged, repeated, unknown, not_committed, expired, .. } = &totals.stats;
+    let Stats {
+        reads, subscriber_records, subscriber_states, restores, terms, stops, faults, changes, ..
+    } = &totals.stats;
+    let (simulated, cpu_time) = (totals.simulated.as_secs_f64(), totals.cpu_time.as_secs_f64());
     println!(
         "{} runs in {:.1} s: {:.0} seeds an hour; {:.2} h simulated, {:.0} simulated seconds a second of one core",
-        sum.runs,
+        totals.runs,
         took.as_secs_f64(),
-        sum.runs as f64 / took.as_secs_f64() * 3600.0,
+        totals.runs as f64 / took.as_secs_f64() * 3600.0,
         simulated / 3600.0,
-        simulated / busy.max(0.001)
+        simulated / cpu_time.max(0.001)
     );
     println!(
         "{acknowledged} commands acknowledged, {repeated} again, {unknown} unknown, {not_committed} not committed, {expired} expired; \
-         {} reads; {followed} records and {followed_states} states followed; {restores} snapshots restored; {terms} leaders; \
+         {} reads; {subscriber_records} records and {subscriber_states} states followed; {restores} snapshots restored; {terms} leaders; \
          {stops} stops after disk failures or removals",
         reads.values().sum::<u64>()
     );
@@ -172,23 +178,23 @@ fn print(sum: &Sum, took: Duration) {
     println!("faults: {}", faults.join(", "));
     let changes: Vec<String> = changes.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
     println!("changes of the members: {}", changes.join(", "));
-    match sum.broken.first() {
+    match totals.broken.first() {
         None => println!("every promise was kept"),
-        Some((which, first)) => {
-            let (count, seed, program) = (sum.broken.len(), first.seed, program());
+        Some((selector, first)) => {
+            let (count, seed, program) = (totals.broken.len(), first.seed, program());
             println!("{count} runs broke a promise, first seed {seed}. To draw it, and to shrink it:");
-            println!("  {program} explain {which}\n  {program} shrink {which}");
+            println!("  {program} explain {selector}\n  {program} shrink {selector}");
         }
     }
 }
 
-fn summary(sum: &Sum, took: Duration) -> serde_json::Value {
+fn summary(totals: &Totals, took: Duration) -> serde_json::Value {
     serde_json::json!({
-        "runs": sum.runs,
+        "runs": totals.runs,
         "took_s": took.as_secs_f64(),
-        "simulated_s": sum.simulated.as_secs_f64(),
-        "simulated_s_per_core_s": sum.simulated.as_secs_f64() / sum.busy.as_secs_f64().max(0.001),
-        "broken": sum.broken.iter().map(|(_, outcome)| outcome.seed).collect::<Vec<_>>(),
-        "tally": sum.tally,
+        "simulated_s": totals.simulated.as_secs_f64(),
+        "simulated_s_per_core_s": totals.simulated.as_secs_f64() / totals.cpu_time.as_secs_f64().max(0.001),
+        "broken": totals.broken.iter().map(|(_, outcome)| outcome.seed).collect::<Vec<_>>(),
+        "tally": totals.stats,
     })
 }

@@ -2,7 +2,7 @@
 
 /// A set of numbers. A copy of this set needs little memory. During a search, the set usually contains all numbers below some limit, and
 /// only a few higher numbers.
-pub(super) struct Bits {
+pub(super) struct BitSet {
     words: Vec<u64>,
     /// Number of leading words in which all 64 bits are set.
     full: usize,
@@ -10,18 +10,18 @@ pub(super) struct Bits {
     end: usize,
 }
 
-impl Bits {
+impl BitSet {
     pub(super) fn new(numbers: usize) -> Self {
-        Bits { words: vec![0; numbers.div_ceil(64)], full: 0, end: 0 }
+        BitSet { words: vec![0; numbers.div_ceil(64)], full: 0, end: 0 }
     }
 
     pub(super) fn has(&self, number: usize) -> bool {
         self.words[number / 64] & (1 << (number % 64)) != 0
     }
 
-    pub(super) fn set(&mut self, number: usize, there: bool) {
+    pub(super) fn set(&mut self, number: usize, is_member: bool) {
         let (word, bit) = (number / 64, 1 << (number % 64));
-        if there {
+        if is_member {
             self.words[word] |= bit;
             self.end = self.end.max(word + 1);
             while self.full < self.end && self.words[self.full] == u64::MAX {

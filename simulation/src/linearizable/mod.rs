@@ -88,7 +88,7 @@ pub trait Model {
 
     /// Returns `true` if an operation with this output never changes the state, like a read or a failed comparison. The result `true` makes
     /// the search much faster. But if the result is `true` for an operation that changes the state, the verdict may be wrong.
-    fn only_looks(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
+    fn is_read_only(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         false
     }
 }
@@ -145,7 +145,7 @@ impl<S> Contradiction<S> {
     }
 
     /// Describes the contradiction.
-    pub fn sentence<I: Debug, O: Debug>(&self, history: &[Operation<I, O>]) -> String
+    pub fn message<I: Debug, O: Debug>(&self, history: &[Operation<I, O>]) -> String
     where
         S: Debug,
     {

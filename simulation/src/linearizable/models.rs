@@ -73,7 +73,7 @@ impl<V: Clone + Eq + Hash> Model for Register<V> {
         fits.then(|| next.clone())
     }
 
-    fn only_looks(&self, input: &RegisterInput<V>, output: Option<&RegisterOutput<V>>) -> bool {
+    fn is_read_only(&self, input: &RegisterInput<V>, output: Option<&RegisterOutput<V>>) -> bool {
         matches!((input, output), (RegisterInput::Read, _) | (_, Some(RegisterOutput::Set(false))))
     }
 }
@@ -114,7 +114,7 @@ impl Model for Counter {
         output.is_none_or(|value| *value == after).then_some(after)
     }
 
-    fn only_looks(&self, input: &CounterInput, _: Option<&i64>) -> bool {
+    fn is_read_only(&self, input: &CounterInput, _: Option<&i64>) -> bool {
         *input == CounterInput::Read
     }
 }
@@ -158,7 +158,7 @@ impl<K: Clone + Ord, M: Model> Model for Keyed<K, M> {
         self.each.step(state, input, output)
     }
 
-    fn only_looks(&self, (_, input): &(K, M::Input), output: Option<&M::Output>) -> bool {
-        self.each.only_looks(input, output)
+    fn is_read_only(&self, (_, input): &(K, M::Input), output: Option<&M::Output>) -> bool {
+        self.each.is_read_only(input, output)
     }
 }

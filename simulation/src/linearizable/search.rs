@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
-use super::bit_set::{Bits, is_subset};
+use super::bit_set::{BitSet, is_subset};
 use super::timeline::Timeline;
 use super::{Contradiction, History, Model, Verdict};
 
@@ -29,7 +29,7 @@ struct Node<S> {
 
 /// The priority of a node. Nodes with more explained answers come first. Among nodes with equally many explained answers, nodes with fewer
 /// operations without an answer come first. If this number is also equal, newer nodes come first.
-type Promise = (usize, Reverse<usize>, usize);
+type Priority = (usize, Reverse<usize>, usize);
 
 /// Remembers how the search has reached each state. For each state and each set of explained answers, the map has a list. Each entry of the
 /// list belongs to one order that led to this state. The entry is the set of this order's operations without an answer.
@@ -43,21 +43,21 @@ struct Search<'a, M: Model> {
     operations: Vec<usize>,
     answered: usize,
     /// For each operation without an answer: the previous operation that has the same input and also has no answer.
-    twins: Vec<usize>,
+    duplicates: Vec<usize>,
     /// For each operation with an answer: whether it leaves the state unchanged.
-    looks: Vec<bool>,
+    read_only: Vec<bool>,
     timeline: Timeline,
     nodes: Vec<Node<M::State>>,
-    waiting: BinaryHeap<Promise>,
+    frontier: BinaryHeap<Priority>,
     memory: Memory<M::State>,
     /// The nodes on the path from the root to the current node, without the root.
     path: Vec<usize>,
     /// The placed operations with an answer.
-    placed: Bits,
+    placed: BitSet,
     /// The placed operations without an answer.
-    used: Bits,
+    used: BitSet,
     /// For each operation: whether it has fitted at any point of the search.
-    ever: Vec<bool>,
+    has_fitted: Vec<bool>,
     steps: u64,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn search<M: Model>(
 ) -> Verdict<M::State> {
     let mut search = Search::new(model, initial, history, operations);
     let mut longest = (0, 0);
-    while let Some((explained, _, node)) = search.waiting.pop() {
+    while let Some((explained, _, node)) = search.frontier.pop() {
         search.move_to(node);
         if explained == search.answered {
             return Verdict::Linearizable(search.order(node));
@@ -93,16 +93,18 @@ pub(super) fn search<M: Model>(
 impl<'a, M: Model> Search<'a, M> {
     fn new(model: &'a M, initial: M::State, history: &'a History<M>, operations: &[usize]) -> Self {
         let output = |at: usize| history[at].returned.as_ref().map(|(_, output)| output);
-        let only_looks = |&at: &usize| model.only_looks(&history[at].input, output(at));
+        let is_read_only = |&at: &usize| model.is_read_only(&history[at].input, output(at));
         // A read without an answer cannot contradict any order, so it is left out.
         let mut operations: Vec<usize> =
-            operations.iter().copied().filter(|at| output(*at).is_some() || !only_looks(at)).collect();
+            operations.iter().copied().filter(|at| output(*at).is_some() || !is_read_only(at)).collect();
         operations.sort_by_key(|&at| (history[at].returned.is_none(), history[at].called));
         let answered = operations.partition_point(|&at| history[at].returned.is_some());
-        let twins = (answered..operations.len())
+        let duplicates = (answered..operations.len())
             .map(|number| {
                 let input = &history[operations[number]].input;
-                let before = (answered..number).rev().find(|&twin| history[operations[twin]].input == *input);
+                let before = (answered..number)
+                    .rev()
+                    .find(|&duplicate| history[operations[duplicate]].input == *input);
                 before.unwrap_or(NONE)
             })
             .collect();
@@ -114,16 +116,16 @@ impl<'a, M: Model> Search<'a, M> {
             model,
             history,
             answered,
-            twins,
-            looks: operations[..answered].iter().map(only_looks).collect(),
+            duplicates,
+            read_only: operations[..answered].iter().map(is_read_only).collect(),
             timeline: Timeline::new(&operations.iter().map(times).collect::<Vec<_>>()),
             nodes: vec![Node { parent: NONE, operation: NONE, depth: 0, state: initial }],
-            waiting: BinaryHeap::from([(0, Reverse(0), 0)]),
+            frontier: BinaryHeap::from([(0, Reverse(0), 0)]),
             memory: HashMap::new(),
             path: Vec::new(),
-            placed: Bits::new(answered),
-            used: Bits::new(operations.len() - answered),
-            ever: vec![false; operations.len()],
+            placed: BitSet::new(answered),
+            used: BitSet::new(operations.len() - answered),
+            has_fitted: vec![false; operations.len()],
             operations,
             steps: 0,
         }
@@ -183,8 +185,8 @@ impl<'a, M: Model> Search<'a, M> {
         for number in self.timeline.candidates() {
             let without_answer = number.checked_sub(self.answered);
             if let Some(without_answer) = without_answer
-                && self.twins[without_answer] != NONE
-                && !self.used.has(self.twins[without_answer] - self.answered)
+                && self.duplicates[without_answer] != NONE
+                && !self.used.has(self.duplicates[without_answer] - self.answered)
             {
                 continue;
             }
@@ -196,9 +198,9 @@ impl<'a, M: Model> Search<'a, M> {
             if without_answer.is_some() && next == *state {
                 continue;
             }
-            self.ever[number] = true;
+            self.has_fitted[number] = true;
             let child = Node { parent: node, operation: number, depth: depth + 1, state: next };
-            if self.looks.get(number) == Some(&true) {
+            if self.read_only.get(number) == Some(&true) {
                 // This operation does not change the state, so everything that can follow the current node can also follow this operation.
                 // No other child is needed.
                 self.nodes.truncate(first);
@@ -211,11 +213,11 @@ impl<'a, M: Model> Search<'a, M> {
         // the heap returns the newest node first. So the children are added in reverse order.
         self.nodes[first..].reverse();
         for child in first..self.nodes.len() {
-            let promise = match self.nodes[child].operation < self.answered {
+            let priority = match self.nodes[child].operation < self.answered {
                 true => (explained + 1, Reverse(used), child),
                 false => (explained, Reverse(used + 1), child),
             };
-            self.waiting.push(promise);
+            self.frontier.push(priority);
         }
     }
 
@@ -240,7 +242,7 @@ impl<'a, M: Model> Search<'a, M> {
         stuck.sort_by_key(|&number| {
             history[self.operations[number]].returned.as_ref().map(|(returned, _)| *returned)
         });
-        let misfits = stuck.iter().filter(|&&number| !self.ever[number]);
+        let misfits = stuck.iter().filter(|&&number| !self.has_fitted[number]);
         Contradiction {
             prefix: self.order(node),
             state: self.nodes[node].state.clone(),

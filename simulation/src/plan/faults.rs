@@ -6,7 +6,7 @@ use super::Request;
 
 /// Selects the unsynced data that a disk keeps when power fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Survives {
+pub enum UnsyncedData {
     /// None of it.
     Nothing,
     /// A random subset of the sectors. The number selects this subset.
@@ -15,7 +15,7 @@ pub enum Survives {
 
 /// Selects the node that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Who {
+pub enum Target {
     /// This node.
     Node(u64),
     /// The node that leads when the fault happens. If several nodes claim to lead, this is the node with the highest term. If no node
@@ -41,24 +41,28 @@ pub enum Fault {
     /// The process is killed. The node's disk keeps all written data, even the data that was not synced.
     Kill {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
     },
     /// The machines of these nodes lose power in the same instant.
     PowerLoss {
         /// The nodes.
         nodes: Vec<u64>,
         /// The unsynced data that the disks keep.
-        survives: Survives,
+        #[serde(rename = "survives")]
+        unsynced: UnsyncedData,
     },
     /// The machine loses power in the middle of a disk operation.
     CrashInDisk {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
         /// Selects the disk operation during which the power fails; 1 is the next operation. Operations that do not change the disk are not
         /// counted.
         operation: u64,
         /// The unsynced data that the disk keeps.
-        survives: Survives,
+        #[serde(rename = "survives")]
+        unsynced: UnsyncedData,
     },
     /// A stopped node starts.
     Restart {
@@ -66,11 +70,13 @@ pub enum Fault {
         node: u64,
     },
     /// All stopped nodes start.
-    Revive,
+    #[serde(rename = "Revive")]
+    RestartAll,
     /// The process is paused. It continues later, and does not notice the pause.
     Pause {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
         /// The duration in milliseconds.
         for_ms: u64,
     },
@@ -91,14 +97,17 @@ pub enum Fault {
     /// A node is cut off from all other nodes.
     Isolate {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
         /// The messages that are lost.
         direction: Direction,
     },
     /// Ends all cuts between nodes.
-    Rejoin,
+    #[serde(rename = "Rejoin")]
+    HealPartitions,
     /// The network is bad. The rates are per thousand messages.
-    Weather {
+    #[serde(rename = "Weather")]
+    BadNetwork {
         /// Messages that are lost.
         lost_per_mille: u16,
         /// Messages that arrive twice.
@@ -116,7 +125,8 @@ pub enum Fault {
         ppm: i32,
     },
     /// A node's wall clock shows a wrong time from now on.
-    Leap {
+    #[serde(rename = "Leap")]
+    ClockJump {
         /// The node.
         node: u64,
         /// Error of the clock in milliseconds. A positive value sets the clock ahead, a negative value sets it behind.
@@ -132,17 +142,20 @@ pub enum Fault {
     /// A sync fails, and the data that was not synced yet is lost.
     SyncFails {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
         /// Selects the sync that fails; 1 is the next sync.
         nth: u64,
     },
     /// A disk is full.
-    Full {
+    #[serde(rename = "Full")]
+    DiskFull {
         /// The node.
         node: u64,
     },
     /// The disk has free space again.
-    Space {
+    #[serde(rename = "Space")]
+    FreeSpace {
         /// The node.
         node: u64,
     },
@@ -167,20 +180,24 @@ pub enum Fault {
     },
     /// A member's process is killed, and its disk is replaced by an empty one. The node becomes a member again after it starts. If another
     /// member has lost its disk in this way and has not rejoined yet, nothing happens.
-    Renew {
+    #[serde(rename = "Renew")]
+    ReplaceDisk {
         /// The node.
         node: u64,
     },
     /// The node shuts down and starts again within the same process. Old handles to the node still exist for a while. The old state machine
     /// may still execute a command or query.
-    Relive {
+    #[serde(rename = "Relive")]
+    RestartInProcess {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
     },
     /// The service needs a long time for its next command or query.
     Busy {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
         /// The duration in milliseconds.
         for_ms: u64,
     },
@@ -219,11 +236,13 @@ pub enum Fault {
         term: u64,
     },
     /// An operator sends a request.
-    Ask {
+    #[serde(rename = "Ask")]
+    OperatorRequest {
         /// The request.
         request: Request,
         /// The timeout in milliseconds.
-        patience_ms: u64,
+        #[serde(rename = "patience_ms")]
+        timeout_ms: u64,
     },
 }
 
@@ -231,30 +250,30 @@ impl Fault {
     /// The name of this kind of fault.
     pub fn kind(&self) -> &'static str {
         match self {
-            Fault::Kill { who: Who::Leader } => "kill of the leader",
+            Fault::Kill { target: Target::Leader } => "kill of the leader",
             Fault::Kill { .. } => "kill",
             Fault::PowerLoss { nodes, .. } if nodes.len() == 1 => "power loss of one",
             Fault::PowerLoss { .. } => "power loss of all",
             Fault::CrashInDisk { .. } => "crash in a disk operation",
             Fault::Restart { .. } => "restart",
-            Fault::Revive => "revive",
+            Fault::RestartAll => "revive",
             Fault::Pause { .. } => "pause",
             Fault::Cut { .. } => "cut",
             Fault::Heal { .. } => "heal",
             Fault::Isolate { .. } => "isolate",
-            Fault::Rejoin => "rejoin",
-            Fault::Weather { .. } => "weather",
+            Fault::HealPartitions => "rejoin",
+            Fault::BadNetwork { .. } => "weather",
             Fault::Drift { .. } => "drift",
-            Fault::Leap { .. } => "leap",
+            Fault::ClockJump { .. } => "leap",
             Fault::SlowDisk { .. } => "slow disk",
             Fault::SyncFails { .. } => "failing sync",
-            Fault::Full { .. } => "full disk",
-            Fault::Space { .. } => "space",
+            Fault::DiskFull { .. } => "full disk",
+            Fault::FreeSpace { .. } => "space",
             Fault::FlipBit { .. } => "flipped bit",
             Fault::Wipe { .. } => "wiped disk",
             Fault::Join { .. } => "newcomer",
-            Fault::Renew { .. } => "new disk",
-            Fault::Relive { .. } => "restart within the process",
+            Fault::ReplaceDisk { .. } => "new disk",
+            Fault::RestartInProcess { .. } => "restart within the process",
             Fault::Busy { .. } => "busy service",
             Fault::SnapshotsPanic { .. } => "panicking snapshots",
             Fault::Deploy { newer: true, .. } => "upgrade",
@@ -262,39 +281,39 @@ impl Fault {
             Fault::OlderCopy { .. } => "older copy",
             Fault::RestartedVoters { .. } => "restarted voters",
             Fault::AbsurdTerm { .. } => "absurd term",
-            Fault::Ask { request, .. } => request.kind(),
+            Fault::OperatorRequest { request, .. } => request.kind(),
         }
     }
 
     /// Whether the fault changes the members.
     pub fn is_change(&self) -> bool {
-        matches!(self, Fault::Join { .. } | Fault::Renew { .. } | Fault::Ask { .. })
+        matches!(self, Fault::Join { .. } | Fault::ReplaceDisk { .. } | Fault::OperatorRequest { .. })
     }
 
     /// Returns the affected node, if the fault names a node.
     pub fn node(&self) -> Option<u64> {
         match self {
-            Fault::Kill { who: Who::Node(node) }
-            | Fault::CrashInDisk { who: Who::Node(node), .. }
-            | Fault::Pause { who: Who::Node(node), .. }
-            | Fault::Isolate { who: Who::Node(node), .. }
-            | Fault::SyncFails { who: Who::Node(node), .. }
-            | Fault::Relive { who: Who::Node(node) }
-            | Fault::Busy { who: Who::Node(node), .. }
+            Fault::Kill { target: Target::Node(node) }
+            | Fault::CrashInDisk { target: Target::Node(node), .. }
+            | Fault::Pause { target: Target::Node(node), .. }
+            | Fault::Isolate { target: Target::Node(node), .. }
+            | Fault::SyncFails { target: Target::Node(node), .. }
+            | Fault::RestartInProcess { target: Target::Node(node) }
+            | Fault::Busy { target: Target::Node(node), .. }
             | Fault::SnapshotsPanic { node, .. }
             | Fault::Deploy { node, .. }
             | Fault::OlderCopy { node }
             | Fault::AbsurdTerm { node, .. }
             | Fault::Restart { node }
             | Fault::Drift { node, .. }
-            | Fault::Leap { node, .. }
+            | Fault::ClockJump { node, .. }
             | Fault::SlowDisk { node, .. }
-            | Fault::Full { node }
-            | Fault::Space { node }
+            | Fault::DiskFull { node }
+            | Fault::FreeSpace { node }
             | Fault::FlipBit { node, .. }
             | Fault::Wipe { node }
             | Fault::Join { node }
-            | Fault::Renew { node } => Some(*node),
+            | Fault::ReplaceDisk { node } => Some(*node),
             _ => None,
         }
     }

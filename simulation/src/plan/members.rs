@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::generate::{pause, survives};
-use super::{Fault, Plan, Who};
-use crate::plan::Chance;
+use super::generate::{fault_duration, unsynced};
+use super::{Fault, Plan, Target};
+use crate::plan::Rng;
 
 /// A request of an operator. If the request is not possible, the cluster refuses it. If the change is already done, the cluster does
 /// nothing.
@@ -30,12 +30,13 @@ pub enum Request {
     /// Removes a node. If fewer than three voters would remain, the request is skipped.
     Remove {
         /// The node.
-        who: Who,
+        #[serde(rename = "who")]
+        target: Target,
     },
     /// Replaces one node by another. If fewer than three voters would remain, the request is skipped.
     Replace {
         /// The node that is removed.
-        old: Who,
+        old: Target,
         /// The node that is added.
         node: u64,
     },
@@ -53,9 +54,9 @@ impl Request {
             Request::AddVoter { .. } => "add a voter",
             Request::AddLearner { .. } => "add a learner",
             Request::Promote { .. } => "promote",
-            Request::Remove { who: Who::Leader } => "remove the leader",
+            Request::Remove { target: Target::Leader } => "remove the leader",
             Request::Remove { .. } => "remove",
-            Request::Replace { old: Who::Leader, .. } => "replace the leader",
+            Request::Replace { old: Target::Leader, .. } => "replace the leader",
             Request::Replace { .. } => "replace",
             Request::HandOver { .. } => "hand over",
         }
@@ -69,7 +70,7 @@ impl Plan {
     }
 
     /// The ids of all nodes that ever exist in this plan.
-    pub fn everyone(&self) -> BTreeSet<u64> {
+    pub fn all_nodes(&self) -> BTreeSet<u64> {
         let joining = self.steps.iter().filter_map(|step| match step.fault {
             Fault::Join { node } => Some(node),
             _ => None,
@@ -80,70 +81,70 @@ impl Plan {
     /// Adds membership changes to the plan, and faults that happen during these changes. Removes all faults that damage disks. During these
     /// changes, the cluster may have few voters. If disks were damaged at this time, a majority of the voters could lose their data. Then
     /// the library's promises would not hold.
-    pub(super) fn change_members(&mut self, chance: &mut Chance) {
+    pub(super) fn change_members(&mut self, rng: &mut Rng) {
         self.steps.retain(|step| !matches!(step.fault, Fault::FlipBit { .. } | Fault::Wipe { .. }));
-        let newcomers: Vec<u64> = (1..=2 + chance.below(2)).map(|place| self.nodes + place).collect();
-        let all = self.nodes + newcomers.len() as u64;
-        let mut at = chance.between(200, 3000);
+        let new_nodes: Vec<u64> = (1..=2 + rng.below(2)).map(|position| self.nodes + position).collect();
+        let all = self.nodes + new_nodes.len() as u64;
+        let mut at = rng.between(200, 3000);
         while at < self.length_ms {
-            let newcomer = *chance.one_of(&newcomers);
-            let any = 1 + chance.below(all);
-            let who = if chance.once_in(3) { Who::Leader } else { Who::Node(any) };
-            match chance.below(12) {
+            let new_node = *rng.one_of(&new_nodes);
+            let any = 1 + rng.below(all);
+            let target = if rng.once_in(3) { Target::Leader } else { Target::Node(any) };
+            match rng.below(12) {
                 0..=3 => {
-                    let standing = match chance.below(3) {
-                        0 => Request::AddLearner { node: newcomer },
-                        _ => Request::AddVoter { node: newcomer },
+                    let standing = match rng.below(3) {
+                        0 => Request::AddLearner { node: new_node },
+                        _ => Request::AddVoter { node: new_node },
                     };
-                    self.join(newcomer, at, standing, chance);
+                    self.join(new_node, at, standing, rng);
                 }
-                4 => self.ask(at, Request::Promote { node: newcomer }, chance),
-                5 | 6 => self.ask(at, Request::Remove { who }, chance),
-                7 | 8 => self.join(newcomer, at, Request::Replace { old: who, node: newcomer }, chance),
-                9 | 10 => self.down(at, Fault::Renew { node: any }, any, pause(chance)),
+                4 => self.add_request(at, Request::Promote { node: new_node }, rng),
+                5 | 6 => self.add_request(at, Request::Remove { target }, rng),
+                7 | 8 => self.join(new_node, at, Request::Replace { old: target, node: new_node }, rng),
+                9 | 10 => self.add_outage(at, Fault::ReplaceDisk { node: any }, any, fault_duration(rng)),
                 _ => {
-                    let to = chance.half().then_some(any);
-                    self.ask(at, Request::HandOver { to }, chance);
+                    let to = rng.coin_flip().then_some(any);
+                    self.add_request(at, Request::HandOver { to }, rng);
                 }
             }
-            if chance.once_in(3) {
-                self.against_the_leader(at + chance.between(1, 250), chance);
+            if rng.once_in(3) {
+                self.add_leader_fault(at + rng.between(1, 250), rng);
             }
-            if chance.once_in(3) {
-                self.strike(newcomer, at + chance.between(1, 400), chance);
+            if rng.once_in(3) {
+                self.add_new_node_fault(new_node, at + rng.between(1, 400), rng);
             }
-            at += chance.between(200, 4000);
+            at += rng.between(200, 4000);
         }
     }
 
     /// Starts a new node. Then an operator asks the cluster to add this node.
-    fn join(&mut self, node: u64, at: u64, request: Request, chance: &mut Chance) {
+    fn join(&mut self, node: u64, at: u64, request: Request, rng: &mut Rng) {
         self.push(at, Fault::Join { node });
-        self.ask(at + chance.between(1, 600), request, chance);
+        self.add_request(at + rng.between(1, 600), request, rng);
     }
 
-    fn ask(&mut self, at: u64, request: Request, chance: &mut Chance) {
-        self.push(at, Fault::Ask { request, patience_ms: chance.between(500, 6000) });
+    fn add_request(&mut self, at: u64, request: Request, rng: &mut Rng) {
+        self.push(at, Fault::OperatorRequest { request, timeout_ms: rng.between(500, 6000) });
     }
 
     /// Adds a fault that affects a new node. The other faults affect only the initial nodes.
-    fn strike(&mut self, node: u64, at: u64, chance: &mut Chance) {
-        let who = Who::Node(node);
-        match chance.below(4) {
-            0 => self.down(at, Fault::Kill { who }, node, pause(chance)),
+    fn add_new_node_fault(&mut self, node: u64, at: u64, rng: &mut Rng) {
+        let target = Target::Node(node);
+        match rng.below(4) {
+            0 => self.add_outage(at, Fault::Kill { target }, node, fault_duration(rng)),
             1 => {
-                let fault = Fault::PowerLoss { nodes: vec![node], survives: survives(chance) };
-                self.down(at, fault, node, pause(chance));
+                let fault = Fault::PowerLoss { nodes: vec![node], unsynced: unsynced(rng) };
+                self.add_outage(at, fault, node, fault_duration(rng));
             }
             2 => {
-                let (other, until) = (1 + chance.below(self.nodes), at + pause(chance));
+                let (other, until) = (1 + rng.below(self.nodes), at + fault_duration(rng));
                 self.cut(node, other, at, until);
                 self.cut(other, node, at, until);
             }
             _ => {
-                let operation = 1 + chance.below(60);
-                self.push(at, Fault::CrashInDisk { who, operation, survives: survives(chance) });
-                self.push(at + 500 + pause(chance), Fault::Revive);
+                let operation = 1 + rng.below(60);
+                self.push(at, Fault::CrashInDisk { target, operation, unsynced: unsynced(rng) });
+                self.push(at + 500 + fault_duration(rng), Fault::RestartAll);
             }
         }
     }

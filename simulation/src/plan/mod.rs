@@ -13,10 +13,10 @@ mod operations;
 
 use serde::{Deserialize, Serialize};
 
-pub use faults::{Direction, Fault, Survives, Who};
+pub use faults::{Direction, Fault, Target, UnsyncedData};
 pub use members::Request;
-pub use operations::{Act, Client, Op, Provocation, Reading, Subscriber};
-pub use rng::Chance;
+pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
+pub use rng::Rng;
 
 /// The faults, clients and subscribers of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct Step {
 
 impl Plan {
     /// The addresses of all clients and subscribers.
-    pub fn outsiders(&self) -> Vec<u64> {
+    pub fn client_addresses(&self) -> Vec<u64> {
         let clients = self.clients.iter().map(|client| client.address);
         clients.chain(self.subscribers.iter().map(|subscriber| subscriber.address)).collect()
     }
@@ -63,8 +63,8 @@ impl Plan {
 
     /// Whether any wall clock jumps. This can make log time jump, but only if all nodes stop. In this case, the nodes set log time again
     /// from their wall clocks.
-    pub fn has_leap(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.fault, Fault::Leap { .. }))
+    pub fn has_clock_jump(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.fault, Fault::ClockJump { .. }))
     }
 
     /// Whether nodes get another build of the service during this plan. If so, all nodes begin with the older build.

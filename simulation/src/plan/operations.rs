@@ -11,12 +11,15 @@ pub struct Client {
     /// The time when the client starts, in milliseconds since the start of the run.
     pub from_ms: u64,
     /// The client's timeout for one command, in milliseconds.
-    pub patience_ms: u64,
+    #[serde(rename = "patience_ms")]
+    pub timeout_ms: u64,
     /// Whether the client's sessions expire after a short pause. If so, the client sometimes pauses until its sessions have expired.
-    pub lapses: bool,
+    #[serde(rename = "lapses")]
+    pub may_expire: bool,
     /// The only node that the client knows. `None` if the client knows all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bound: Option<u64>,
+    #[serde(rename = "bound")]
+    pub only_node: Option<u64>,
     /// The operations of each caller. A caller executes its operations one after the other.
     pub callers: Vec<Vec<Op>>,
 }
@@ -27,27 +30,32 @@ pub struct Op {
     /// The pause before the operation, in milliseconds.
     pub pause_ms: u64,
     /// The seed for all random choices in this operation, such as the command or query.
-    pub chance: u64,
+    #[serde(rename = "chance")]
+    pub seed: u64,
     /// The kind of operation.
-    pub act: Act,
+    #[serde(rename = "act")]
+    pub kind: OpKind,
 }
 
 /// The kinds of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Act {
+pub enum OpKind {
     /// Proposes a command in the client's session.
     Propose,
     /// Proposes a command through a monotonic handle. Reads through this handle never go back to an older state.
     ProposeMonotonic,
     /// Proposes a command, and repeats it until its outcome is known.
-    Insist,
+    #[serde(rename = "Insist")]
+    Retry,
     /// Proposes a command, and waits only for a short time. Often the result has not arrived by then.
-    WalkAway {
+    #[serde(rename = "WalkAway")]
+    Cancel {
         /// The time for which the caller waits, in milliseconds.
         after_ms: u64,
     },
     /// Proposes a command without a session.
-    Alone,
+    #[serde(rename = "Alone")]
+    NoSession,
     /// Proposes a command with a key. Sends the command through one of the client's two handles, or through both at the same time.
     /// Sometimes repeats a command that has already succeeded.
     Keyed,
@@ -57,24 +65,26 @@ pub enum Act {
         commands: u64,
     },
     /// Proposes commands through a new handle, which has a new session.
-    Newcomer {
+    #[serde(rename = "Newcomer")]
+    NewSession {
         /// The number of commands. They are proposed one after the other.
         commands: u64,
     },
     /// Sends a query.
-    Read(Reading),
+    Read(ReadKind),
     /// Sends several linearizable queries, a millisecond apart, without waiting for the answers.
     ReadBurst {
         /// The number of queries.
         reads: u64,
     },
     /// Sends a request that makes the service fail. The failure must not affect any other caller.
-    Provoke(Provocation),
+    #[serde(rename = "Provoke")]
+    BadRequest(BadRequest),
 }
 
 /// The requests that make a service fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Provocation {
+pub enum BadRequest {
     /// A query panics.
     PanickingQuery,
     /// A request that makes the service panic when a primary executes it. In the state machine model, a panic would stop every replica. So
@@ -93,7 +103,7 @@ pub enum Provocation {
 
 /// The ways to read. Each way has its own guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Reading {
+pub enum ReadKind {
     /// Sees everything that any client had seen before the read began.
     Linearizable,
     /// If all clocks run at almost the same rate, this read has the same guarantee as `Linearizable`.
@@ -102,7 +112,8 @@ pub enum Reading {
     /// index that any client has seen, and adds the number in this variant.
     AtLeast(u64),
     /// Sees everything that another handle of the client has seen.
-    HandedOn,
+    #[serde(rename = "HandedOn")]
+    AfterOtherHandle,
     /// May see an old state.
     Stale,
     /// Never sees an older state than earlier reads through the same handle.
@@ -111,17 +122,17 @@ pub enum Reading {
     MonotonicLinearizable,
 }
 
-impl Reading {
+impl ReadKind {
     /// The name of this way to read.
     pub fn kind(self) -> &'static str {
         match self {
-            Reading::Linearizable => "linearizable",
-            Reading::Lease => "lease",
-            Reading::AtLeast(_) => "at least",
-            Reading::HandedOn => "handed on",
-            Reading::Stale => "stale",
-            Reading::Monotonic => "monotonic",
-            Reading::MonotonicLinearizable => "monotonic linearizable",
+            ReadKind::Linearizable => "linearizable",
+            ReadKind::Lease => "lease",
+            ReadKind::AtLeast(_) => "at least",
+            ReadKind::AfterOtherHandle => "handed on",
+            ReadKind::Stale => "stale",
+            ReadKind::Monotonic => "monotonic",
+            ReadKind::MonotonicLinearizable => "monotonic linearizable",
         }
     }
 }
@@ -132,7 +143,9 @@ pub struct Subscriber {
     /// Its address. No node, client or other subscriber has the same address.
     pub address: u64,
     /// The only node that the subscriber knows. `None` if the subscriber knows all nodes.
-    pub bound: Option<u64>,
+    #[serde(rename = "bound")]
+    pub only_node: Option<u64>,
     /// The seed for the subscriber's crashes and other random choices.
-    pub chance: u64,
+    #[serde(rename = "chance")]
+    pub seed: u64,
 }

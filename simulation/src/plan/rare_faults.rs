@@ -1,8 +1,8 @@
 //! Rare faults, for example restarts within a process, panics in the service's code, upgrades, restored backups and wrong clocks.
 
 use super::generate::{CLIENTS, Class, FIRST_CLIENT};
-use super::{Act, Client, Fault, Op, Plan, Provocation, Reading, Who};
-use crate::plan::Chance;
+use super::{BadRequest, Client, Fault, Op, OpKind, Plan, ReadKind, Target};
+use crate::plan::Rng;
 
 /// Maximum duration of an `OlderCopy` fault. This time includes the preparation, and the time within which the node must detect the old
 /// copy.
@@ -14,26 +14,26 @@ const RESTARTED_VOTERS_MS: u64 = 8500;
 
 impl Plan {
     /// Adds one fault of a rare class.
-    pub(super) fn inflict_rarely(&mut self, class: Class, node: u64, at: u64, chance: &mut Chance) {
-        let who = if chance.half() { Who::Leader } else { Who::Node(node) };
+    pub(super) fn add_rare_fault(&mut self, class: Class, node: u64, at: u64, rng: &mut Rng) {
+        let target = if rng.coin_flip() { Target::Leader } else { Target::Node(node) };
         match class {
-            Class::Relive => {
-                if chance.half() {
-                    self.push(at, Fault::Busy { who, for_ms: chance.between(1, 2500) });
+            Class::RestartInProcess => {
+                if rng.coin_flip() {
+                    self.push(at, Fault::Busy { target, for_ms: rng.between(1, 2500) });
                 }
-                self.push(at + chance.below(20), Fault::Relive { who });
+                self.push(at + rng.below(20), Fault::RestartInProcess { target });
             }
-            Class::UsersCode if chance.half() => {
-                self.push(at, Fault::SnapshotsPanic { node, times: 1 + chance.below(3) as u32 });
+            Class::UserCode if rng.coin_flip() => {
+                self.push(at, Fault::SnapshotsPanic { node, times: 1 + rng.below(3) as u32 });
             }
-            Class::UsersCode => self.push(at, Fault::Busy { who, for_ms: chance.between(1, 1500) }),
+            Class::UserCode => self.push(at, Fault::Busy { target, for_ms: rng.between(1, 1500) }),
             Class::WrongClocks => {
                 let hour = 3_600_000;
-                let ahead_ms = chance.below(24 * hour) as i64 - 12 * hour as i64;
-                self.push(at, Fault::Leap { node: self.one_with_a_wrong_clock(), ahead_ms });
+                let ahead_ms = rng.below(24 * hour) as i64 - 12 * hour as i64;
+                self.push(at, Fault::ClockJump { node: self.wrong_clock_node(), ahead_ms });
             }
             Class::AbsurdTerm => {
-                let term = *chance.one_of(&[1 << 63, u64::MAX - 1, u64::MAX]);
+                let term = *rng.one_of(&[1 << 63, u64::MAX - 1, u64::MAX]);
                 self.push(at, Fault::AbsurdTerm { node, term });
             }
             other => unreachable!("{other:?} is drawn elsewhere"),
@@ -42,13 +42,13 @@ impl Plan {
 
     /// Plans an upgrade of the service. All nodes begin with the older build. Then the nodes change their build one after the other. Most
     /// of them get the newer build, but some get the older build.
-    pub(super) fn change_builds(&mut self, chance: &mut Chance) {
-        let mut at = chance.between(500, 5000);
+    pub(super) fn change_builds(&mut self, rng: &mut Rng) {
+        let mut at = rng.between(500, 5000);
         for step in 0..3 * self.nodes {
             let node = 1 + step % self.nodes;
             // Each node has several turns. So if a node still has the older build, it can get the newer build later.
-            self.push(at, Fault::Deploy { node, newer: !chance.once_in(4) });
-            at += chance.between(50, 2500);
+            self.push(at, Fault::Deploy { node, newer: !rng.once_in(4) });
+            at += rng.between(50, 2500);
             if at >= self.length_ms {
                 return;
             }
@@ -56,68 +56,82 @@ impl Plan {
     }
 
     /// Restores an old backup of one node's disk.
-    pub(super) fn restore_a_copy(&mut self, chance: &mut Chance) {
-        let at = chance.between(2000, self.length_ms - 1000);
-        let node = self.one_of_a_minority(chance.any());
+    pub(super) fn restore_older_copy(&mut self, rng: &mut Rng) {
+        let at = rng.between(2000, self.length_ms - 1000);
+        let node = self.minority_node(rng.any());
         // If the plan also changed the members, a majority of the voters could lose their data. Then the library's promises would not hold.
         let Some(node) = node.filter(|_| !self.has_changes()) else { return };
-        self.push_alone(at, Fault::OlderCopy { node }, OLDER_COPY_MS);
+        self.push_exclusive(at, Fault::OlderCopy { node }, OLDER_COPY_MS);
     }
 
     /// Restarts voters during their leader's lease. Leases need clocks that run at the same rate. So if clocks drift, this function does
     /// nothing. It also does nothing if the plan does not begin with three nodes.
-    pub(super) fn restart_voters(&mut self, chance: &mut Chance) {
+    pub(super) fn restart_voters(&mut self, rng: &mut Rng) {
         if self.nodes != 3 || self.has_drift() {
             return;
         }
-        self.clients.extend(self.lease_readers(chance));
-        let at = chance.between(1000, self.length_ms - 1000);
-        self.push_alone(at, Fault::RestartedVoters { times: RESTARTED_VOTERS }, RESTARTED_VOTERS_MS);
+        self.clients.extend(self.lease_readers(rng));
+        let at = rng.between(1000, self.length_ms - 1000);
+        self.push_exclusive(at, Fault::RestartedVoters { times: RESTARTED_VOTERS }, RESTARTED_VOTERS_MS);
     }
 
     /// Adds a fault that must happen alone. So all other faults during this time are removed.
-    fn push_alone(&mut self, at: u64, fault: Fault, lasts_ms: u64) {
-        self.steps.retain(|step| !(at..at + lasts_ms).contains(&step.at_ms));
+    fn push_exclusive(&mut self, at: u64, fault: Fault, duration_ms: u64) {
+        self.steps.retain(|step| !(at..at + duration_ms).contains(&step.at_ms));
         self.push(at, fault);
-        self.length_ms = self.length_ms.max(at + lasts_ms);
+        self.length_ms = self.length_ms.max(at + duration_ms);
     }
 
     /// Creates one client for each node. These clients constantly write, and read by lease. A restarted voter could forget the leader's
     /// lease. Then another node could become leader and accept writes too early, and one of the reads would return an old state.
-    fn lease_readers(&self, chance: &mut Chance) -> Vec<Client> {
-        let mut busily = |act| {
+    fn lease_readers(&self, rng: &mut Rng) -> Vec<Client> {
+        let mut frequent_ops = |kind| {
             let (mut ops, mut at_ms) = (Vec::new(), 0);
             while at_ms < self.length_ms {
-                let pause_ms = chance.between(8, 30);
+                let pause_ms = rng.between(8, 30);
                 at_ms += pause_ms + 3;
-                ops.push(Op { pause_ms, chance: chance.any(), act });
+                ops.push(Op { pause_ms, seed: rng.any(), kind });
             }
             ops
         };
         let mut client = |node| {
-            let callers = vec![busily(Act::Read(Reading::Lease)), busily(Act::Propose)];
+            let callers = vec![frequent_ops(OpKind::Read(ReadKind::Lease)), frequent_ops(OpKind::Propose)];
             let address = FIRST_CLIENT + CLIENTS + node;
-            Client { address, from_ms: 0, patience_ms: 1500, lapses: false, bound: Some(node), callers }
+            Client {
+                address,
+                from_ms: 0,
+                timeout_ms: 1500,
+                may_expire: false,
+                only_node: Some(node),
+                callers,
+            }
         };
         (1..=self.nodes).map(&mut client).collect()
     }
 
     /// Creates a client that sends only requests that make the service fail.
-    pub(super) fn provoker(&self, chance: &mut Chance) -> Client {
+    pub(super) fn bad_client(&self, rng: &mut Rng) -> Client {
         let (mut ops, mut at_ms) = (Vec::new(), 0);
         while at_ms < self.length_ms {
-            let pause_ms = chance.between(20, 1000);
+            let pause_ms = rng.between(20, 1000);
             at_ms += pause_ms + 3;
-            let provocation = match chance.below(8) {
-                0 | 1 => Provocation::PanickingQuery,
-                2 => Provocation::PanickingRequest,
-                3 => Provocation::Unreadable,
-                4 => Provocation::LongAnswer { bytes: 1 << chance.below(22) },
-                _ => Provocation::Newer,
+            let request = match rng.below(8) {
+                0 | 1 => BadRequest::PanickingQuery,
+                2 => BadRequest::PanickingRequest,
+                3 => BadRequest::Unreadable,
+                4 => BadRequest::LongAnswer { bytes: 1 << rng.below(22) },
+                _ => BadRequest::Newer,
             };
-            ops.push(Op { pause_ms, chance: chance.any(), act: Act::Provoke(provocation) });
+            ops.push(Op { pause_ms, seed: rng.any(), kind: OpKind::BadRequest(request) });
         }
         let address = FIRST_CLIENT + CLIENTS;
-        Client { address, from_ms: 0, patience_ms: 1500, lapses: false, bound: None, callers: vec![ops] }
+        Client {
+            address,
+            from_ms: 0,
+            timeout_ms: 1500,
+            may_expire: false,
+            only_node: None,
+            callers: vec![ops],
+        }
     }
 }

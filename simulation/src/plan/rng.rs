@@ -2,16 +2,16 @@
 //! library's code changes.
 
 use rand_xoshiro::Xoshiro256PlusPlus;
-use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 /// A random number generator with a fixed algorithm: xoshiro256++ by Blackman and Vigna. So a seed always gives the same numbers.
 #[derive(Clone, Debug)]
-pub struct Chance(Xoshiro256PlusPlus);
+pub struct Rng(Xoshiro256PlusPlus);
 
-impl Chance {
+impl Rng {
     /// Creates a generator for one `purpose`. The same seed gives different numbers for different purposes.
     pub fn new(seed: u64, purpose: u64) -> Self {
-        Chance(Xoshiro256PlusPlus::seed_from_u64(seed ^ purpose.wrapping_mul(0x9E37_79B9_7F4A_7C15)))
+        Rng(Xoshiro256PlusPlus::seed_from_u64(seed ^ purpose.wrapping_mul(0x9E37_79B9_7F4A_7C15)))
     }
 
     /// Returns any number. All numbers are equally likely.
@@ -28,13 +28,13 @@ impl Chance {
         self.any() % bound
     }
 
-    /// Returns a number `n` with `least <= n < most`.
+    /// Returns a number `n` with `start <= n < end`.
     ///
     /// # Panics
-    /// Panics if `least >= most`.
-    pub fn between(&mut self, least: u64, most: u64) -> u64 {
-        assert!(least < most, "no number from {least} on is below {most}");
-        least + self.below(most - least)
+    /// Panics if `start >= end`.
+    pub fn between(&mut self, start: u64, end: u64) -> u64 {
+        assert!(start < end, "no number from {start} on is below {end}");
+        start + self.below(end - start)
     }
 
     /// Returns `true` with a probability of 1 in `times`.
@@ -43,7 +43,7 @@ impl Chance {
     }
 
     /// Returns `true` with a probability of one half.
-    pub fn half(&mut self) -> bool {
+    pub fn coin_flip(&mut self) -> bool {
         self.once_in(2)
     }
 

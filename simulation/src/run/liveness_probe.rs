@@ -8,26 +8,26 @@ use lovebird_core::client::subscription::Event;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
-use super::GLANCE;
-use crate::check::{Checker, Invariant, Line, Way, logs, replay};
+use super::POLL_INTERVAL;
+use crate::check::{Checker, Invariant, ProposeMode, Session, logs, replay};
 use crate::clients::propose;
 use crate::cluster::{Cluster, Replica};
-use crate::plan::{Chance, Plan};
-use crate::service::{Answer, Mark, Name, Question, Subject, Tagged};
+use crate::plan::{Plan, Rng};
+use crate::service::{Answer, ProposalId, ProposalKind, Query, Subject, TaggedCommand};
 use crate::workload::Workload;
 
 /// Time limit for each node to serve a command after all faults are healed.
-const SERVE: Duration = Duration::from_secs(10);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit for all replicas to reach the same log index. This time begins after each node has served a command.
-const SETTLE: Duration = Duration::from_secs(20);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time limit for all members to run and follow the leader. This limit is used only if the members change. A node with a new disk needs
 /// this time to become a member again. The other time limits begin after this step.
-const GATHER: Duration = Duration::from_secs(20);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout for one attempt of the probe.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The probe's address on the network.
 const ADDRESS: u64 = 100;
@@ -35,171 +35,178 @@ const ADDRESS: u64 = 100;
 pub(super) struct Probe<S: Subject> {
     cluster: Arc<Cluster<S>>,
     checker: Checker,
-    chance: Chance,
+    rng: Rng,
     next: u64,
     /// Subscribers that know only one node. Each entry has the subscriber's address and the id of this node.
-    bound: Vec<(u64, u64)>,
-    /// `changes`: whether the members change in this run. `whole`: the nodes that must serve.
+    pinned_subscribers: Vec<(u64, u64)>,
+    /// `changes`: whether the members change in this run. `required`: the nodes that must serve.
     changes: bool,
-    whole: Vec<u64>,
+    required: Vec<u64>,
     /// Whether the plan damages a majority of the disks. Then the cluster need not serve.
     beyond: bool,
 }
 
 impl<S: Subject> Probe<S> {
     pub(super) fn new(plan: &Plan, cluster: Arc<Cluster<S>>, checker: Checker) -> Self {
-        let bound =
-            plan.subscribers.iter().filter_map(|subscriber| Some((subscriber.address, subscriber.bound?)));
+        let pinned_subscribers = plan
+            .subscribers
+            .iter()
+            .filter_map(|subscriber| Some((subscriber.address, subscriber.only_node?)));
         Probe {
             cluster,
             checker,
-            chance: Chance::new(plan.seed, 5),
+            rng: Rng::new(plan.seed, 5),
             next: 0,
-            bound: bound.collect(),
+            pinned_subscribers: pinned_subscribers.collect(),
             changes: plan.has_changes(),
-            whole: Vec::new(),
+            required: Vec::new(),
             beyond: plan.beyond,
         }
     }
 
     /// Checks that each node with undamaged data serves a command within the time limit.
-    pub(super) async fn serves(&mut self, since: &str) {
+    pub(super) async fn check_serving(&mut self, since: &str) {
         if self.beyond {
             // The cluster need not serve. But the working replicas need some time to reach the end of the log.
-            return runtime::sleep(SERVE / 2).await;
+            return runtime::sleep(SERVE_TIMEOUT / 2).await;
         }
-        if self.gather(since).await {
-            self.all_serve(since).await;
+        if self.wait_for_members(since).await {
+            self.check_each_node(since).await;
         }
     }
 
-    async fn all_serve(&mut self, since: &str) {
-        let deadline = Instant::now() + SERVE;
-        for id in self.whole.clone() {
-            let client = self.cluster.client(ADDRESS, [id]).with_timeout(PATIENCE);
-            let line = self.checker.line(false);
-            while !self.is_served(&client, line).await {
+    async fn check_each_node(&mut self, since: &str) {
+        let deadline = Instant::now() + SERVE_TIMEOUT;
+        for id in self.required.clone() {
+            let client = self.cluster.client(ADDRESS, [id]).with_timeout(TIMEOUT);
+            let session = self.checker.new_session(false);
+            while !self.is_served(&client, session).await {
                 self.forget_removed();
-                if !self.whole.contains(&id) {
+                if !self.required.contains(&id) {
                     lovebird_core::sometimes!("a node is removed after the faults have healed");
                     break;
                 }
                 if Instant::now() >= deadline {
-                    let sentence = format!("{SERVE:?} after {since}, node {id} has not served a command");
-                    return self.violation(Invariant::Liveness, &sentence);
+                    let message =
+                        format!("{SERVE_TIMEOUT:?} after {since}, node {id} has not served a command");
+                    return self.violation(Invariant::Liveness, &message);
                 }
             }
         }
     }
 
     /// Waits until all members run and follow the leader. If this takes too long, reports a violation and returns `false`.
-    async fn gather(&mut self, since: &str) -> bool {
+    async fn wait_for_members(&mut self, since: &str) -> bool {
         if !self.changes {
-            self.whole = self.cluster.whole();
+            self.required = self.cluster.undamaged();
             return true;
         }
-        let deadline = Instant::now() + GATHER;
+        let deadline = Instant::now() + MEMBERS_TIMEOUT;
         loop {
-            match self.cluster.members_at_rest() {
+            match self.cluster.stable_members() {
                 Ok(members) => {
                     // Some subscribers know only one node. A node that waits to become a member would block these subscribers. So all nodes
                     // that are not members are stopped.
                     self.cluster.end_others(&members);
-                    self.whole = members;
+                    self.required = members;
                     return true;
                 }
                 Err(missing) if Instant::now() >= deadline => {
-                    self.violation(Invariant::Members, &format!("{GATHER:?} after {since}, {missing}"));
+                    self.violation(
+                        Invariant::Members,
+                        &format!("{MEMBERS_TIMEOUT:?} after {since}, {missing}"),
+                    );
                     return false;
                 }
                 Err(_) => {
                     self.cluster.start_refused_members();
-                    runtime::sleep(GLANCE).await;
+                    runtime::sleep(POLL_INTERVAL).await;
                 }
             }
         }
     }
 
     /// A leader may finish a removal even after the operator has stopped waiting for it. A removed node need not serve, so this function
-    /// removes former members from `whole`.
+    /// removes former members from `required`.
     fn forget_removed(&mut self) {
         if let Some(status) = self.cluster.leader_status().filter(|_| self.changes) {
-            self.whole.retain(|id| status.members.iter().any(|member| member.id == *id));
+            self.required.retain(|id| status.members.iter().any(|member| member.id == *id));
         }
     }
 
-    async fn is_served(&mut self, client: &Client<S::Service>, line: Line) -> bool {
-        let name = Name { client: ADDRESS, number: self.next };
+    async fn is_served(&mut self, client: &Client<S::Service>, session: Session) -> bool {
+        let name = ProposalId { client: ADDRESS, number: self.next };
         self.next += 1;
-        let content = S::Load::next(ADDRESS, &mut self.chance);
-        let proposal = Tagged { mark: Mark::Plain, name, content, met: None };
-        propose::<S>(client, &self.checker, proposal, Way::Session(line), PATIENCE).await.is_some()
+        let content = S::Load::next(ADDRESS, &mut self.rng);
+        let proposal = TaggedCommand { mark: ProposalKind::Plain, name, content, pre_state: None };
+        propose::<S>(client, &self.checker, proposal, ProposeMode::Session(session), TIMEOUT).await.is_some()
     }
 
     /// Reports a violation. The first line says what is wrong. Each other line has the status of a running node.
-    fn violation(&self, invariant: Invariant, sentence: &str) {
+    fn violation(&self, invariant: Invariant, message: &str) {
         let replicas = self.cluster.replicas();
         let statuses = replicas.iter().map(|(_, replica)| format!("\n{:?}", replica.node.status()));
-        self.checker.violation(invariant, statuses.fold(sentence.to_owned(), |all, status| all + &status));
+        self.checker.violation(invariant, statuses.fold(message.to_owned(), |all, status| all + &status));
     }
 
     /// The replicas that must reach the end of the log.
-    fn whole(&self) -> Vec<(u64, Replica<S>)> {
-        let whole = &self.whole;
-        self.cluster.replicas().into_iter().filter(|(id, _)| whole.contains(id)).collect()
+    fn required_replicas(&self) -> Vec<(u64, Replica<S>)> {
+        let required = &self.required;
+        self.cluster.replicas().into_iter().filter(|(id, _)| required.contains(id)).collect()
     }
 
     /// Waits until all replicas and subscribers have reached the same log index. Then compares states and logs.
-    pub(super) async fn settle(&mut self) {
+    pub(super) async fn check_convergence(&mut self) {
         if self.beyond {
-            return self.compare(&self.whole()).await;
+            return self.compare(&self.required_replicas()).await;
         }
-        let deadline = Instant::now() + SETTLE;
-        let (replicas, excused) = loop {
+        let deadline = Instant::now() + CONVERGE_TIMEOUT;
+        let (replicas, exempt) = loop {
             self.forget_removed();
-            let excused = self.bound.iter().filter(|(_, node)| !self.whole.contains(node));
-            let excused: Vec<u64> = excused.map(|(subscriber, _)| *subscriber).collect();
-            let replicas = self.whole();
-            let (level, late) = (level(&replicas), Instant::now() >= deadline);
-            let together = level.filter(|_| replicas.len() == self.whole.len());
-            if together.is_some_and(|index| late || self.checker.all_follow(index, &excused)) {
-                break (replicas, excused);
+            let exempt = self.pinned_subscribers.iter().filter(|(_, node)| !self.required.contains(node));
+            let exempt: Vec<u64> = exempt.map(|(subscriber, _)| *subscriber).collect();
+            let replicas = self.required_replicas();
+            let (common_index, late) = (common_index(&replicas), Instant::now() >= deadline);
+            let together = common_index.filter(|_| replicas.len() == self.required.len());
+            if together.is_some_and(|index| late || self.checker.subscribers_have(index, &exempt)) {
+                break (replicas, exempt);
             }
             if late {
-                let sentence = format!(
-                    "{SETTLE:?} after the last command, the replicas have not reached the same log index"
+                let message = format!(
+                    "{CONVERGE_TIMEOUT:?} after the last command, the replicas have not reached the same log index"
                 );
-                return self.violation(Invariant::Liveness, &sentence);
+                return self.violation(Invariant::Liveness, &message);
             }
-            runtime::sleep(GLANCE).await;
+            runtime::sleep(POLL_INTERVAL).await;
         };
-        self.follow_from_the_first(&replicas).await;
+        self.check_oldest_record(&replicas).await;
         // Perhaps some subscribers have not reached the end of the log. But the comparison below is still useful.
-        self.checker.followed_to(level(&replicas).unwrap_or(0), &excused);
+        self.checker.check_subscribers(common_index(&replicas).unwrap_or(0), &exempt);
         self.compare(&replicas).await;
     }
 
     /// Finds the oldest record that any log still has. Checks that a subscriber can get this record from every node.
-    async fn follow_from_the_first(&self, replicas: &[(u64, Replica<S>)]) {
+    async fn check_oldest_record(&self, replicas: &[(u64, Replica<S>)]) {
         let first = || replicas.iter().map(|(_, replica)| replica.node.status().first).min();
         for (id, _) in replicas {
             let client = self.cluster.client(ADDRESS, [*id]);
             loop {
-                let Some(held) = first().filter(|held| *held > 0) else { return };
-                let given = runtime::timeout(PATIENCE, client.subscribe(held).next()).await;
-                if matches!(&given, Ok(Ok(Event::Record(record))) if record.index == held) {
+                let Some(oldest) = first().filter(|oldest| *oldest > 0) else { return };
+                let received = runtime::timeout(TIMEOUT, client.subscribe(oldest).next()).await;
+                if matches!(&received, Ok(Ok(Event::Record(record))) if record.index == oldest) {
                     break;
                 }
                 // In the meantime, the record may have been purged from all logs. Then another answer is also correct.
-                if first() == Some(held) {
-                    let given = match given {
+                if first() == Some(oldest) {
+                    let received = match received {
                         Ok(Err(error)) => error.to_string(),
                         Ok(Ok(_)) => "another record or a state".to_owned(),
-                        Err(_) => format!("nothing within {PATIENCE:?}"),
+                        Err(_) => format!("nothing within {TIMEOUT:?}"),
                     };
-                    let sentence =
-                        format!("a log holds record {held}, but a subscriber through node {id} got: {given}");
-                    return self.checker.violation(Invariant::Subscription, sentence);
+                    let message = format!(
+                        "a log holds record {oldest}, but a subscriber through node {id} got: {received}"
+                    );
+                    return self.checker.violation(Invariant::Subscription, message);
                 }
             }
         }
@@ -208,11 +215,11 @@ impl<S: Subject> Probe<S> {
     /// Compares the replicas with each other, and with the results that clients got.
     async fn compare(&self, replicas: &[(u64, Replica<S>)]) {
         for (id, replica) in replicas {
-            self.look_at(*id, replica).await;
+            self.check_replica(*id, replica).await;
         }
-        self.checker.rests();
+        self.checker.check_final_log();
         if let Some(status) = self.cluster.leader_status().filter(|_| self.changes) {
-            self.checker.members_at_rest(&status);
+            self.checker.check_final_members(&status);
         }
         replay::<S::Load>(&self.checker);
         if self.beyond {
@@ -223,24 +230,23 @@ impl<S: Subject> Probe<S> {
         logs::compare(&self.checker, &replicas);
     }
 
-    async fn look_at(&self, id: u64, replica: &Replica<S>) {
-        match replica.node.client().query(Question::Digest, Read::Stale).await.map(|answered| answered.answer)
-        {
-            Ok(Answer::Digest(index, digest)) => self.checker.settled(id, index, digest),
-            Ok(Answer::Users(_) | Answer::Much(_)) => {
-                let sentence = format!("node {id} gave the answer to another query");
-                self.checker.violation(Invariant::EqualStates, sentence);
+    async fn check_replica(&self, id: u64, replica: &Replica<S>) {
+        match replica.node.client().query(Query::Digest, Read::Stale).await.map(|answered| answered.answer) {
+            Ok(Answer::Digest(index, digest)) => self.checker.check_final_state(id, index, digest),
+            Ok(Answer::User(_) | Answer::Large(_)) => {
+                let message = format!("node {id} gave the answer to another query");
+                self.checker.violation(Invariant::EqualStates, message);
             }
             Err(error) => {
-                let sentence = format!("node {id} did not report its state: {error}");
-                self.checker.violation(Invariant::Liveness, sentence);
+                let message = format!("node {id} did not report its state: {error}");
+                self.checker.violation(Invariant::Liveness, message);
             }
         }
     }
 }
 
 /// Returns the last log index in the logs of these replicas. Returns `None` if some replica has not applied this log index yet.
-fn level<S: Subject>(replicas: &[(u64, Replica<S>)]) -> Option<u64> {
+fn common_index<S: Subject>(replicas: &[(u64, Replica<S>)]) -> Option<u64> {
     let highest = replicas.iter().map(|(_, replica)| replica.log.state().last_index).max()?;
     replicas.iter().all(|(_, replica)| replica.node.status().applied == highest).then_some(highest)
 }
@@ -250,55 +256,55 @@ mod tests {
     use lovebird_core::ports::runtime::Simulation;
 
     use super::*;
-    use crate::check::Keep;
-    use crate::plan::{Fault, Request, Step, Who};
-    use crate::service::{Replicated, Shown};
+    use crate::check::Retention;
+    use crate::plan::{Fault, Request, Step, Target};
+    use crate::service::{Formatters, StateMachineSubject};
     use crate::workload::Register;
 
-    type Registers = Replicated<Register>;
+    type Registers = StateMachineSubject<Register>;
 
     /// Runs a test with a cluster of four nodes. Node 4 may be removed. The test must cause no violation.
-    fn probed(test: impl AsyncFnOnce(Arc<Cluster<Registers>>, Probe<Registers>)) {
-        let born = Register::digest(&Register::machine());
-        let checker = Checker::new(Shown::of::<Register>(), born, Keep::Tally);
-        let request = Request::Remove { who: Who::Node(4) };
-        let steps = vec![Step { at_ms: 0, fault: Fault::Ask { request, patience_ms: 5000 } }];
+    fn with_probe(test: impl AsyncFnOnce(Arc<Cluster<Registers>>, Probe<Registers>)) {
+        let initial_digest = Register::digest(&Register::machine());
+        let checker = Checker::new(Formatters::of::<Register>(), initial_digest, Retention::Stats);
+        let request = Request::Remove { target: Target::Node(4) };
+        let steps = vec![Step { at_ms: 0, fault: Fault::OperatorRequest { request, timeout_ms: 5000 } }];
         let plan = Plan { nodes: 4, steps, ..Plan::of(1, "register") };
         Simulation::new(1).block_on(async {
             checker.start();
             let cluster = Cluster::start(&plan, checker.clone());
             let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
-            probe.serves("the start").await;
-            assert_eq!(probe.whole, [1, 2, 3, 4]);
+            probe.check_serving("the start").await;
+            assert_eq!(probe.required, [1, 2, 3, 4]);
             test(cluster.clone(), probe).await;
             cluster.end();
         });
-        let violations = checker.tally().violations;
+        let violations = checker.stats().violations;
         assert!(violations.is_empty(), "{violations:?}");
     }
 
     /// A leader may finish a removal after the faults were healed.
     #[test]
-    fn node_that_is_removed_while_it_is_waited_for_need_not_serve() {
-        probed(async |cluster, mut probe| {
-            let request = Request::Remove { who: Who::Node(4) };
-            cluster.inflict(&Fault::Ask { request, patience_ms: 5000 });
+    fn node_removed_during_the_probe_need_not_serve() {
+        with_probe(async |cluster, mut probe| {
+            let request = Request::Remove { target: Target::Node(4) };
+            cluster.inject(&Fault::OperatorRequest { request, timeout_ms: 5000 });
             while cluster.leader_status().is_none_or(|status| status.members.len() > 3) {
-                runtime::sleep(GLANCE).await;
+                runtime::sleep(POLL_INTERVAL).await;
             }
-            cluster.inflict(&Fault::Kill { who: Who::Node(4) });
-            probe.all_serve("the removal").await;
-            assert_eq!(probe.whole, [1, 2, 3]);
+            cluster.inject(&Fault::Kill { target: Target::Node(4) });
+            probe.check_each_node("the removal").await;
+            assert_eq!(probe.required, [1, 2, 3]);
         });
     }
 
     /// Node 4 was removed and then added again. Another node with old data may still tell node 4 about the old removal.
     #[test]
-    fn member_that_has_taken_itself_for_removed_is_started_again() {
-        probed(async |cluster, mut probe| {
-            cluster.take_for_removed(4);
-            probe.serves("node 4 had refused to start").await;
-            assert_eq!(probe.whole, [1, 2, 3, 4]);
+    fn member_that_stopped_on_an_outdated_removal_is_restarted() {
+        with_probe(async |cluster, mut probe| {
+            cluster.mark_removed(4);
+            probe.check_serving("node 4 had refused to start").await;
+            assert_eq!(probe.required, [1, 2, 3, 4]);
         });
     }
 }

@@ -13,20 +13,20 @@ use futures_util::future::select;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant, Simulation};
 
-use crate::check::{Checker, Invariant, Keep};
+use crate::check::{Checker, Invariant, Retention};
 use crate::clients::{Clients, Subscribers};
 use crate::cluster::Cluster;
-use crate::plan::{Fault, Plan, Survives};
-use crate::service::{Shown, Subject};
+use crate::plan::{Fault, Plan, UnsyncedData};
+use crate::service::{Formatters, Subject};
 use crate::workload::Workload;
 use liveness_probe::Probe;
 use observer::{observe, observe_links};
 
 pub use outcome::Outcome;
-pub use scenario::{Scenario, chosen};
+pub use scenario::{Scenario, scenario_of_seed};
 
 /// Interval at which the nodes' statuses are read.
-const GLANCE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A run of one scenario with one plan. [`Run::run`] executes it.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub struct Run {
     /// The faults and operations.
     pub plan: Plan,
     scenario: Scenario,
-    keep: Keep,
+    keep: Retention,
     until: Until,
     #[cfg(feature = "planted")]
     bug: Option<Bug>,
@@ -55,7 +55,7 @@ impl Run {
         Run {
             plan,
             scenario,
-            keep: Keep::Tally,
+            keep: Retention::Stats,
             until: Until::End,
             #[cfg(feature = "planted")]
             bug: None,
@@ -63,7 +63,7 @@ impl Run {
     }
 
     /// Selects whether the run stores its events.
-    pub fn keep(self, keep: Keep) -> Run {
+    pub fn keep(self, keep: Retention) -> Run {
         Run { keep, ..self }
     }
 
@@ -85,17 +85,17 @@ impl Run {
     /// If the system cannot start a thread.
     pub fn run(self) -> Outcome {
         let scenario = self.scenario.clone();
-        scenario.make(self)
+        scenario.execute(self)
     }
 
     pub(crate) fn run_subject<S: Subject>(self) -> Outcome {
         #[cfg(feature = "planted")]
         let bug = self.bug;
         let Run { plan, scenario, keep, until, .. } = self;
-        let born = S::Load::digest(&S::Load::machine());
-        let checker = Checker::new(Shown::of::<S::Load>(), born, keep);
-        let watching = checker.clone();
-        let (seed, planned) = (plan.seed, plan.clone());
+        let initial_digest = S::Load::digest(&S::Load::machine());
+        let checker = Checker::new(Formatters::of::<S::Load>(), initial_digest, keep);
+        let run_checker = checker.clone();
+        let (seed, run_plan) = (plan.seed, plan.clone());
         let thread = std::thread::Builder::new().name(format!("seed {seed}"));
         let simulated = thread
             .spawn(move || {
@@ -104,8 +104,8 @@ impl Run {
                 let simulation = Simulation::new(seed);
                 simulation.block_on(async move {
                     let start = Instant::now();
-                    let broken = broken(watching.clone(), until);
-                    select(pin!(go::<S>(planned, watching)), pin!(broken)).await;
+                    let broken = wait_for_violation(run_checker.clone(), until);
+                    select(pin!(simulate::<S>(run_plan, run_checker)), pin!(broken)).await;
                     start.until(Instant::now())
                 })
             })
@@ -115,21 +115,21 @@ impl Run {
             Ok(Err(panic)) => {
                 let text = panic.downcast_ref::<String>().cloned();
                 let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-                checker.panicked(text.unwrap_or_default());
+                checker.on_panic(text.unwrap_or_default());
                 Duration::ZERO
             }
             Err(error) => panic!("cannot start a thread for the run: {error}"),
         };
-        let (tally, story) = (checker.tally(), checker.story());
-        Outcome { scenario: scenario.name().to_owned(), seed, simulated, tally, story }
+        let (stats, events) = (checker.stats(), checker.take_events());
+        Outcome { scenario: scenario.name().to_owned(), seed, simulated, stats, events }
     }
 }
 
-async fn go<S: Subject>(plan: Plan, checker: Checker) {
+async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     checker.start();
     let cluster = Cluster::<S>::start(&plan, checker.clone());
     let network = cluster.network();
-    if checker.keeps_story() {
+    if checker.keeps_events() {
         observe_links(cluster.links(), &checker);
         cluster.observe_syncs();
     }
@@ -142,9 +142,9 @@ async fn go<S: Subject>(plan: Plan, checker: Checker) {
     let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
     for step in &plan.steps {
         sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
-        cluster.inflict(&step.fault);
+        cluster.inject(&step.fault);
         match step.fault {
-            Fault::OlderCopy { node } => cluster.restore_a_copy(node).await,
+            Fault::OlderCopy { node } => cluster.restore_older_copy(node).await,
             Fault::RestartedVoters { times } => cluster.restart_voters(times).await,
             _ => {}
         }
@@ -152,24 +152,24 @@ async fn go<S: Subject>(plan: Plan, checker: Checker) {
     sleep_until(start, length).await;
     let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
     cluster.heal();
-    probe.serves("the faults were healed").await;
+    probe.check_serving("the faults were healed").await;
     clients.stop().await;
     // All nodes lose power. After that, they must read the acknowledged commands from their disks.
-    cluster.inflict(&Fault::PowerLoss { nodes: cluster.ids(), survives: Survives::Nothing });
+    cluster.inject(&Fault::PowerLoss { nodes: cluster.ids(), unsynced: UnsyncedData::Nothing });
     cluster.heal();
-    subscribers.hurry();
-    probe.serves("all nodes lost power").await;
-    probe.settle().await;
+    subscribers.catch_up();
+    probe.check_serving("all nodes lost power").await;
+    probe.check_convergence().await;
     subscribers.end();
     observer.abort();
     cluster.end();
 }
 
 /// Waits for a violation that ends the run.
-async fn broken(checker: Checker, until: Until) {
+async fn wait_for_violation(checker: Checker, until: Until) {
     match until {
         Until::End => std::future::pending().await,
-        Until::Broken(invariant) => checker.broken(invariant).await,
+        Until::Broken(invariant) => checker.wait_for_violation(invariant).await,
     }
 }
 
@@ -188,22 +188,23 @@ mod tests {
     /// A run can end at its first violation. Up to this violation, the events must be the same as in a complete run. Otherwise, a complete
     /// run of the same plan might not have the violation.
     #[test]
-    fn run_that_ends_at_a_broken_promise_takes_the_course_of_a_whole_run() {
+    fn run_that_ends_at_a_violation_is_a_prefix_of_the_full_run() {
         let run = |until| {
-            let run = Scenario::replicated::<Register>("register").seed(1).keep(Keep::Story).until(until);
+            let run =
+                Scenario::replicated::<Register>("register").seed(1).keep(Retention::Events).until(until);
             run.with_bug(Some(Bug::SkipBehindState)).run()
         };
-        let whole = run(Until::End);
-        let broken = whole.broken().expect("the bug shows at once");
+        let full = run(Until::End);
+        let broken = full.broken().expect("the bug shows at once");
         let early = run(Until::Broken(Some(broken)));
         assert_eq!(early.broken(), Some(broken));
         assert!(
-            early.story.len() < whole.story.len() / 2,
+            early.events.len() < full.events.len() / 2,
             "{} events of {}",
-            early.story.len(),
-            whole.story.len()
+            early.events.len(),
+            full.events.len()
         );
-        let differs = early.story.iter().zip(&whole.story).position(|(early, whole)| early != whole);
+        let differs = early.events.iter().zip(&full.events).position(|(early, full)| early != full);
         assert_eq!(differs, None);
     }
 }

@@ -7,28 +7,28 @@ use lovebird_core::ports::transport::Role;
 use lovebird_transport::Fate;
 use madsim::time::TimeHandle;
 
-use super::GLANCE;
+use super::POLL_INTERVAL;
 use crate::check::{Checker, Invariant};
 use crate::cluster::Cluster;
 use crate::cluster::network::Links;
 use crate::service::Subject;
-use crate::trace::What;
+use crate::trace::EventKind;
 
 /// Reports every message to the checker.
 pub(super) fn observe_links(links: &Links, checker: &Checker) {
     let checker = checker.clone();
-    let begun = TimeHandle::current().elapsed();
-    links.observe(move |passing| {
-        let arrives_nanos = match passing.fate {
-            Fate::Arrives { at, .. } => Some(at.saturating_sub(begun).as_nanos() as u64),
+    let start = TimeHandle::current().elapsed();
+    links.observe(move |message| {
+        let arrival_nanos = match message.fate {
+            Fate::Arrives { at, .. } => Some(at.saturating_sub(start).as_nanos() as u64),
             Fate::Lost | Fate::Reset => None,
         };
-        checker.happens(|| What::Message {
-            from: passing.from,
-            to: passing.to,
-            kind: passing.kind.into(),
-            bytes: passing.bytes as u64,
-            arrives_nanos,
+        checker.trace_event(|| EventKind::Message {
+            from: message.from,
+            to: message.to,
+            kind: message.kind.into(),
+            bytes: message.bytes as u64,
+            arrival_nanos,
         });
     });
 }
@@ -39,9 +39,9 @@ pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Check
     loop {
         for (node, replica) in cluster.replicas() {
             let status = replica.node.status();
-            cluster.saw(node, status.term);
+            cluster.record_term(node, status.term);
             if status.role == Role::Leader {
-                checker.leads(node, status.term);
+                checker.on_leader(node, status.term);
             }
             if status.applied > status.committed || status.snapshot > status.applied {
                 checker.violation(
@@ -51,7 +51,7 @@ pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Check
             }
             let now = (status.role, status.term, status.committed, status.applied);
             if known.insert(node, now) != Some(now) {
-                checker.happens(|| What::Seen {
+                checker.trace_event(|| EventKind::Status {
                     node,
                     role: format!("{:?}", status.role).to_lowercase().into(),
                     term: status.term,
@@ -60,6 +60,6 @@ pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Check
                 });
             }
         }
-        runtime::sleep(GLANCE).await;
+        runtime::sleep(POLL_INTERVAL).await;
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::{Invariant, Tally};
+use crate::check::{Invariant, Stats};
 use crate::trace::Event;
 
 /// Maximum number of printed violations. The first violations usually explain the others.
-const TOLD_MAX: usize = 10;
+const PRINTED_MAX: usize = 10;
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,38 +21,38 @@ pub struct Outcome {
     /// Simulated time that passed.
     pub simulated: Duration,
     /// Counts and violations.
-    pub tally: Tally,
+    pub stats: Stats,
     /// All events, if the run stored them.
-    pub story: Vec<Event>,
+    pub events: Vec<Event>,
 }
 
 impl Outcome {
     /// The first invariant that was broken.
     pub fn broken(&self) -> Option<Invariant> {
-        self.tally.violations.first().map(|violation| violation.invariant)
+        self.stats.violations.first().map(|violation| violation.invariant)
     }
 }
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Outcome { scenario, seed, simulated, tally, .. } = self;
-        let Tally { trace, acknowledged, repeated, unknown, not_committed, expired, .. } = tally;
-        let Tally { reads, reads_failed, followed, followed_states, purged, .. } = tally;
-        let Tally { executed, terms, restores, stops, faults, changes, violations, .. } = tally;
+        let Outcome { scenario, seed, simulated, stats, .. } = self;
+        let Stats { trace, acknowledged, repeated, unknown, not_committed, expired, .. } = stats;
+        let Stats { reads, reads_failed, subscriber_records, subscriber_states, purged, .. } = stats;
+        let Stats { executed, terms, restores, stops, faults, changes, violations, .. } = stats;
         let reads: u64 = reads.values().sum();
         write!(
             f,
             "seed {seed}: {scenario}, {:.1} s, trace {trace:016x}, {acknowledged} acknowledged, {repeated} again, {unknown} \
-             unknown, {not_committed} not committed, {expired} expired, {reads} reads, {reads_failed} failed, {followed} \
-             records and {followed_states} states followed, {purged} purged, {executed} executed, {terms} leaders, \
+             unknown, {not_committed} not committed, {expired} expired, {reads} reads, {reads_failed} failed, {subscriber_records} \
+             records and {subscriber_states} states followed, {purged} purged, {executed} executed, {terms} leaders, \
              {restores} restores, {stops} stops, {faults:?}, {changes:?}",
             simulated.as_secs_f64()
         )?;
-        for violation in violations.iter().take(TOLD_MAX) {
+        for violation in violations.iter().take(PRINTED_MAX) {
             write!(f, "\n  VIOLATION {violation}")?;
         }
-        if violations.len() > TOLD_MAX {
-            write!(f, "\n  and {} more", violations.len() - TOLD_MAX)?;
+        if violations.len() > PRINTED_MAX {
+            write!(f, "\n  and {} more", violations.len() - PRINTED_MAX)?;
         }
         Ok(())
     }

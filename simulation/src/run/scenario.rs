@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use lovebird_core::service::primary_backup::PrimaryBackup;
 
-use crate::plan::{Chance, Plan};
+use crate::plan::{Plan, Rng};
 use crate::run::{Outcome, Run};
-use crate::service::{BackedUp, Replicated};
+use crate::service::{PrimaryBackupSubject, StateMachineSubject};
 use crate::workload::{CommandOf, Workload};
 
 /// A workload with a name, in one of the two models. The command line and the saved plans use this name.
@@ -20,7 +20,7 @@ pub struct Scenario {
 impl Scenario {
     /// Creates a scenario for a service in the state machine model.
     pub fn replicated<W: Workload<Proposal = CommandOf<W>>>(name: &str) -> Scenario {
-        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<Replicated<W>>) }
+        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<StateMachineSubject<W>>) }
     }
 
     /// Creates a scenario for a service in the primary-backup model.
@@ -28,7 +28,7 @@ impl Scenario {
     where
         W: Workload<Machine: PrimaryBackup<Request = <W as Workload>::Proposal>>,
     {
-        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<BackedUp<W>>) }
+        Scenario { name: name.to_owned(), run: Arc::new(Run::run_subject::<PrimaryBackupSubject<W>>) }
     }
 
     /// The name.
@@ -46,7 +46,7 @@ impl Scenario {
         Run::new(plan, self.clone())
     }
 
-    pub(crate) fn make(&self, run: Run) -> Outcome {
+    pub(crate) fn execute(&self, run: Run) -> Outcome {
         (self.run)(run)
     }
 }
@@ -55,8 +55,8 @@ impl Scenario {
 ///
 /// # Panics
 /// If `scenarios` is empty.
-pub fn chosen(scenarios: &[Scenario], seed: u64) -> &Scenario {
-    Chance::new(seed, 6).one_of(scenarios)
+pub fn scenario_of_seed(scenarios: &[Scenario], seed: u64) -> &Scenario {
+    Rng::new(seed, 6).one_of(scenarios)
 }
 
 impl fmt::Debug for Scenario {

@@ -7,7 +7,7 @@ use lovebird_core::format::codec::{Bincode, Codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Tagged;
+use super::TaggedCommand;
 use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
 
 /// # Panics
@@ -20,7 +20,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 }
 
 /// Decodes a value, and returns it as text.
-fn shown<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
+fn debug_text<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
     match Bincode::decode::<T>(bytes) {
         Ok(value) => format!("{value:?}"),
         Err(error) => format!("{} bytes that cannot be decoded ({error})", bytes.len()),
@@ -29,7 +29,7 @@ fn shown<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
 
 /// Functions that decode values and format them.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct Formatters {
     /// Shows a command with its tag.
     pub(crate) command: fn(&[u8]) -> String,
     /// Shows a reply.
@@ -40,13 +40,13 @@ pub(crate) struct Shown {
     pub(crate) answer: fn(&[u8]) -> String,
 }
 
-impl Shown {
-    pub(crate) fn of<W: Workload>() -> Shown {
-        Shown {
-            command: shown::<Tagged<CommandOf<W>>>,
-            reply: shown::<ReplyOf<W>>,
-            query: shown::<QueryOf<W>>,
-            answer: shown::<AnswerOf<W>>,
+impl Formatters {
+    pub(crate) fn of<W: Workload>() -> Formatters {
+        Formatters {
+            command: debug_text::<TaggedCommand<CommandOf<W>>>,
+            reply: debug_text::<ReplyOf<W>>,
+            query: debug_text::<QueryOf<W>>,
+            answer: debug_text::<AnswerOf<W>>,
         }
     }
 }

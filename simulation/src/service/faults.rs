@@ -41,29 +41,29 @@ pub(crate) fn deploy(node: NodeId, build: Build) {
 }
 
 /// Makes the next `times` snapshots of `node` panic while they are written.
-pub(crate) fn have_snapshots_panic(node: NodeId, times: u32) {
+pub(crate) fn set_snapshot_panics(node: NodeId, times: u32) {
     change(node, |faults| faults.snapshot_panics = times);
 }
 
 /// Returns the build of the node to which the current task belongs. If the task does not belong to a node, returns the newer build.
 pub(crate) fn build() -> Build {
-    here(|faults| faults.build)
+    with_current_node(|faults| faults.build)
 }
 
 /// Returns whether the current snapshot must panic. Each call reduces the number of snapshots that must panic. So call this function only
 /// once for each snapshot.
 pub(crate) fn snapshot_panics() -> bool {
-    here(|faults| {
+    with_current_node(|faults| {
         let panics = faults.snapshot_panics > 0;
         faults.snapshot_panics = faults.snapshot_panics.saturating_sub(1);
         panics
     })
 }
 
-fn here<T: Default>(look: impl FnOnce(&mut ServiceFaults) -> T) -> T {
+fn with_current_node<T: Default>(access: impl FnOnce(&mut ServiceFaults) -> T) -> T {
     SERVICE_FAULTS.with_borrow_mut(|service_faults| match service_faults.is_empty() {
         // Outside of a simulation, `plugin::node` panics. But then there are no entries, so this code does not call `plugin::node`.
         true => T::default(),
-        false => service_faults.get_mut(&plugin::node()).map(look).unwrap_or_default(),
+        false => service_faults.get_mut(&plugin::node()).map(access).unwrap_or_default(),
     })
 }

@@ -11,7 +11,7 @@ use super::faults::{self, Build};
 
 /// The name of a proposal. Each name is unique in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Name {
+pub struct ProposalId {
     /// The client.
     pub client: u64,
     /// The number that the client gave to this proposal.
@@ -20,7 +20,7 @@ pub struct Name {
 
 /// The context of a command as numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Moment {
+pub struct Stamp {
     /// The log index.
     pub index: u64,
     /// The term.
@@ -31,9 +31,9 @@ pub struct Moment {
     pub random: u64,
 }
 
-impl Moment {
-    pub(super) fn of(context: &Context) -> Moment {
-        Moment {
+impl Stamp {
+    pub(super) fn of(context: &Context) -> Stamp {
+        Stamp {
             index: context.index(),
             term: context.term(),
             time: nanos(context.time()),
@@ -42,9 +42,9 @@ impl Moment {
     }
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Moment { index, term, time, random } = self;
+        let Stamp { index, term, time, random } = self;
         let (seconds, nanos) = (time / 1_000_000_000, time % 1_000_000_000);
         write!(f, "log index {index}, term {term}, log time {seconds}.{nanos:09}, random {random:016x}")
     }
@@ -57,22 +57,22 @@ pub(crate) fn nanos(time: SystemTime) -> u64 {
 
 /// The context of a command, and the digest of the state before the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Met {
+pub struct PreState {
     /// The context.
-    pub moment: Moment,
+    pub stamp: Stamp,
     /// The state's digest.
     pub digest: u64,
 }
 
-impl fmt::Display for Met {
+impl fmt::Display for PreState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "state {:016x} at {}", self.digest, self.moment)
+        write!(f, "state {:016x} at {}", self.digest, self.stamp)
     }
 }
 
 /// A special property of a proposal or command, in addition to the user's data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mark {
+pub enum ProposalKind {
     /// No special property.
     #[default]
     Plain,
@@ -84,18 +84,18 @@ pub enum Mark {
     Unreadable,
 }
 
-impl Serialize for Mark {
+impl Serialize for ProposalKind {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_u8(*self as u8)
     }
 }
 
-impl<'de> Deserialize<'de> for Mark {
+impl<'de> Deserialize<'de> for ProposalKind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match u8::deserialize(deserializer)? {
-            0 => Ok(Mark::Plain),
-            1 if faults::build() == Build::Newer => Ok(Mark::Newer),
-            2 => Ok(Mark::Panics),
+            0 => Ok(ProposalKind::Plain),
+            1 if faults::build() == Build::Newer => Ok(ProposalKind::Newer),
+            2 => Ok(ProposalKind::Panics),
             other => Err(D::Error::custom(format!("this build does not support commands of kind {other}"))),
         }
     }
@@ -103,37 +103,37 @@ impl<'de> Deserialize<'de> for Mark {
 
 /// A proposal or a command with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tagged<T> {
+pub struct TaggedCommand<T> {
     /// Its special property.
-    pub mark: Mark,
+    pub mark: ProposalKind,
     /// The name.
-    pub name: Name,
+    pub name: ProposalId,
     /// The user's command or request.
     pub content: T,
     /// The state and context on which the primary executed the request. Only used in the primary-backup model.
-    pub met: Option<Met>,
+    pub pre_state: Option<PreState>,
 }
 
 /// A query to the user's state machine, or to the wrapper around this state machine.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Question<Q> {
+pub enum Query<Q> {
     /// A query of the user's type.
-    Users(Q),
+    User(Q),
     /// Asks for the digest of the state.
     Digest,
     /// Makes the service panic.
     Panics,
     /// Asks for an answer of this many bytes.
-    Much(u32),
+    Large(u32),
 }
 
-/// The answer to a [`Question`].
+/// The answer to a [`Query`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer<A> {
-    /// Answers [`Question::Users`].
-    Users(A),
-    /// Answers [`Question::Digest`] with the last applied log index and the digest of the state.
+    /// Answers [`Query::User`].
+    User(A),
+    /// Answers [`Query::Digest`] with the last applied log index and the digest of the state.
     Digest(u64, u64),
-    /// Answers [`Question::Much`].
-    Much(Vec<u8>),
+    /// Answers [`Query::Large`].
+    Large(Vec<u8>),
 }

@@ -13,11 +13,11 @@ use lovebird_core::service::{OfBuild, Service};
 
 use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, SnapshotOf, Workload};
 
-pub(crate) use encoding::{Shown, encode};
+pub(crate) use encoding::{Formatters, encode};
 pub use faults::Build;
 pub(crate) use messages::nanos;
-pub use messages::{Answer, Mark, Met, Moment, Name, Question, Tagged};
-pub use wrapper::{Applied, Captured, Replica, Watched};
+pub use messages::{Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand};
+pub use wrapper::{ApplyResult, IndexedSnapshot, Replica, Wrapper};
 
 /// A workload in one of the two models.
 pub trait Subject: Send + Sync + 'static {
@@ -26,44 +26,44 @@ pub trait Subject: Send + Sync + 'static {
 
     /// The service.
     type Service: Service<
-            Proposal = Tagged<<Self::Load as Workload>::Proposal>,
-            Command = Tagged<CommandOf<Self::Load>>,
+            Proposal = TaggedCommand<<Self::Load as Workload>::Proposal>,
+            Command = TaggedCommand<CommandOf<Self::Load>>,
             Reply = ReplyOf<Self::Load>,
-            Query = Question<QueryOf<Self::Load>>,
+            Query = Query<QueryOf<Self::Load>>,
             Answer = Answer<AnswerOf<Self::Load>>,
-            Snapshot = Captured<SnapshotOf<Self::Load>>,
+            Snapshot = IndexedSnapshot<SnapshotOf<Self::Load>>,
         >;
 
     /// Creates the service of this build, around a new state machine.
-    fn service(watched: Watched<Self::Load>, build: Build) -> Self::Service;
+    fn service(wrapper: Wrapper<Self::Load>, build: Build) -> Self::Service;
 }
 
 /// A workload in the state machine model.
 #[derive(Debug)]
-pub struct Replicated<W>(PhantomData<W>);
+pub struct StateMachineSubject<W>(PhantomData<W>);
 
-impl<W: Workload<Proposal = CommandOf<W>>> Subject for Replicated<W> {
+impl<W: Workload<Proposal = CommandOf<W>>> Subject for StateMachineSubject<W> {
     type Load = W;
-    type Service = OfBuild<Watched<W>>;
+    type Service = OfBuild<Wrapper<W>>;
 
-    fn service(watched: Watched<W>, build: Build) -> Self::Service {
-        OfBuild { service: watched, newest: newest::<W>(build) }
+    fn service(wrapper: Wrapper<W>, build: Build) -> Self::Service {
+        OfBuild { service: wrapper, newest: newest::<W>(build) }
     }
 }
 
 /// A workload in the primary-backup model.
 #[derive(Debug)]
-pub struct BackedUp<W>(PhantomData<W>);
+pub struct PrimaryBackupSubject<W>(PhantomData<W>);
 
-impl<W> Subject for BackedUp<W>
+impl<W> Subject for PrimaryBackupSubject<W>
 where
     W: Workload<Machine: PrimaryBackup<Request = <W as Workload>::Proposal>>,
 {
     type Load = W;
-    type Service = OfBuild<Primary<Watched<W>>>;
+    type Service = OfBuild<Primary<Wrapper<W>>>;
 
-    fn service(watched: Watched<W>, build: Build) -> Self::Service {
-        OfBuild { service: Primary(watched), newest: newest::<W>(build) }
+    fn service(wrapper: Wrapper<W>, build: Build) -> Self::Service {
+        OfBuild { service: Primary(wrapper), newest: newest::<W>(build) }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Wraps the user's state machine, in both models, and reports its work to the checker.
 //!
-//! Each command is wrapped in a [`Tagged`] value, which has the client and a number. So the checker can distinguish commands with the same
-//! content. In the primary-backup model, the primary executes a request on some state and context. The [`Tagged`] command then also
+//! Each command is wrapped in a [`TaggedCommand`] value, which has the client and a number. So the checker can distinguish commands with the same
+//! content. In the primary-backup model, the primary executes a request on some state and context. The [`TaggedCommand`] command then also
 //! contains this context and the digest of this state. Before a replica applies the command, the wrapper compares this data with the
 //! replica's own context and digest.
 
@@ -14,13 +14,13 @@ use lovebird_core::service::context::Context;
 use lovebird_core::service::primary_backup::PrimaryBackup;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
-use super::{Answer, Mark, Met, Moment, Name, Question, Tagged, encode, faults};
+use super::{Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand, encode, faults};
 use crate::check::Checker;
-use crate::workload::{After, AnswerOf, CommandOf, QueryOf, ReplyOf, SnapshotOf, Workload};
+use crate::workload::{AnswerOf, CheckInput, CommandOf, QueryOf, ReplyOf, SnapshotOf, Workload};
 
 /// A snapshot with its log index and digest.
 #[derive(Clone, Debug)]
-pub struct Captured<S> {
+pub struct IndexedSnapshot<S> {
     /// The log index.
     pub index: u64,
     /// The digest of the state.
@@ -29,7 +29,7 @@ pub struct Captured<S> {
     pub inner: S,
 }
 
-impl<S: Snapshot> Snapshot for Captured<S> {
+impl<S: Snapshot> Snapshot for IndexedSnapshot<S> {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.index.to_le_bytes())?;
         if faults::snapshot_panics() {
@@ -46,19 +46,19 @@ impl<S: Snapshot> Snapshot for Captured<S> {
             Ok(u64::from_le_bytes(bytes))
         };
         let (index, digest) = (number()?, number()?);
-        Ok(Captured { index, digest, inner: S::read(input)? })
+        Ok(IndexedSnapshot { index, digest, inner: S::read(input)? })
     }
 }
 
 /// A command that a replica has applied, with the results on this replica.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The name of its proposal.
-    pub name: Name,
+    pub name: ProposalId,
     /// Its context.
     pub context: Context,
     /// The context as numbers.
-    pub moment: Moment,
+    pub stamp: Stamp,
     /// The command, encoded with its tag.
     pub command: Bytes,
     /// The reply, encoded.
@@ -67,10 +67,10 @@ pub struct Applied {
     pub digest: u64,
 }
 
-impl Applied {
+impl ApplyResult {
     /// Whether two replicas applied the same command with the same result.
-    pub(crate) fn is_same(&self, other: &Applied) -> bool {
-        self.moment == other.moment
+    pub(crate) fn is_same(&self, other: &ApplyResult) -> bool {
+        self.stamp == other.stamp
             && self.command == other.command
             && self.reply == other.reply
             && self.digest == other.digest
@@ -83,13 +83,13 @@ pub struct Replica {
     /// The node.
     pub node: u64,
     /// The number of this run of the node. The first run is number 1.
-    pub life: u64,
+    pub run: u64,
     /// The model of the service.
     pub model: Model,
 }
 
 /// The user's state machine, wrapped for the checker.
-pub struct Watched<W: Workload> {
+pub struct Wrapper<W: Workload> {
     machine: W::Machine,
     index: u64,
     digest: u64,
@@ -100,42 +100,42 @@ pub struct Watched<W: Workload> {
     is_copy: bool,
 }
 
-impl<W: Workload> Watched<W> {
+impl<W: Workload> Wrapper<W> {
     /// Creates a new state machine and wraps it.
     pub fn new(checker: Checker, replica: Replica) -> Self {
         let machine = W::machine();
         let digest = W::digest(&machine);
-        Watched { machine, index: 0, digest, checker, replica, is_copy: false }
+        Wrapper { machine, index: 0, digest, checker, replica, is_copy: false }
     }
 
     /// Runs the workload's own check.
-    fn ask_workload(&self, context: &Context, name: Name, reply: &ReplyOf<W>) {
+    fn check_workload(&self, context: &Context, name: ProposalId, reply: &ReplyOf<W>) {
         let checked = self.checker.with_notes(name, |notes, sent, now| {
-            W::check(&After { machine: &self.machine, context, reply, sent, now }, notes)
+            W::check(&CheckInput { machine: &self.machine, context, reply, sent, now }, notes)
         });
-        if let Err(sentence) = checked {
-            self.checker.users(self.replica.node, context.index(), &sentence);
+        if let Err(message) = checked {
+            self.checker.workload_violation(self.replica.node, context.index(), &message);
         }
     }
 
     /// Checks that the command belongs to the model of this service. In the primary-backup model, also checks that the state and context
     /// are the same as when the primary executed the request.
-    fn check<T>(&self, moment: Moment, command: &Tagged<T>) {
+    fn check<T>(&self, stamp: Stamp, command: &TaggedCommand<T>) {
         let Replica { node, model, .. } = self.replica;
-        let found = Met { moment, digest: self.digest };
-        let Some(met) = command.met else {
-            return self.checker.in_model(node, model == Model::StateMachine, command.name);
+        let found = PreState { stamp, digest: self.digest };
+        let Some(pre_state) = command.pre_state else {
+            return self.checker.check_model(node, model == Model::StateMachine, command.name);
         };
-        self.checker.in_model(node, model == Model::PrimaryBackup, command.name);
-        self.checker.met(node, command.name, met, found);
+        self.checker.check_model(node, model == Model::PrimaryBackup, command.name);
+        self.checker.check_fence(node, command.name, pre_state, found);
     }
 }
 
 /// A clone is a primary's working copy.
-impl<W: Workload<Machine: Clone>> Clone for Watched<W> {
+impl<W: Workload<Machine: Clone>> Clone for Wrapper<W> {
     fn clone(&self) -> Self {
-        let Watched { machine, index, digest, checker, replica, .. } = self;
-        Watched {
+        let Wrapper { machine, index, digest, checker, replica, .. } = self;
+        Wrapper {
             machine: machine.clone(),
             index: *index,
             digest: *digest,
@@ -146,41 +146,41 @@ impl<W: Workload<Machine: Clone>> Clone for Watched<W> {
     }
 }
 
-impl<W: Workload> StateMachine for Watched<W> {
-    type Command = Tagged<CommandOf<W>>;
+impl<W: Workload> StateMachine for Wrapper<W> {
+    type Command = TaggedCommand<CommandOf<W>>;
     type Reply = ReplyOf<W>;
-    type Query = Question<QueryOf<W>>;
+    type Query = Query<QueryOf<W>>;
     type Answer = Answer<AnswerOf<W>>;
-    type Snapshot = Captured<SnapshotOf<W>>;
+    type Snapshot = IndexedSnapshot<SnapshotOf<W>>;
 
     /// The version of the workload's state machine, plus one. The simulator adds one command, which needs this additional version.
     const VERSION: u32 = W::Machine::VERSION + 1;
 
     fn version_needed(command: &Self::Command) -> u32 {
         match command.mark {
-            Mark::Newer => Self::VERSION,
+            ProposalKind::Newer => Self::VERSION,
             _ => W::Machine::version_needed(&command.content),
         }
     }
 
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Reply {
-        let moment = Moment::of(context);
-        self.check(moment, &command);
+        let stamp = Stamp::of(context);
+        self.check(stamp, &command);
         let (name, encoded) = (command.name, encode(&command));
-        let context = &users::<W>(context);
+        let context = &user_context::<W>(context);
         let reply = self.machine.apply(context, command.content);
-        (self.index, self.digest) = (moment.index, W::digest(&self.machine));
+        (self.index, self.digest) = (stamp.index, W::digest(&self.machine));
         if !self.is_copy {
-            let applied = Applied {
+            let applied = ApplyResult {
                 name,
                 context: context.clone(),
-                moment,
+                stamp,
                 command: encoded,
                 reply: encode(&reply),
                 digest: self.digest,
             };
-            if self.checker.applied(self.replica, applied) {
-                self.ask_workload(context, name, &reply);
+            if self.checker.on_apply(self.replica, applied) {
+                self.check_workload(context, name, &reply);
             }
         }
         reply
@@ -188,47 +188,47 @@ impl<W: Workload> StateMachine for Watched<W> {
 
     fn query(&self, context: &Context, query: Self::Query) -> Self::Answer {
         match query {
-            Question::Users(query) => Answer::Users(self.machine.query(&users::<W>(context), query)),
-            Question::Digest => Answer::Digest(self.index, self.digest),
-            Question::Panics => panic_silently("a query that was to panic"),
-            Question::Much(bytes) => Answer::Much(vec![7; bytes as usize]),
+            Query::User(query) => Answer::User(self.machine.query(&user_context::<W>(context), query)),
+            Query::Digest => Answer::Digest(self.index, self.digest),
+            Query::Panics => panic_silently("a query that was to panic"),
+            Query::Large(bytes) => Answer::Large(vec![7; bytes as usize]),
         }
     }
 
     fn snapshot(&self) -> Self::Snapshot {
-        Captured { index: self.index, digest: self.digest, inner: self.machine.snapshot() }
+        IndexedSnapshot { index: self.index, digest: self.digest, inner: self.machine.snapshot() }
     }
 
     fn restore(&mut self, snapshot: Self::Snapshot) {
         self.machine.restore(snapshot.inner);
         (self.index, self.digest) = (snapshot.index, W::digest(&self.machine));
         if !self.is_copy {
-            self.checker.restored(self.replica, snapshot.index, snapshot.digest, self.digest);
+            self.checker.on_restore(self.replica, snapshot.index, snapshot.digest, self.digest);
         }
     }
 }
 
-impl<W> PrimaryBackup for Watched<W>
+impl<W> PrimaryBackup for Wrapper<W>
 where
     W: Workload<Machine: PrimaryBackup<Request = <W as Workload>::Proposal>>,
 {
-    type Request = Tagged<W::Proposal>;
+    type Request = TaggedCommand<W::Proposal>;
 
     fn execute(&self, context: &Context, request: Self::Request) -> Self::Command {
-        let moment = Moment::of(context);
-        self.checker.executed(self.replica, moment.term);
-        let Tagged { mark, name, content, .. } = request;
-        if mark == Mark::Panics {
+        let stamp = Stamp::of(context);
+        self.checker.on_execute(self.replica, stamp.term);
+        let TaggedCommand { mark, name, content, .. } = request;
+        if mark == ProposalKind::Panics {
             panic_silently("a request that was to panic");
         }
-        let content = self.machine.execute(&users::<W>(context), content);
-        Tagged { mark, name, content, met: Some(Met { moment, digest: self.digest }) }
+        let content = self.machine.execute(&user_context::<W>(context), content);
+        TaggedCommand { mark, name, content, pre_state: Some(PreState { stamp, digest: self.digest }) }
     }
 }
 
 /// Creates the context for the workload's own state machine. The simulator adds one version that this state machine does not know. So the
 /// new context never contains this additional version.
-fn users<W: Workload>(context: &Context) -> Context {
+fn user_context<W: Workload>(context: &Context) -> Context {
     context.clone().with_version(context.version().min(W::Machine::VERSION))
 }
 

@@ -11,14 +11,14 @@ pub struct Event {
     /// Time of the event, in nanoseconds of true time since the start of the run.
     pub at_nanos: u64,
     /// The event itself.
-    pub what: What,
+    pub kind: EventKind,
     /// Additional text, such as a command, a reply or an error. May be empty. This text can be long, so it is not part of the run's hash.
     pub detail: String,
 }
 
 /// The kinds of events. Nodes have the numbers 1, 2, …, clients have numbers above 100.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum What {
+pub enum EventKind {
     /// A fault was inflicted, or ended.
     Fault {
         /// Its kind.
@@ -27,16 +27,16 @@ pub enum What {
         nodes: Vec<u64>,
     },
     /// A run of a node began or ended.
-    Life {
+    Lifecycle {
         /// The node.
         node: u64,
         /// The number of this run of the node. The first run is number 1.
-        life: u64,
+        run: u64,
         /// The change.
-        turn: Turn,
+        transition: Transition,
     },
     /// The status of a node has changed.
-    Seen {
+    Status {
         /// The node.
         node: u64,
         /// `leader`, `candidate`, `follower` or `learner`.
@@ -59,41 +59,41 @@ pub enum What {
         /// Its size.
         bytes: u64,
         /// Its arrival time, in nanoseconds since the start of the run. `None` if the message is lost.
-        arrives_nanos: Option<u64>,
+        arrival_nanos: Option<u64>,
     },
     /// A disk has finished a sync.
     Sync {
         /// The node.
         node: u64,
         /// The duration, in nanoseconds.
-        lasts_nanos: u64,
+        duration_nanos: u64,
     },
     /// A replica applied the command at a log index.
-    Applied {
+    Apply {
         /// The node.
         node: u64,
         /// The number of this run of the node.
-        life: u64,
+        run: u64,
         /// The log index.
         index: u64,
         /// The digest of the state after this command.
         digest: u64,
     },
     /// A primary executed a request.
-    Executed {
+    Execute {
         /// The node.
         node: u64,
         /// The number of this run of the node.
-        life: u64,
+        run: u64,
         /// The term.
         term: u64,
     },
     /// A replica restored a snapshot.
-    Restored {
+    Restore {
         /// The node.
         node: u64,
         /// The number of this run of the node.
-        life: u64,
+        run: u64,
         /// The snapshot's log index.
         index: u64,
         /// The digest of the restored state.
@@ -111,7 +111,7 @@ pub enum What {
         stage: Stage,
     },
     /// A subscriber got a record or a state, or was told that its next record is purged.
-    Followed {
+    Subscription {
         /// The subscriber.
         subscriber: u64,
         /// `record`, `state` or `purged`.
@@ -130,11 +130,11 @@ pub enum What {
 
 /// A change in the life of a node, such as its start or its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Turn {
+pub enum Transition {
     /// The node starts.
-    Starts,
+    Start,
     /// The node has opened its data, and now serves.
-    Serves,
+    Ready,
     /// The node was killed, was shut down, or lost power.
     Killed,
     /// The node stopped by itself.
@@ -147,7 +147,7 @@ pub enum Turn {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Stage {
     /// It begins.
-    Begins,
+    Start,
     /// The operation succeeded at this log index.
     Succeeded(u64),
     /// This attempt certainly failed.
@@ -159,19 +159,16 @@ pub enum Stage {
 /// Formats one line of a trace: the time in seconds, the event and its detail. All numbers are decimal, except for digests.
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Event { at_nanos, what, detail } = self;
+        let Event { at_nanos, kind, detail } = self;
         write!(f, "{:>4}.{:09} ", at_nanos / 1_000_000_000, at_nanos % 1_000_000_000)?;
-        match what {
-            What::Applied { node, life, index, digest } => {
-                write!(f, "Applied {{ node: {node}, life: {life}, index: {index}, digest: {digest:016x} }}")?;
+        match kind {
+            EventKind::Apply { node, run, index, digest } => {
+                write!(f, "Apply {{ node: {node}, run: {run}, index: {index}, digest: {digest:016x} }}")?;
             }
-            What::Restored { node, life, index, digest } => {
-                write!(
-                    f,
-                    "Restored {{ node: {node}, life: {life}, index: {index}, digest: {digest:016x} }}"
-                )?;
+            EventKind::Restore { node, run, index, digest } => {
+                write!(f, "Restore {{ node: {node}, run: {run}, index: {index}, digest: {digest:016x} }}")?;
             }
-            what => write!(f, "{what:?}")?,
+            kind => write!(f, "{kind:?}")?,
         }
         if detail.is_empty() { Ok(()) } else { write!(f, " {detail}") }
     }

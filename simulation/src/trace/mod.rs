@@ -4,4 +4,4 @@ mod events;
 mod pack;
 pub mod explain;
 
-pub use events::{Event, Stage, Turn, What};
+pub use events::{Event, EventKind, Stage, Transition};

@@ -3,7 +3,7 @@
 //! A row is `[time, what, detail, …]`. The time is in nanoseconds. In the first row, it is the time since the start of the run. In all
 //! other rows, it is the time since the previous row. Words are stored in one list, and a row contains only their positions in this list.
 //! The text in `detail` is stored in the same way. The first word in the list is empty. The other numbers depend on the variant of
-//! [`What`]:
+//! [`EventKind`]:
 //!
 //! | what | | then |
 //! |---|---|---|
@@ -26,24 +26,24 @@ use std::collections::HashMap;
 use serde_json::{Value, json};
 
 use super::explain::Heading;
-use crate::trace::{Event, Stage, Turn, What};
+use crate::trace::{Event, EventKind, Stage, Transition};
 
 /// All different words so far, and the position of each word.
 #[derive(Default)]
 struct Words {
     list: Vec<String>,
-    places: HashMap<String, usize>,
+    positions: HashMap<String, usize>,
 }
 
 impl Words {
-    fn place(&mut self, word: &str) -> usize {
-        if let Some(place) = self.places.get(word) {
-            return *place;
+    fn position(&mut self, word: &str) -> usize {
+        if let Some(position) = self.positions.get(word) {
+            return *position;
         }
-        let place = self.list.len();
+        let position = self.list.len();
         self.list.push(word.to_owned());
-        self.places.insert(word.to_owned(), place);
-        place
+        self.positions.insert(word.to_owned(), position);
+        position
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn pack(heading: &Heading, events: &[Event]) -> Value {
     // The sort is stable, so events with the same time stay in the order in which they happened.
     ordered.sort_by_key(|event| event.at_nanos);
     let mut words = Words::default();
-    words.place("");
+    words.position("");
     let mut before = 0;
     let rows: Vec<Value> = ordered
         .into_iter()
@@ -67,35 +67,39 @@ pub(super) fn pack(heading: &Heading, events: &[Event]) -> Value {
 }
 
 fn row(event: &Event, since: u64, words: &mut Words) -> Value {
-    let detail = words.place(&event.detail);
-    let (what, then) = match &event.what {
-        What::Fault { kind, nodes } => (0, vec![json!(words.place(kind)), json!(nodes)]),
-        What::Life { node, life, turn } => (1, numbers(&[*node, *life, turn_number(*turn)])),
-        What::Seen { node, role, term, committed, applied } => {
-            (2, numbers(&[*node, words.place(role) as u64, *term, *committed, *applied]))
+    let detail = words.position(&event.detail);
+    let (kind, fields) = match &event.kind {
+        EventKind::Fault { kind, nodes } => (0, vec![json!(words.position(kind)), json!(nodes)]),
+        EventKind::Lifecycle { node, run, transition } => {
+            (1, numbers(&[*node, *run, transition_number(*transition)]))
         }
-        What::Message { from, to, kind, bytes, arrives_nanos } => {
-            let mut then = numbers(&[*from, *to, words.place(kind) as u64, *bytes]);
+        EventKind::Status { node, role, term, committed, applied } => {
+            (2, numbers(&[*node, words.position(role) as u64, *term, *committed, *applied]))
+        }
+        EventKind::Message { from, to, kind, bytes, arrival_nanos } => {
+            let mut fields = numbers(&[*from, *to, words.position(kind) as u64, *bytes]);
             // A delay is never negative, so -1 can stand for a lost message.
-            then.push(arrives_nanos.map_or(json!(-1), |at| json!(at.saturating_sub(event.at_nanos))));
-            (3, then)
+            fields.push(arrival_nanos.map_or(json!(-1), |at| json!(at.saturating_sub(event.at_nanos))));
+            (3, fields)
         }
-        What::Sync { node, lasts_nanos } => (4, numbers(&[*node, *lasts_nanos])),
-        What::Applied { node, life, index, digest } => (5, with_digest(&[*node, *life, *index], *digest)),
-        What::Executed { node, life, term } => (6, numbers(&[*node, *life, *term])),
-        What::Restored { node, life, index, digest } => (7, with_digest(&[*node, *life, *index], *digest)),
-        What::Operation { client, number, kind, stage } => {
-            let mut then = numbers(&[*client, *number, words.place(kind) as u64]);
-            then.extend(stage_numbers(*stage));
-            (8, then)
+        EventKind::Sync { node, duration_nanos } => (4, numbers(&[*node, *duration_nanos])),
+        EventKind::Apply { node, run, index, digest } => (5, with_digest(&[*node, *run, *index], *digest)),
+        EventKind::Execute { node, run, term } => (6, numbers(&[*node, *run, *term])),
+        EventKind::Restore { node, run, index, digest } => (7, with_digest(&[*node, *run, *index], *digest)),
+        EventKind::Operation { client, number, kind, stage } => {
+            let mut fields = numbers(&[*client, *number, words.position(kind) as u64]);
+            fields.extend(stage_numbers(*stage));
+            (8, fields)
         }
-        What::Followed { subscriber, kind, index } => {
-            (9, numbers(&[*subscriber, words.place(kind) as u64, *index]))
+        EventKind::Subscription { subscriber, kind, index } => {
+            (9, numbers(&[*subscriber, words.position(kind) as u64, *index]))
         }
-        What::Violation { invariant, nodes } => (10, vec![json!(words.place(invariant)), json!(nodes)]),
+        EventKind::Violation { invariant, nodes } => {
+            (10, vec![json!(words.position(invariant)), json!(nodes)])
+        }
     };
-    let mut row = vec![json!(since), json!(what), json!(detail)];
-    row.extend(then);
+    let mut row = vec![json!(since), json!(kind), json!(detail)];
+    row.extend(fields);
     Value::Array(row)
 }
 
@@ -104,24 +108,24 @@ fn numbers(numbers: &[u64]) -> Vec<Value> {
 }
 
 fn with_digest(first: &[u64], digest: u64) -> Vec<Value> {
-    let mut then = numbers(first);
-    then.push(json!(format!("{digest:x}")));
-    then
+    let mut fields = numbers(first);
+    fields.push(json!(format!("{digest:x}")));
+    fields
 }
 
-fn turn_number(turn: Turn) -> u64 {
-    match turn {
-        Turn::Starts => 0,
-        Turn::Serves => 1,
-        Turn::Killed => 2,
-        Turn::Stopped => 3,
-        Turn::Refused => 4,
+fn transition_number(transition: Transition) -> u64 {
+    match transition {
+        Transition::Start => 0,
+        Transition::Ready => 1,
+        Transition::Killed => 2,
+        Transition::Stopped => 3,
+        Transition::Refused => 4,
     }
 }
 
 fn stage_numbers(stage: Stage) -> Vec<Value> {
     match stage {
-        Stage::Begins => numbers(&[0]),
+        Stage::Start => numbers(&[0]),
         Stage::Succeeded(index) => numbers(&[1, index]),
         Stage::Failed => numbers(&[2]),
         Stage::Unknown => numbers(&[3]),

@@ -8,7 +8,7 @@ use lovebird_core::service::primary_backup::PrimaryBackup;
 use lovebird_core::service::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Chance;
+use crate::plan::Rng;
 use crate::workload::Workload;
 
 /// Number of variables. There are only a few variables, so that clients often change the same variable.
@@ -132,8 +132,8 @@ impl Workload for Arithmetic {
         Variables::default()
     }
 
-    fn next(_client: u64, chance: &mut Chance) -> Command {
-        let operator = *chance.one_of(&[
+    fn next(_client: u64, rng: &mut Rng) -> Command {
+        let operator = *rng.one_of(&[
             Operator::Add,
             Operator::Add,
             Operator::Subtract,
@@ -141,13 +141,13 @@ impl Workload for Arithmetic {
             Operator::Divide,
         ]);
         Command::Change(Change {
-            variable: chance.below(VARIABLES),
+            variable: rng.below(VARIABLES),
             operator,
-            operand: chance.between(0, 200) as i64 - 20,
+            operand: rng.between(0, 200) as i64 - 20,
         })
     }
 
-    fn query(_client: u64, chance: &mut Chance) -> u64 {
-        chance.below(VARIABLES)
+    fn query(_client: u64, rng: &mut Rng) -> u64 {
+        rng.below(VARIABLES)
     }
 }

@@ -4,8 +4,8 @@ use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Chance;
-use crate::workload::{After, QueryOf, Workload};
+use crate::plan::Rng;
+use crate::workload::{CheckInput, QueryOf, Workload};
 
 /// Number of accounts.
 const ACCOUNTS: u64 = 8;
@@ -30,7 +30,7 @@ pub struct Transfer {
 
 /// The balance is too low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Insufficient {
+pub struct InsufficientFunds {
     /// The balance of the paying account.
     pub balance: u64,
 }
@@ -41,7 +41,7 @@ pub struct Accounts(Vec<u64>);
 
 impl StateMachine for Accounts {
     type Command = Transfer;
-    type Reply = Result<(u64, u64), Insufficient>;
+    type Reply = Result<(u64, u64), InsufficientFunds>;
     type Query = ();
     type Answer = Vec<u64>;
     type Snapshot = Vec<u64>;
@@ -49,7 +49,7 @@ impl StateMachine for Accounts {
     fn apply(&mut self, _context: &Context, transfer: Transfer) -> Self::Reply {
         let (from, to) = (transfer.from as usize, transfer.to as usize);
         let balance = self.0[from];
-        self.0[from] = balance.checked_sub(transfer.amount).ok_or(Insufficient { balance })?;
+        self.0[from] = balance.checked_sub(transfer.amount).ok_or(InsufficientFunds { balance })?;
         self.0[to] += transfer.amount;
         Ok((self.0[from], self.0[to]))
     }
@@ -76,14 +76,14 @@ impl Workload for Bank {
         Accounts(vec![BALANCE; ACCOUNTS as usize])
     }
 
-    fn next(_client: u64, chance: &mut Chance) -> Transfer {
-        Transfer { from: chance.below(ACCOUNTS), to: chance.below(ACCOUNTS), amount: chance.below(60) }
+    fn next(_client: u64, rng: &mut Rng) -> Transfer {
+        Transfer { from: rng.below(ACCOUNTS), to: rng.below(ACCOUNTS), amount: rng.below(60) }
     }
 
-    fn query(_client: u64, _chance: &mut Chance) -> QueryOf<Self> {}
+    fn query(_client: u64, _chance: &mut Rng) -> QueryOf<Self> {}
 
-    fn check(after: &After<'_, Self>, (): &mut ()) -> Result<(), String> {
-        let (sum, due) = (after.machine.0.iter().sum::<u64>(), ACCOUNTS * BALANCE);
-        if sum == due { Ok(()) } else { Err(format!("the balances sum up to {sum}, not {due}")) }
+    fn check(input: &CheckInput<'_, Self>, (): &mut ()) -> Result<(), String> {
+        let (sum, expected) = (input.machine.0.iter().sum::<u64>(), ACCOUNTS * BALANCE);
+        if sum == expected { Ok(()) } else { Err(format!("the balances sum up to {sum}, not {expected}")) }
     }
 }

@@ -16,7 +16,7 @@ use lovebird_core::format::codec::Data;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
-use crate::plan::Chance;
+use crate::plan::Rng;
 use crate::run::Scenario;
 
 pub use arithmetic::Arithmetic;
@@ -41,7 +41,7 @@ pub type SnapshotOf<W> = <<W as Workload>::Machine as StateMachine>::Snapshot;
 /// Each command takes effect once. All replies and answers match the order of the commands in the log. In [`Workload::check`], you can also
 /// check your own invariants.
 ///
-/// The functions of this trait have no `self`, and take all random choices from their [`Chance`]. So the seed alone decides the clients'
+/// The functions of this trait have no `self`, and take all random choices from their [`Rng`]. So the seed alone decides the clients'
 /// operations.
 pub trait Workload: Send + Sync + 'static {
     /// The state machine under test.
@@ -58,10 +58,10 @@ pub trait Workload: Send + Sync + 'static {
     fn machine() -> Self::Machine;
 
     /// Creates the next proposal of a client.
-    fn next(client: u64, chance: &mut Chance) -> Self::Proposal;
+    fn next(client: u64, rng: &mut Rng) -> Self::Proposal;
 
     /// Creates the next query of a client.
-    fn query(client: u64, chance: &mut Chance) -> QueryOf<Self>;
+    fn query(client: u64, rng: &mut Rng) -> QueryOf<Self>;
 
     /// Returns a digest of the state. Equal states must have equal digests. The simulator compares the digests of all replicas after every
     /// command. So it finds the first command after which two replicas differ.
@@ -70,7 +70,7 @@ pub trait Workload: Send + Sync + 'static {
     /// equal replicas. So use a `BTreeMap`, or implement this function with a hash that does not depend on the order. If snapshots are
     /// large, store a digest in the state and return it here.
     fn digest(machine: &Self::Machine) -> u64 {
-        let mut hash = Hashing::default();
+        let mut hash = HashWriter::default();
         match machine.snapshot().write(&mut hash) {
             Ok(()) => hash.0.finish(),
             Err(error) => panic!("a snapshot could not be written to memory: {error}"),
@@ -82,14 +82,14 @@ pub trait Workload: Send + Sync + 'static {
     ///
     /// # Errors
     /// A sentence that says which invariant does not hold.
-    fn check(after: &After<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
-        let _ = (after, notes);
+    fn check(input: &CheckInput<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
+        let _ = (input, notes);
         Ok(())
     }
 }
 
 /// An applied command, as [`Workload::check`] gets it.
-pub struct After<'a, W: Workload + ?Sized> {
+pub struct CheckInput<'a, W: Workload + ?Sized> {
     /// The state after the command.
     pub machine: &'a W::Machine,
     /// The command's context, with its log index and log time.
@@ -104,9 +104,9 @@ pub struct After<'a, W: Workload + ?Sized> {
 
 /// Hashes written bytes. The result depends only on the bytes, not on how the bytes are split into writes.
 #[derive(Default)]
-struct Hashing(FnvHasher);
+struct HashWriter(FnvHasher);
 
-impl std::io::Write for Hashing {
+impl std::io::Write for HashWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.write(bytes);
         Ok(bytes.len())

@@ -4,7 +4,7 @@ use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Chance;
+use crate::plan::Rng;
 use crate::workload::Workload;
 
 /// Number of registers.
@@ -46,7 +46,7 @@ impl StateMachine for Registers {
         let held = &mut self.0[register as usize];
         match access {
             Access::Write(_, value) => std::mem::replace(held, value),
-            Access::CompareAndSet(_, due, value) if *held == due => std::mem::replace(held, value),
+            Access::CompareAndSet(_, expected, value) if *held == expected => std::mem::replace(held, value),
             Access::CompareAndSet(..) | Access::Read(_) => *held,
         }
     }
@@ -73,16 +73,16 @@ impl Workload for Register {
         Registers([0; REGISTERS as usize])
     }
 
-    fn next(_client: u64, chance: &mut Chance) -> Access {
-        let register = chance.below(REGISTERS);
-        match chance.below(3) {
-            0 => Access::Write(register, chance.below(VALUES)),
-            1 => Access::CompareAndSet(register, chance.below(VALUES), chance.below(VALUES)),
+    fn next(_client: u64, rng: &mut Rng) -> Access {
+        let register = rng.below(REGISTERS);
+        match rng.below(3) {
+            0 => Access::Write(register, rng.below(VALUES)),
+            1 => Access::CompareAndSet(register, rng.below(VALUES), rng.below(VALUES)),
             _ => Access::Read(register),
         }
     }
 
-    fn query(_client: u64, chance: &mut Chance) -> u64 {
-        chance.below(REGISTERS)
+    fn query(_client: u64, rng: &mut Rng) -> u64 {
+        rng.below(REGISTERS)
     }
 }

@@ -80,7 +80,7 @@ fn jepsen(text: &str) -> Vec<RegisterOp> {
 
 #[test]
 fn a_store_under_jepsen() {
-    let (data, begun) = (test_data().join("jepsen"), Instant::now());
+    let (data, start) = (test_data().join("jepsen"), Instant::now());
     let (mut wrong, mut linearizable, mut operations) = (Vec::new(), 0, 0);
     let model = Register { initial: None };
     for number in (0..=102).filter(|number| *number != 95) {
@@ -93,13 +93,13 @@ fn a_store_under_jepsen() {
                 wrong.extend((!LINEARIZABLE.contains(&number)).then_some(number));
             }
             Verdict::Not(_) => wrong.extend(LINEARIZABLE.contains(&number).then_some(number)),
-            Verdict::GaveUp(at) => panic!("gave up on history {number}: {}", at.sentence(&history)),
+            Verdict::GaveUp(at) => panic!("gave up on history {number}: {}", at.message(&history)),
         }
     }
     assert!(wrong.is_empty(), "these are labelled otherwise: {wrong:?}");
     println!(
         "measured: 102 histories of {operations} operations, {linearizable} of them linearizable, in {:?}",
-        begun.elapsed()
+        start.elapsed()
     );
 }
 
@@ -107,7 +107,7 @@ fn a_store_under_jepsen() {
 struct Strings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Ask {
+enum StringInput {
     Get,
     Put(String),
     Append(String),
@@ -115,31 +115,31 @@ enum Ask {
 
 impl Model for Strings {
     type State = String;
-    type Input = Ask;
+    type Input = StringInput;
     type Output = Option<String>;
     type Part = ();
 
-    fn part(&self, _: &Ask) {}
+    fn part(&self, _: &StringInput) {}
 
     fn initial(&self, (): &()) -> String {
         String::new()
     }
 
-    fn step(&self, state: &String, input: &Ask, output: Option<&Option<String>>) -> Option<String> {
+    fn step(&self, state: &String, input: &StringInput, output: Option<&Option<String>>) -> Option<String> {
         match (input, output) {
-            (Ask::Get, Some(Some(value))) => (value == state).then(|| state.clone()),
-            (Ask::Get, _) => Some(state.clone()),
-            (Ask::Put(value), _) => Some(value.clone()),
-            (Ask::Append(value), _) => Some(format!("{state}{value}")),
+            (StringInput::Get, Some(Some(value))) => (value == state).then(|| state.clone()),
+            (StringInput::Get, _) => Some(state.clone()),
+            (StringInput::Put(value), _) => Some(value.clone()),
+            (StringInput::Append(value), _) => Some(format!("{state}{value}")),
         }
     }
 
-    fn only_looks(&self, input: &Ask, _: Option<&Option<String>>) -> bool {
-        *input == Ask::Get
+    fn is_read_only(&self, input: &StringInput, _: Option<&Option<String>>) -> bool {
+        *input == StringInput::Get
     }
 }
 
-type StringOp = Operation<(String, Ask), Option<String>>;
+type StringOp = Operation<(String, StringInput), Option<String>>;
 
 fn strings(text: &str) -> Vec<StringOp> {
     let mut history: Vec<StringOp> = Vec::new();
@@ -150,15 +150,15 @@ fn strings(text: &str) -> Vec<StringOp> {
         let client: u64 = line.split([' ', ',']).nth(1).unwrap().parse().unwrap();
         if line.contains(":type :invoke") {
             let ask = match value {
-                None => Ask::Get,
-                Some(value) if line.contains(":f :put") => Ask::Put(value),
-                Some(value) => Ask::Append(value),
+                None => StringInput::Get,
+                Some(value) if line.contains(":f :put") => StringInput::Put(value),
+                Some(value) => StringInput::Append(value),
             };
             under_way.insert(client, history.len());
             history.push(Operation { client, called: at as u64, input: (key, ask), returned: None });
         } else {
             let operation = &mut history[under_way[&client]];
-            let output = value.filter(|_| operation.input.1 == Ask::Get);
+            let output = value.filter(|_| operation.input.1 == StringInput::Get);
             operation.returned = Some((at as u64, output));
         }
     }
@@ -178,7 +178,7 @@ fn a_store_of_strings() {
         ("c50-bad", false),
     ] {
         let history = strings(&fs::read_to_string(data.join(name).with_extension("txt")).unwrap());
-        let begun = Instant::now();
+        let start = Instant::now();
         match check(&model, &history, STEPS_MAX) {
             Verdict::Linearizable(order) => {
                 assert!(linearizable, "{name} is labelled as not linearizable");
@@ -188,11 +188,11 @@ fn a_store_of_strings() {
                 assert!(
                     !linearizable,
                     "{name} is labelled as linearizable: {}",
-                    contradiction.sentence(&history)
+                    contradiction.message(&history)
                 );
             }
-            Verdict::GaveUp(at) => panic!("gave up on {name}: {}", at.sentence(&history)),
+            Verdict::GaveUp(at) => panic!("gave up on {name}: {}", at.message(&history)),
         }
-        println!("measured: {name}, {} operations, in {:?}", history.len(), begun.elapsed());
+        println!("measured: {name}, {} operations, in {:?}", history.len(), start.elapsed());
     }
 }

@@ -5,7 +5,7 @@ use lovebird_simulation::linearizable::models::{
 };
 use lovebird_simulation::linearizable::{Operation, Verdict, check, replay};
 
-use crate::{contradiction, linearizable, told};
+use crate::{completed, contradiction, linearizable};
 
 type Op = Operation<RegisterInput<u8>, RegisterOutput<u8>>;
 
@@ -13,24 +13,30 @@ const REGISTER: Register<u8> = Register { initial: 0 };
 const COUNTER: Counter = Counter { initial: 0 };
 
 fn write(client: u64, called: u64, returned: u64, value: u8) -> Op {
-    told(client, called, returned, RegisterInput::Write(value), RegisterOutput::Written)
+    completed(client, called, returned, RegisterInput::Write(value), RegisterOutput::Written)
 }
 
 fn read(client: u64, called: u64, returned: u64, value: u8) -> Op {
-    told(client, called, returned, RegisterInput::Read, RegisterOutput::Value(value))
+    completed(client, called, returned, RegisterInput::Read, RegisterOutput::Value(value))
 }
 
 fn compare_and_set(client: u64, called: u64, returned: u64, expected: u8, new: u8, set: bool) -> Op {
-    told(client, called, returned, RegisterInput::CompareAndSet { expected, new }, RegisterOutput::Set(set))
+    completed(
+        client,
+        called,
+        returned,
+        RegisterInput::CompareAndSet { expected, new },
+        RegisterOutput::Set(set),
+    )
 }
 
 #[test]
-fn nothing_happened() {
+fn empty_history() {
     assert!(linearizable(&REGISTER, &[]).is_empty());
 }
 
 #[test]
-fn one_after_the_other() {
+fn sequential_history() {
     let history = [write(1, 0, 10, 1), read(2, 20, 30, 1), write(1, 40, 50, 2), read(2, 60, 70, 2)];
     assert_eq!(linearizable(&REGISTER, &history), [0, 1, 2, 3]);
 }
@@ -48,7 +54,7 @@ fn stale_read() {
     assert_eq!((contradiction.prefix.as_slice(), contradiction.state), ([0].as_slice(), 1));
     assert_eq!((contradiction.stuck.as_slice(), contradiction.culprit()), ([1].as_slice(), Some(1)));
     assert_eq!(
-        contradiction.sentence(&history),
+        contradiction.message(&history),
         "No order explains this: client 2: Read -> Value(0) [20, 30]. The longest order before it has 1 operations, the \
          last of them client 1: Write(1) -> Written [0, 10], and leaves the state 1."
     );
@@ -87,21 +93,22 @@ fn two_readers_disagree_about_the_order_of_two_writes() {
     ];
     let contradiction = contradiction(&REGISTER, &history);
     assert!(contradiction.misfits.is_empty(), "each of these reads could be right by itself");
-    let sentence = contradiction.sentence(&history);
-    assert!(sentence.starts_with("No order explains all of these: client"), "{sentence}");
+    let message = contradiction.message(&history);
+    assert!(message.starts_with("No order explains all of these: client"), "{message}");
 }
 
 #[test]
 fn lost_update() {
-    let lost = [told(1, 0, 50, CounterInput::Add(1), 1), told(2, 0, 50, CounterInput::Add(1), 1)];
+    let lost = [completed(1, 0, 50, CounterInput::Add(1), 1), completed(2, 0, 50, CounterInput::Add(1), 1)];
     assert_eq!(contradiction(&COUNTER, &lost).stuck.len(), 1);
-    let kept = [told(1, 0, 50, CounterInput::Add(1), 2), told(2, 0, 50, CounterInput::Add(1), 1)];
+    let kept = [completed(1, 0, 50, CounterInput::Add(1), 2), completed(2, 0, 50, CounterInput::Add(1), 1)];
     assert_eq!(linearizable(&COUNTER, &kept), [1, 0]);
 }
 
 #[test]
 fn an_update_that_counts_twice() {
-    let history = [told(1, 0, 10, CounterInput::Add(5), 5), told(2, 20, 30, CounterInput::Read, 10)];
+    let history =
+        [completed(1, 0, 10, CounterInput::Add(5), 5), completed(2, 20, 30, CounterInput::Read, 10)];
     let contradiction = contradiction(&COUNTER, &history);
     assert_eq!((contradiction.state, contradiction.culprit()), (5, Some(1)));
 }

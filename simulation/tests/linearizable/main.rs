@@ -16,7 +16,7 @@ use lovebird_simulation::linearizable::{
 };
 
 /// An operation that returned.
-fn told<I, O>(client: u64, called: u64, returned: u64, input: I, output: O) -> Operation<I, O> {
+fn completed<I, O>(client: u64, called: u64, returned: u64, input: I, output: O) -> Operation<I, O> {
     Operation { client, called, input, returned: Some((returned, output)) }
 }
 

@@ -5,7 +5,7 @@ use lovebird_simulation::linearizable::models::{
 };
 use lovebird_simulation::linearizable::{History, Model, Operation, STEPS_MAX, Verdict, check, replay};
 use rand_xoshiro::Xoshiro256PlusPlus;
-use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 /// Number of histories for each kind of object. There are three kinds: a register, a pair of registers, and a counter.
 const HISTORIES_EACH: u64 = 40_000;
@@ -13,9 +13,9 @@ const HISTORIES_EACH: u64 = 40_000;
 /// Number of values. There are only a few values, so that a random answer is often correct.
 const VALUES: u64 = 3;
 
-struct Chance(Xoshiro256PlusPlus);
+struct Rng(Xoshiro256PlusPlus);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0.next_u64() % bound
     }
@@ -51,7 +51,7 @@ impl porcupine_rs::Model for Registers {
             }
             RegisterInput::CompareAndSet { .. } => RegisterOutput::Set(false),
         };
-        (output.as_ref().is_none_or(|told| *told == answer), after)
+        (output.as_ref().is_none_or(|completed| *completed == answer), after)
     }
 }
 
@@ -72,7 +72,7 @@ impl porcupine_rs::Model for Sum {
             CounterInput::Read => *state,
             CounterInput::Add(amount) => state + amount,
         };
-        (output.is_none_or(|told| told == after), after)
+        (output.is_none_or(|completed| completed == after), after)
     }
 }
 
@@ -100,35 +100,35 @@ fn second_opinion<P: porcupine_rs::Model, I, O>(
 /// call and its return. One in eight operations has no answer, and may or may not have taken effect. In three of four histories, some
 /// answers are replaced by random answers of the same kind.
 fn history<I: Clone, O: Clone>(
-    chance: &mut Chance,
-    input: impl Fn(&mut Chance) -> I,
+    rng: &mut Rng,
+    input: impl Fn(&mut Rng) -> I,
     mut carry_out: impl FnMut(&I) -> O,
-    other: impl Fn(&mut Chance, &I) -> O,
+    other: impl Fn(&mut Rng, &I) -> O,
     wrong_in_sixteen: u64,
 ) -> Vec<Operation<I, O>> {
-    let clients = 2 + chance.below(3);
+    let clients = 2 + rng.below(3);
     let mut free = vec![0; clients as usize];
     let mut timed = Vec::new();
-    for _ in 0..3 + chance.below(6) {
-        let client = chance.below(clients);
-        let called = free[client as usize] + chance.below(8);
-        let takes = chance.below(12);
+    for _ in 0..3 + rng.below(6) {
+        let client = rng.below(clients);
+        let called = free[client as usize] + rng.below(8);
+        let takes = rng.below(12);
         free[client as usize] = called + takes + 1;
-        let effect = called + chance.below(takes + 1);
-        timed.push((effect, client, called, called + takes, input(chance)));
+        let effect = called + rng.below(takes + 1);
+        timed.push((effect, client, called, called + takes, input(rng)));
     }
     timed.sort_by_key(|(effect, ..)| *effect);
-    let wrong_in_sixteen = chance.below(4) * wrong_in_sixteen;
+    let wrong_in_sixteen = rng.below(4) * wrong_in_sixteen;
     let mut history = Vec::new();
     for (_, client, called, returned, input) in timed {
-        let unknown = chance.below(8) == 0;
-        if unknown && chance.below(2) == 0 {
+        let unknown = rng.below(8) == 0;
+        if unknown && rng.below(2) == 0 {
             history.push(Operation { client, called, input, returned: None });
             continue;
         }
         let mut output = carry_out(&input);
-        if chance.below(16) < wrong_in_sixteen {
-            output = other(chance, &input);
+        if rng.below(16) < wrong_in_sixteen {
+            output = other(rng, &input);
         }
         let returned = (!unknown).then_some((returned, output));
         history.push(Operation { client, called, input, returned });
@@ -136,21 +136,21 @@ fn history<I: Clone, O: Clone>(
     history
 }
 
-fn register_input(chance: &mut Chance) -> RegisterInput<u8> {
-    let mut value = || chance.below(VALUES) as u8;
+fn register_input(rng: &mut Rng) -> RegisterInput<u8> {
+    let mut value = || rng.below(VALUES) as u8;
     let (expected, new) = (value(), value());
-    match chance.below(5) {
+    match rng.below(5) {
         0 | 1 => RegisterInput::Read,
         2 | 3 => RegisterInput::Write(new),
         _ => RegisterInput::CompareAndSet { expected, new },
     }
 }
 
-fn register_output(chance: &mut Chance, input: &RegisterInput<u8>) -> RegisterOutput<u8> {
+fn register_output(rng: &mut Rng, input: &RegisterInput<u8>) -> RegisterOutput<u8> {
     match input {
-        RegisterInput::Read => RegisterOutput::Value(chance.below(VALUES) as u8),
+        RegisterInput::Read => RegisterOutput::Value(rng.below(VALUES) as u8),
         RegisterInput::Write(_) => RegisterOutput::Written,
-        RegisterInput::CompareAndSet { .. } => RegisterOutput::Set(chance.below(2) == 0),
+        RegisterInput::CompareAndSet { .. } => RegisterOutput::Set(rng.below(2) == 0),
     }
 }
 
@@ -172,8 +172,8 @@ where
         Verdict::Not(contradiction) => {
             assert!(!second_opinion, "seed {seed}: porcupine finds an order: {history:?}");
             assert!(!contradiction.stuck.is_empty(), "seed {seed}: nothing is stuck: {history:?}");
-            let sentence = contradiction.sentence(history);
-            assert!(!sentence.is_empty());
+            let message = contradiction.message(history);
+            assert!(!message.is_empty());
         }
         Verdict::GaveUp(_) => panic!("seed {seed}: gave up on {history:?}"),
     }
@@ -192,7 +192,7 @@ fn report(what: &str, linearizable: u64) {
 fn registers() {
     let mut linearizable = 0;
     for seed in 0..HISTORIES_EACH {
-        let mut chance = Chance(Xoshiro256PlusPlus::seed_from_u64(seed));
+        let mut rng = Rng(Xoshiro256PlusPlus::seed_from_u64(seed));
         let model = Register { initial: 0 };
         let mut state = 0;
         let carry_out = |input: &RegisterInput<u8>| {
@@ -200,7 +200,7 @@ fn registers() {
             let before = std::mem::replace(&mut state, after);
             answer(before, input)
         };
-        let history = history(&mut chance, register_input, carry_out, register_output, 4);
+        let history = history(&mut rng, register_input, carry_out, register_output, 4);
         let other =
             second_opinion::<Registers, _, _>(&history, |input, output| (0, input.clone(), output.cloned()));
         linearizable += u64::from(agree(seed, &model, &history, other));
@@ -214,7 +214,7 @@ fn registers() {
 fn pairs_of_registers() {
     let mut linearizable = 0;
     for seed in 0..HISTORIES_EACH {
-        let mut chance = Chance(Xoshiro256PlusPlus::seed_from_u64(seed ^ 1 << 32));
+        let mut rng = Rng(Xoshiro256PlusPlus::seed_from_u64(seed ^ 1 << 32));
         let mut state = [0; 2];
         let carry_out = |(key, input): &(u8, RegisterInput<u8>)| {
             let before = state[usize::from(*key)];
@@ -222,10 +222,10 @@ fn pairs_of_registers() {
             answer(before, input)
         };
         let history = history(
-            &mut chance,
-            |chance| (chance.below(2) as u8, register_input(chance)),
+            &mut rng,
+            |rng| (rng.below(2) as u8, register_input(rng)),
             carry_out,
-            |chance, (_, input)| register_output(chance, input),
+            |rng, (_, input)| register_output(rng, input),
             4,
         );
         let op =
@@ -241,11 +241,11 @@ fn pairs_of_registers() {
 fn counters() {
     let mut linearizable = 0;
     for seed in 0..HISTORIES_EACH {
-        let mut chance = Chance(Xoshiro256PlusPlus::seed_from_u64(seed ^ 2 << 32));
+        let mut rng = Rng(Xoshiro256PlusPlus::seed_from_u64(seed ^ 2 << 32));
         let mut sum = 0;
-        let input = |chance: &mut Chance| match chance.below(3) {
+        let input = |rng: &mut Rng| match rng.below(3) {
             0 => CounterInput::Read,
-            _ => CounterInput::Add(1 + chance.below(2) as i64),
+            _ => CounterInput::Add(1 + rng.below(2) as i64),
         };
         let carry_out = |input: &CounterInput| {
             if let CounterInput::Add(amount) = input {
@@ -253,7 +253,7 @@ fn counters() {
             }
             sum
         };
-        let history = history(&mut chance, input, carry_out, |chance, _| chance.below(8) as i64, 1);
+        let history = history(&mut rng, input, carry_out, |rng, _| rng.below(8) as i64, 1);
         let other = second_opinion::<Sum, _, _>(&history, |input, output| (*input, output.copied()));
         linearizable += u64::from(agree(seed, &Counter::default(), &history, other));
     }

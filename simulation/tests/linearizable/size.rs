@@ -45,9 +45,9 @@ fn with_a_wrong_answer(mut history: Vec<Operation<CounterInput, i64>>) -> Vec<Op
 fn thousands_of_operations() {
     for (clients, amount_max) in [(1, 1), (1, 50), (3, 50), (10, 50), (30, 50)] {
         let history = history(clients, amount_max);
-        let begun = Instant::now();
+        let start = Instant::now();
         let order = linearizable(&Counter::default(), &history);
-        let took = begun.elapsed();
+        let took = start.elapsed();
         assert!(order.len() as u64 >= OPERATIONS - OPERATIONS / 50);
         println!("measured: {OPERATIONS} operations of {clients} clients, in {took:?}");
     }
@@ -57,11 +57,11 @@ fn thousands_of_operations() {
 fn a_wrong_answer_among_thousands() {
     for clients in [1, 3] {
         let history = with_a_wrong_answer(history(clients, 1));
-        let begun = Instant::now();
+        let start = Instant::now();
         assert_eq!(contradiction(&Counter::default(), &history).misfits, [WRONG]);
         println!(
             "measured: {OPERATIONS} operations of {clients} clients and a wrong answer, in {:?}",
-            begun.elapsed()
+            start.elapsed()
         );
     }
 }

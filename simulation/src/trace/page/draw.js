@@ -122,11 +122,11 @@ const drawMarks = (c, from, to) => {
       c.fillStyle = { state: colour.pending, purged: colour.bad }[e.kind] || colour.accent;
       c.fillRect(px, lane.top + 2, e.kind === "record" ? 1.5 : 4, lane.height - 4);
       if (!many) hit(px - 1, lane.top, px + 3, lane.top + lane.height, at);
-    } else if (e.type === "life" || e.type === "restored") {
+    } else if (e.type === "lifecycle" || e.type === "restored") {
       const lane = laneOf.node.get(e.node);
-      const dies = e.type === "life" && e.turn >= 2;
+      const dies = e.type === "lifecycle" && e.transition >= 2;
       c.fillStyle = dies ? colour.bad : e.type === "restored" ? colour.unknown : colour.succeeded;
-      const sign = e.type === "restored" ? "◆" : ["▷", "▶", "✖", "■", "⊘"][e.turn];
+      const sign = e.type === "restored" ? "◆" : ["▷", "▶", "✖", "■", "⊘"][e.transition];
       c.font = "13px system-ui, sans-serif";
       c.fillText(sign, px - 5, lane.top - 7);
       c.font = "11px system-ui, sans-serif";
@@ -243,7 +243,7 @@ const drawRuler = () => {
     if (e.type !== "fault" && e.type !== "violation") continue;
     const px = x(e.at);
     if (px < GUTTER - 1 || px > width) continue;
-    const text = e.type === "fault" ? SAY.fault(e).slice(7) : e.kind;
+    const text = e.type === "fault" ? DESCRIBE.fault(e).slice(7) : e.kind;
     c.fillStyle = e.type === "fault" ? colour.fault : colour.bad;
     c.fillRect(px, 18, 1.5, height - 18);
     const row = free.findIndex((end) => end <= px);

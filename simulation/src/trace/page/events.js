@@ -10,19 +10,19 @@ const make = (tag, text, parent) => {
   return made;
 };
 
-const TURNS = ["starts", "serves", "killed", "stopped by itself", "refused to start"];
+const TRANSITIONS = ["starts", "serves", "killed", "stopped by itself", "refused to start"];
 const STAGES = ["pending", "succeeded", "failed", "unknown"];
 const READ = [
   (e, [kind, nodes]) => Object.assign(e, { type: "fault", kind: run.words[kind], nodes }),
-  (e, [node, life, turn]) => Object.assign(e, { type: "life", node, life, turn }),
+  (e, [node, nodeRun, transition]) => Object.assign(e, { type: "lifecycle", node, nodeRun, transition }),
   (e, [node, role, term, committed, applied]) =>
-    Object.assign(e, { type: "seen", node, role: run.words[role], term, committed, applied }),
+    Object.assign(e, { type: "status", node, role: run.words[role], term, committed, applied }),
   (e, [from, to, kind, bytes, takes]) =>
     Object.assign(e, { type: "message", from, to, kind: run.words[kind], bytes, takes: takes < 0 ? null : takes / 1e6 }),
   (e, [node, lasts]) => Object.assign(e, { type: "sync", node, lasts: lasts / 1e6 }),
-  (e, [node, life, index, digest]) => Object.assign(e, { type: "applied", node, life, index, digest }),
-  (e, [node, life, term]) => Object.assign(e, { type: "executed", node, life, term }),
-  (e, [node, life, index, digest]) => Object.assign(e, { type: "restored", node, life, index, digest }),
+  (e, [node, nodeRun, index, digest]) => Object.assign(e, { type: "applied", node, nodeRun, index, digest }),
+  (e, [node, nodeRun, term]) => Object.assign(e, { type: "executed", node, nodeRun, term }),
+  (e, [node, nodeRun, index, digest]) => Object.assign(e, { type: "restored", node, nodeRun, index, digest }),
   (e, [client, number, kind, stage, index]) =>
     Object.assign(e, { type: "operation", client, number, kind: run.words[kind], stage, index }),
   (e, [subscriber, kind, index]) => Object.assign(e, { type: "followed", subscriber, kind: run.words[kind], index }),
@@ -64,7 +64,7 @@ const UNDONE_BY = {
 };
 const OF_LINKS = ["cut", "isolate"];
 const field = (e, name) => new RegExp(`\\b${name}: (-?\\d+)`).exec(e.detail)?.[1];
-const struck = (e) => {
+const targets = (e) => {
   const link = [field(e, "from"), field(e, "to")];
   return e.nodes.length || link.includes(undefined) ? e.nodes : link.map(Number);
 };
@@ -75,7 +75,7 @@ const isOff = (e) => {
 const bands = [];
 for (const e of events) {
   if (e.type !== "fault") continue;
-  const nodes = struck(e);
+  const nodes = targets(e);
   for (const band of bands) {
     const kind = band.event.kind;
     const all = nodes.length === 0 && (e.kind.startsWith("heal") || (e.kind === "rejoin" && OF_LINKS.includes(kind)));
@@ -89,15 +89,15 @@ for (const e of events) {
 const ms = (time) => (time < 0.1 ? `${(time * 1000).toFixed(1)} µs` : `${time.toFixed(time < 10 ? 3 : 1)} ms`);
 const clock = (time) => `${(time / 1000).toFixed(6)} s`;
 const count = (number) => number.toLocaleString("en");
-const SAY = {
-  fault: (e) => `fault: ${e.kind}${struck(e).length ? ` (${struck(e).join(", ")})` : ""}`,
-  life: (e) => `node ${e.node}, run ${e.life}: ${TURNS[e.turn]}`,
-  seen: (e) => `node ${e.node}: ${e.role}, term ${e.term}, committed ${e.committed}, applied ${e.applied}`,
+const DESCRIBE = {
+  fault: (e) => `fault: ${e.kind}${targets(e).length ? ` (${targets(e).join(", ")})` : ""}`,
+  lifecycle: (e) => `node ${e.node}, run ${e.nodeRun}: ${TRANSITIONS[e.transition]}`,
+  status: (e) => `node ${e.node}: ${e.role}, term ${e.term}, committed ${e.committed}, applied ${e.applied}`,
   message: (e) => `${e.kind} ${e.from} → ${e.to}, ${count(e.bytes)} bytes, ${e.takes === null ? "lost" : `takes ${ms(e.takes)}`}`,
   sync: (e) => `node ${e.node} syncs for ${ms(e.lasts)}`,
-  applied: (e) => `node ${e.node}, run ${e.life}: applies ${e.index}, digest ${e.digest}`,
-  executed: (e) => `node ${e.node}, run ${e.life}: executes in term ${e.term}`,
-  restored: (e) => `node ${e.node}, run ${e.life}: restores the snapshot of ${e.index}, digest ${e.digest}`,
+  applied: (e) => `node ${e.node}, run ${e.nodeRun}: applies ${e.index}, digest ${e.digest}`,
+  executed: (e) => `node ${e.node}, run ${e.nodeRun}: executes in term ${e.term}`,
+  restored: (e) => `node ${e.node}, run ${e.nodeRun}: restores the snapshot of ${e.index}, digest ${e.digest}`,
   operation: (e) => {
     const stage = e.stage === 0 ? "begins" : STAGES[e.stage] + (e.stage === 1 ? ` at ${e.index}` : "");
     const took = e.stage === 0 ? "" : `, after ${ms(e.at - e.operation.begin)}`;
@@ -106,7 +106,7 @@ const SAY = {
   followed: (e) => `subscriber ${e.subscriber}: ${e.kind} ${e.index}`,
   violation: (e) => `VIOLATION: ${e.kind}${e.nodes.length ? ` (${e.nodes.join(", ")})` : ""}`,
 };
-const say = (e) => SAY[e.type](e) + (e.detail ? ` · ${e.detail}` : "");
+const describe = (e) => DESCRIBE[e.type](e) + (e.detail ? ` · ${e.detail}` : "");
 
 // A detail may have many lines, such as the status of each node. The page shows only the first line. A click shows the other lines.
 const firstLine = (text) => text.split("\n", 1)[0];

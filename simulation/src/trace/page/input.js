@@ -11,7 +11,7 @@ const placeAt = (px, py) => {
   for (let at = hits.length - 1; at >= 0; at--) {
     if (distance(px, py, hits[at]) > 3) continue;
     // The background of a lane is selected only if nothing else is at this position.
-    if (!["seen", "life"].includes(events[hits[at].place].type)) return hits[at].place;
+    if (!["status", "lifecycle"].includes(events[hits[at].place].type)) return hits[at].place;
     background ??= hits[at].place;
   }
   return background;
@@ -48,7 +48,7 @@ canvas.addEventListener("mousemove", (event) => {
   tip.hidden = place === null;
   if (place === null) return;
   const e = events[place];
-  tip.textContent = `${clock(e.at)}\n${SAY[e.type](e)}${e.detail ? `\n${firstLine(e.detail)}` : ""}`;
+  tip.textContent = `${clock(e.at)}\n${DESCRIBE[e.type](e)}${e.detail ? `\n${firstLine(e.detail)}` : ""}`;
   const [right, below] = [event.clientX + 14, event.clientY + 16];
   tip.style.left = `${Math.max(4, Math.min(right, window.innerWidth - tip.offsetWidth - 8))}px`;
   tip.style.top = `${below + tip.offsetHeight > window.innerHeight ? event.clientY - tip.offsetHeight - 10 : below}px`;

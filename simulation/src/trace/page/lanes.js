@@ -50,12 +50,12 @@ lanesHeight += 12;
 const laneOfAddress = (id) => laneOf.node.get(id) ?? laneOf.client.get(id);
 
 for (const e of events) {
-  if (e.type !== "life" && e.type !== "seen") continue;
+  if (e.type !== "lifecycle" && e.type !== "status") continue;
   const lane = laneOf.node.get(e.node);
-  const state = e.type === "seen" ? e.role : ["starting", "follower", "down", "down", "down"][e.turn];
+  const state = e.type === "status" ? e.role : ["starting", "follower", "down", "down", "down"][e.transition];
   const last = lane.spans.at(-1);
-  if (!last || last.state !== state || (e.type === "seen" && last.term !== e.term)) {
-    lane.spans.push({ at: e.at, state, term: e.type === "seen" ? e.term : null, event: e });
+  if (!last || last.state !== state || (e.type === "status" && last.term !== e.term)) {
+    lane.spans.push({ at: e.at, state, term: e.type === "status" ? e.term : null, event: e });
   }
-  if (e.type === "seen") lane.labels.push(e);
+  if (e.type === "status") lane.labels.push(e);
 }

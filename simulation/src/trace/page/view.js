@@ -58,7 +58,7 @@ const search = () => {
     sought = new Uint8Array(events.length);
     let found = 0;
     for (const e of events) {
-      const text = say(e).toLowerCase();
+      const text = describe(e).toLowerCase();
       if (!isHidden(e) && words.every((word) => text.includes(word))) found += sought[e.place] = 1;
     }
     el("matches").textContent = `${count(found)} found`;
@@ -83,7 +83,7 @@ const next = (list, step) => {
 };
 
 const LISTED_MAX = 400;
-const FREQUENT = ["message", "sync", "applied", "executed", "followed", "seen"];
+const FREQUENT = ["message", "sync", "applied", "executed", "followed", "status"];
 const list = () => {
   const inside = [];
   const to = firstFrom(view.to);
@@ -106,10 +106,10 @@ const list = () => {
   const items = rows.map((e) => {
     const item = document.createElement("li");
     make("time", (e.at / 1000).toFixed(6), item);
-    item.append(firstLine(say(e)));
+    item.append(firstLine(describe(e)));
     fold(e.detail, item);
     if (e.type === "violation") item.className = "bad";
-    if (e.type === "fault" || (e.type === "life" && e.turn >= 2)) item.className = "fault";
+    if (e.type === "fault" || (e.type === "lifecycle" && e.transition >= 2)) item.className = "fault";
     if (e.place === picked) item.classList.add("picked");
     item.onclick = () => pick(e.place, false);
     return item;

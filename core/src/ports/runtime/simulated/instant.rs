@@ -44,8 +44,8 @@ impl Add<Duration> for Instant {
 
     fn add(self, duration: Duration) -> Instant {
         // If this type cannot represent the deadline, use a time in thirty years. Later additions then do not overflow.
-        const FAR: u64 = 1_000_000_000 * 1_000_000_000;
-        Instant { nanos: self.nanos.saturating_add(nanos_of(duration).min(FAR)) }
+        const NANOS_MAX: u64 = 1_000_000_000 * 1_000_000_000;
+        Instant { nanos: self.nanos.saturating_add(nanos_of(duration).min(NANOS_MAX)) }
     }
 }
 

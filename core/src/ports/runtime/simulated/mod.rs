@@ -44,11 +44,11 @@ where
 }
 
 pub(super) async fn sleep(duration: Duration) {
-    sleep::Sleep::lasting(duration).await;
+    sleep::Sleep::new(duration).await;
 }
 
 pub(super) async fn timeout<F: Future>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
-    sleep::Timeout::new(future, sleep::Sleep::lasting(duration)).await
+    sleep::Timeout::new(future, sleep::Sleep::new(duration)).await
 }
 
 pub(super) async fn yield_now() {
@@ -72,7 +72,7 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
-    match task::run_apart(job).await {
+    match task::spawn_job(job).await {
         Some(Ok(value)) => value,
         Some(Err(panic)) => std::panic::resume_unwind(panic),
         // The node was killed, and so was the task that waits for this result.

@@ -24,7 +24,7 @@ const MILLION: i64 = 1_000_000;
 
 thread_local! {
     /// Cache of the nodes of this thread's run. Every operation looks up its node, and the lookup in madsim's registry is slow.
-    static KNOWN: RefCell<BTreeMap<NodeId, Arc<Node>>> = const { RefCell::new(BTreeMap::new()) };
+    static CACHE: RefCell<BTreeMap<NodeId, Arc<Node>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The node whose task runs now.
@@ -33,17 +33,17 @@ thread_local! {
 /// Outside [`Simulation::block_on`](super::Simulation::block_on).
 pub(super) fn current() -> Arc<Node> {
     let id = plugin::node();
-    let known = KNOWN.with_borrow(|known| known.get(&id).cloned());
-    known.unwrap_or_else(|| {
+    let cached = CACHE.with_borrow(|cached| cached.get(&id).cloned());
+    cached.unwrap_or_else(|| {
         let node = plugin::simulator::<Nodes>().get(id);
-        KNOWN.with_borrow_mut(|known| known.insert(id, node.clone()));
+        CACHE.with_borrow_mut(|cached| cached.insert(id, node.clone()));
         node
     })
 }
 
 /// Clears the cache. The nodes of every run have the same ids. So the cache must be cleared when another run begins on this thread.
-pub(super) fn forget_known() {
-    KNOWN.with_borrow_mut(BTreeMap::clear);
+pub(super) fn clear_cache() {
+    CACHE.with_borrow_mut(BTreeMap::clear);
 }
 
 /// All nodes of a run. madsim calls `create_node` for each new node.
@@ -71,8 +71,8 @@ impl Simulator for Nodes {
 
     fn create_node(&self, id: NodeId) {
         let mut nodes = lock(&self.nodes);
-        let place = nodes.len() as u64;
-        let seed = self.seed ^ place.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let position = nodes.len() as u64;
+        let seed = self.seed ^ position.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         nodes.insert(id, Arc::new(Node::new(self.time.clone(), seed)));
     }
 }
@@ -80,7 +80,7 @@ impl Simulator for Nodes {
 /// One node.
 pub(super) struct Node {
     time: TimeHandle,
-    line: Mutex<Line>,
+    clock: Mutex<Clock>,
     generator: Mutex<Xoshiro256PlusPlus>,
     /// The true time until which the node's workers are busy.
     busy_until: Mutex<Duration>,
@@ -88,50 +88,50 @@ pub(super) struct Node {
 
 /// A clock's time as a linear function of true time, both in nanoseconds.
 #[derive(Clone, Copy)]
-struct Line {
+struct Clock {
     true_nanos: u64,
-    own_nanos: u64,
+    local_nanos: u64,
     /// Parts per million by which the clock runs fast.
     drift_ppm: i64,
     /// Nanoseconds by which the wall clock is ahead of the true time. The drift is not included.
     wall_error_nanos: i64,
 }
 
-impl Line {
-    fn own(&self, true_nanos: u64) -> u64 {
-        let passed = i128::from(true_nanos - self.true_nanos) * i128::from(MILLION + self.drift_ppm);
-        self.own_nanos.saturating_add((passed / i128::from(MILLION)) as u64)
+impl Clock {
+    fn local_time(&self, true_nanos: u64) -> u64 {
+        let elapsed = i128::from(true_nanos - self.true_nanos) * i128::from(MILLION + self.drift_ppm);
+        self.local_nanos.saturating_add((elapsed / i128::from(MILLION)) as u64)
     }
 
-    /// The first true time at which the clock shows `own_nanos` or more.
-    fn true_time(&self, own_nanos: u64) -> u64 {
-        let missing = i128::from(own_nanos.saturating_sub(self.own_nanos)) * i128::from(MILLION);
+    /// The first true time at which the clock shows `local_nanos` or more.
+    fn true_time(&self, local_nanos: u64) -> u64 {
+        let missing = i128::from(local_nanos.saturating_sub(self.local_nanos)) * i128::from(MILLION);
         let slope = i128::from(MILLION + self.drift_ppm);
-        let passes = u64::try_from((missing + slope - 1) / slope).unwrap_or(u64::MAX);
-        self.true_nanos.saturating_add(passes)
+        let remaining = u64::try_from((missing + slope - 1) / slope).unwrap_or(u64::MAX);
+        self.true_nanos.saturating_add(remaining)
     }
 }
 
 impl Node {
     fn new(time: TimeHandle, seed: u64) -> Self {
         let true_nanos = nanos(time.elapsed());
-        let line = Line {
+        let clock = Clock {
             true_nanos,
-            own_nanos: Instant::START.nanos() + true_nanos,
+            local_nanos: Instant::START.nanos() + true_nanos,
             drift_ppm: 0,
             wall_error_nanos: 0,
         };
         let generator = Mutex::new(Xoshiro256PlusPlus::seed_from_u64(seed));
-        Node { time, line: Mutex::new(line), generator, busy_until: Mutex::default() }
+        Node { time, clock: Mutex::new(clock), generator, busy_until: Mutex::default() }
     }
 
     pub(super) fn now(&self) -> Instant {
-        Instant::from_nanos(lock(&self.line).own(nanos(self.time.elapsed())))
+        Instant::from_nanos(lock(&self.clock).local_time(nanos(self.time.elapsed())))
     }
 
     /// The true time until this clock shows `deadline`, if its rate does not change.
     pub(super) fn true_time_until(&self, deadline: Instant) -> Duration {
-        let then = lock(&self.line).true_time(deadline.nanos());
+        let then = lock(&self.clock).true_time(deadline.nanos());
         Duration::from_nanos(then.saturating_sub(nanos(self.time.elapsed())))
     }
 
@@ -146,11 +146,11 @@ impl Node {
 
     pub(super) fn unix_time(&self) -> u64 {
         let elapsed = self.time.elapsed();
-        let beginning = self.time.now_time() - elapsed;
-        let beginning = nanos(beginning.duration_since(UNIX_EPOCH).unwrap_or_default());
-        let line = lock(&self.line);
-        (beginning + line.own(nanos(elapsed)) - Instant::START.nanos())
-            .saturating_add_signed(line.wall_error_nanos)
+        let start = self.time.now_time() - elapsed;
+        let start = nanos(start.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let clock = lock(&self.clock);
+        (start + clock.local_time(nanos(elapsed)) - Instant::START.nanos())
+            .saturating_add_signed(clock.wall_error_nanos)
     }
 
     pub(super) fn random_u64(&self) -> u64 {
@@ -187,10 +187,10 @@ impl Clocks {
         assert!(ppm.abs() <= 500_000, "a clock cannot be off by {ppm} ppm; at most 500000 are simulated");
         let node = self.0.get(node);
         let now = nanos(node.time.elapsed());
-        let mut line = lock(&node.line);
-        line.own_nanos = line.own(now);
-        line.true_nanos = now;
-        line.drift_ppm = i64::from(ppm);
+        let mut clock = lock(&node.clock);
+        clock.local_nanos = clock.local_time(now);
+        clock.true_nanos = now;
+        clock.drift_ppm = i64::from(ppm);
     }
 
     /// For `duration`, the workers of `node` begin no new job, as if the user's code were slow. Everything else on the node continues.
@@ -202,14 +202,14 @@ impl Clocks {
     /// Sets the wall clock of `node` ahead of the true time by `nanos`. If `nanos` is negative, the wall clock is behind. The wall clock
     /// jumps at once. This changes only the result of [`unix_time`](crate::ports::runtime::unix_time).
     pub fn set_wall_error(&self, node: NodeId, nanos: i64) {
-        lock(&self.0.get(node).line).wall_error_nanos = nanos;
+        lock(&self.0.get(node).clock).wall_error_nanos = nanos;
     }
 }
 
 impl fmt::Debug for Clocks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map()
-            .entries(lock(&self.0.nodes).iter().map(|(id, node)| (id, lock(&node.line).drift_ppm)))
+            .entries(lock(&self.0.nodes).iter().map(|(id, node)| (id, lock(&node.clock).drift_ppm)))
             .finish()
     }
 }

@@ -46,7 +46,7 @@ impl AsyncRuntime for Raft {
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        Sleep::lasting(duration)
+        Sleep::new(duration)
     }
 
     fn sleep_until(deadline: Instant) -> Sleep {
@@ -54,7 +54,7 @@ impl AsyncRuntime for Raft {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Timeout<F> {
-        Timeout::new(future, Sleep::lasting(duration))
+        Timeout::new(future, Sleep::new(duration))
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Instant, future: F) -> Timeout<F> {
@@ -85,7 +85,7 @@ impl AsyncRuntime for Raft {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        let result = task::run_apart(job);
+        let result = task::spawn_job(job);
         async move {
             match result.await {
                 Some(Ok(value)) => Ok(value),

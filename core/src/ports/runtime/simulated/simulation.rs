@@ -36,7 +36,7 @@ impl Simulation {
     /// # Panics
     /// Panics if a task panics, or if all tasks wait and no timer can wake any of them.
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
-        node::forget_known();
+        node::clear_cache();
         self.runtime.block_on(future)
     }
 }

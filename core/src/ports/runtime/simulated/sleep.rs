@@ -25,7 +25,7 @@ pub struct Sleep {
 }
 
 impl Sleep {
-    pub(super) fn lasting(duration: Duration) -> Self {
+    pub(super) fn new(duration: Duration) -> Self {
         let node = node::current();
         let deadline = node.now() + duration;
         Sleep { node, deadline, alarm: None }
@@ -39,8 +39,8 @@ impl Sleep {
         let alarm = Arc::new(Alarm(Mutex::new(State::Set(waker.clone()))));
         // Polling madsim's sleep sets a timer. That timer remains even if madsim's sleep is dropped.
         let mut timer = self.node.time().sleep(self.node.true_time_until(self.deadline));
-        let bell = Waker::from(alarm.clone());
-        let polled = Pin::new(&mut timer).poll(&mut Context::from_waker(&bell));
+        let alarm_waker = Waker::from(alarm.clone());
+        let polled = Pin::new(&mut timer).poll(&mut Context::from_waker(&alarm_waker));
         assert!(polled.is_pending(), "madsim's sleep must last at least 1 ms, but it ended at once");
         self.alarm = Some(alarm);
     }
@@ -67,7 +67,7 @@ impl Future for Sleep {
 impl Drop for Sleep {
     fn drop(&mut self) {
         if let Some(alarm) = &self.alarm {
-            alarm.forget();
+            alarm.cancel();
         }
     }
 }
@@ -77,8 +77,8 @@ struct Alarm(Mutex<State>);
 
 enum State {
     Set(Waker),
-    Rung,
-    Forgotten,
+    Fired,
+    Cancelled,
 }
 
 impl Alarm {
@@ -90,22 +90,22 @@ impl Alarm {
     fn wait(&self, waker: &Waker) -> Poll<()> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *state {
-            State::Rung => return Poll::Ready(()),
+            State::Fired => return Poll::Ready(()),
             State::Set(old) if old.will_wake(waker) => {}
             old => *old = State::Set(waker.clone()),
         }
         Poll::Pending
     }
 
-    fn forget(&self) {
-        self.replace(State::Forgotten);
+    fn cancel(&self) {
+        self.replace(State::Cancelled);
     }
 }
 
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
         // Change the state before waking the task. Waking may drop a task together with its sleep, and dropping the sleep locks this state.
-        if let State::Set(waker) = self.replace(State::Rung) {
+        if let State::Set(waker) = self.replace(State::Fired) {
             waker.wake();
         }
     }

@@ -49,7 +49,7 @@ impl Worker {
             while let Some(job) = queue.recv().await {
                 let busy = node::current().busy_for();
                 if !busy.is_zero() {
-                    sleep::Sleep::lasting(busy).await;
+                    sleep::Sleep::new(busy).await;
                 }
                 if catch_unwind(AssertUnwindSafe(job)).is_err() {
                     // The panic has been printed. This return drops the queue and all later jobs in it. Code that waits for these jobs
@@ -79,7 +79,7 @@ impl Worker {
 
 /// Runs a job in a separate task. The task starts at once, even if nobody polls the future. The future returns `None` if the node was
 /// killed before the job ran.
-pub(super) fn run_apart<T, F>(job: F) -> impl Future<Output = Option<Result<T, Box<dyn Any + Send>>>> + Send
+pub(super) fn spawn_job<T, F>(job: F) -> impl Future<Output = Option<Result<T, Box<dyn Any + Send>>>> + Send
 where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
