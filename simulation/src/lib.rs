@@ -152,3 +152,9 @@ pub mod trace;
 pub mod run;
 #[cfg(madsim)]
 pub mod command;
+
+/// Takes a lock, even a poisoned one. After a panic, the report of the run still needs the data.
+#[cfg(madsim)]
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -22,13 +22,14 @@ use std::any::Any;
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use madsim::time::TimeHandle;
 use serde::{Deserialize, Serialize};
 
+use crate::lock;
 use crate::service::{ApplyResult, Formatters, ProposalId};
 use crate::trace::{Event, EventKind, Transition};
 
@@ -254,8 +255,7 @@ impl Checker {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic may have poisoned this lock. But the report of the run still needs the data.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Starts the clock of the run.

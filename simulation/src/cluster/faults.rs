@@ -11,8 +11,9 @@ use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::{Fault as DiskFault, Lost, Space};
 use madsim::runtime::Handle;
 
-use super::{Cluster, Crash, NodeState, lock};
+use super::{Cluster, Crash, NodeState};
 use crate::cluster::sync_latency::Latency;
+use crate::lock;
 use crate::plan::{Direction, Fault, Rng, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
 
@@ -107,7 +108,7 @@ impl<S: Subject> Cluster<S> {
 
     fn crash_in_disk(&self, node: u64, operation: u64, unsynced: UnsyncedData) {
         let Some(machine) = self.machines.get(&node) else { return };
-        if Handle::current().is_exit(machine.handle.id()) {
+        if !machine.is_up() {
             // The node does not run now. So the power loss happens during the next start of the node.
             *lock(&machine.state.crash_at_start) = Some((operation, unsynced));
         } else {
@@ -149,8 +150,7 @@ impl<S: Subject> Cluster<S> {
     /// Calls `action` only if the node's process runs. If the process does not run, a disk fault would only take effect in a later run of the
     /// node.
     fn with_running(&self, node: u64, action: impl FnOnce(&Arc<NodeState<S>>)) {
-        let runs =
-            self.machines.get(&node).is_some_and(|machine| !Handle::current().is_exit(machine.handle.id()));
+        let runs = self.machines.get(&node).is_some_and(|machine| machine.is_up());
         if runs {
             self.with_state(node, action);
         }
@@ -220,7 +220,7 @@ impl<S: Subject> Cluster<S> {
     /// Installs another build of the service on a node. Restarts the node if it was running.
     fn deploy(&self, node: u64, build: Build) {
         let Some(machine) = self.machines.get(&node) else { return };
-        let runs = !Handle::current().is_exit(machine.handle.id());
+        let runs = machine.is_up();
         self.kill(node, Crash::Process);
         machine.state.deploy(machine.handle.id(), build);
         if runs {

@@ -14,7 +14,8 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Change, Member, MembershipVersion, Role, Standing, Status};
 use madsim::runtime::Handle;
 
-use super::{Cluster, Crash, NodeState, address, lock};
+use super::{Cluster, Crash, NodeState, address};
+use crate::lock;
 use crate::plan::Request;
 use crate::service::{Build, Subject};
 

@@ -13,7 +13,7 @@ mod voter_restart;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use lovebird_core::client::Client;
 use lovebird_core::error::Stopped;
@@ -21,7 +21,6 @@ use lovebird_core::node::Node;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::Role;
 use lovebird_storage::{Disk, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 use madsim::runtime::{Handle, NodeHandle};
@@ -33,6 +32,7 @@ use crate::cluster::network::Links;
 pub(crate) use crate::cluster::network::address;
 use crate::cluster::node_disk::NodeDisk;
 use crate::cluster::sync_latency::{SyncEvent, SyncLatency};
+use crate::lock;
 use crate::plan::{Plan, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
 use crate::trace::{EventKind, Transition};
@@ -67,6 +67,13 @@ struct Environment {
 struct Machine<S: Subject> {
     handle: NodeHandle,
     state: Arc<NodeState<S>>,
+}
+
+impl<S: Subject> Machine<S> {
+    /// Whether the node's process runs.
+    fn is_up(&self) -> bool {
+        !Handle::current().is_exit(self.handle.id())
+    }
 }
 
 struct NodeState<S: Subject> {
@@ -217,11 +224,6 @@ impl<S: Subject> NodeState<S> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks, so the data is always consistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Ends the processes of machines that have lost power.
 async fn reap<S: Subject>(cluster: Weak<Cluster<S>>, mut power_losses: mpsc::UnboundedReceiver<u64>) {
     while let Some(id) = power_losses.recv().await {
@@ -319,18 +321,10 @@ impl<S: Subject> Cluster<S> {
         }
     }
 
-    /// Returns the leader. If several nodes claim to lead, returns the node with the highest term.
-    fn leader(&self) -> Option<u64> {
-        let replicas = self.replicas();
-        let statuses = replicas.iter().map(|(id, replica)| (*id, replica.node.status()));
-        let leaders = statuses.filter(|(_, status)| status.role == Role::Leader);
-        leaders.max_by_key(|(id, status)| (status.term, *id)).map(|(id, _)| id)
-    }
-
     fn resolve(&self, target: Target) -> Option<u64> {
         match target {
             Target::Node(id) => self.machines.contains_key(&id).then_some(id),
-            Target::Leader => self.leader(),
+            Target::Leader => self.leader_status().map(|status| status.id),
         }
     }
 
@@ -363,7 +357,7 @@ impl<S: Subject> Cluster<S> {
     /// Stops a node immediately.
     fn kill(&self, id: u64, crash: Crash<'_>) {
         let Some(machine) = self.machines.get(&id) else { return };
-        if Handle::current().is_exit(machine.handle.id()) {
+        if !machine.is_up() {
             return;
         }
         self.env.checker.on_lifecycle(id, machine.state.run(), Transition::Killed, String::new);
@@ -397,7 +391,7 @@ impl<S: Subject> Cluster<S> {
             // The node may have stopped because a sync failed. In this case, the unsynced data is lost when the process ends.
             self.kill(id, Crash::Machine(&mut || false));
         }
-        if Handle::current().is_exit(machine.handle.id()) {
+        if !machine.is_up() {
             // Disk faults are planned for one run of the node, and this run has ended.
             machine.state.ended.store(false, Ordering::Relaxed);
             machine.state.has_disk_fault.store(false, Ordering::Relaxed);

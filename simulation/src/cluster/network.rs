@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ use futures_util::future::{BoxFuture, ready};
 use lovebird_core::ports::runtime;
 use lovebird_transport::{Conditions, Fate, Sending};
 use madsim::time::{Sleep, TimeHandle};
+
+use crate::lock;
 
 /// If a message arrives twice, this is the longest delay between the two arrivals. An election can happen during this time.
 const DUPLICATE_DELAY_MICROS_MAX: u64 = 2_000_000;
@@ -77,12 +79,12 @@ impl Links {
 
     /// The condition of a link.
     pub fn condition(&self, from: u64, to: u64) -> Condition {
-        self.lock().get(&(from, to)).copied().unwrap_or_default()
+        lock(&self.0.conditions).get(&(from, to)).copied().unwrap_or_default()
     }
 
     /// Changes the condition of a link. Messages in flight are not affected.
     pub fn set(&self, from: u64, to: u64, change: impl FnOnce(&mut Condition)) {
-        let mut conditions = self.lock();
+        let mut conditions = lock(&self.0.conditions);
         let condition = conditions.entry((from, to)).or_default();
         change(condition);
         if *condition == Condition::default() {
@@ -122,7 +124,7 @@ impl Links {
 
     /// Ends all faults on all links.
     pub fn heal_all(&self) {
-        self.lock().clear();
+        lock(&self.0.conditions).clear();
     }
 
     /// Calls `observer` for every message from now on. The observer must not send messages or change links.
@@ -131,11 +133,6 @@ impl Links {
     /// If there is already an observer.
     pub fn observe(&self, observer: impl Fn(&MessageEvent) + Send + Sync + 'static) {
         assert!(self.0.observer.set(Box::new(observer)).is_ok(), "the links have an observer already");
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, u64), Condition>> {
-        // No code panics while it holds this lock, so the data is always consistent.
-        self.0.conditions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn decide(&self, from: u64, to: u64, now: Duration, sending: &Sending<'_>) -> Fate {

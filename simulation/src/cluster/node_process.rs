@@ -22,9 +22,10 @@ use lovebird_transport::Host;
 use madsim::runtime::Handle;
 use tokio::sync::Notify;
 
-use super::{Environment, NodeState, Replica, address, lock};
+use super::{Environment, NodeState, Replica, address};
 use crate::check::Invariant;
 use crate::cluster::sync_latency::drive_writer;
+use crate::lock;
 use crate::plan::Rng;
 use crate::service::{self, Build, Subject, Wrapper};
 use crate::trace::Transition;

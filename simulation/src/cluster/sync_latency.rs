@@ -11,12 +11,14 @@
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lovebird_core::ports::runtime;
 use lovebird_storage::log::{ManualWriter, NextStep};
 use tokio::sync::Notify;
+
+use crate::lock;
 
 /// The shortest sleep that is possible in simulated time.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
@@ -82,8 +84,7 @@ impl fmt::Debug for SyncLatency {
 
 impl SyncLatency {
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code panics while it holds this lock, so the data is always consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Sets the latency of all syncs from now on.

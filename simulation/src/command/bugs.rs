@@ -2,9 +2,6 @@
 
 use std::fmt::Write;
 use std::path::PathBuf;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,7 +9,7 @@ use indicatif::ProgressBar;
 use lovebird_core::planted::Bug;
 
 use super::shrink::{minimize, size};
-use super::subprocess::{RunOptions, Until, cores, run_in_subprocess};
+use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess};
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Violation};
 use crate::plan::Plan;
@@ -117,29 +114,17 @@ fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<S
 fn search_all(scenarios: &[Scenario], bugs: &[Bug], options: &Options) -> Result<Vec<Search>, Failure> {
     let jobs: Vec<(Bug, u64)> =
         (0..options.samples).flat_map(|sample| bugs.iter().map(move |bug| (*bug, sample))).collect();
-    let (next, bar) = (AtomicUsize::new(0), ProgressBar::new(jobs.len() as u64));
-    let searches = Mutex::new(Vec::new());
-    thread::scope(|scope| {
-        let work = || {
-            while let Some((bug, sample)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                let search =
-                    search(scenarios, *bug, *sample, options.seeds).map_err(|error| error.to_string())?;
-                bar.suspend(|| println!("{}", describe(&search, options.seeds)));
-                bar.inc(1);
-                if let Ok(mut searches) = searches.lock() {
-                    searches.push(search);
-                }
-            }
-            Ok::<(), String>(())
-        };
-        let workers: Vec<_> = (0..cores()).map(|_| scope.spawn(work)).collect();
-        let ended = workers.into_iter().map(|worker| worker.join());
-        ended
-            .map(|ended| ended.unwrap_or_else(|_| Err("a worker panicked".to_owned())))
-            .collect::<Result<Vec<()>, _>>()
-    })?;
+    let bar = ProgressBar::new(jobs.len() as u64);
+    let (mut jobs, mut searches) = (jobs.into_iter(), Vec::new());
+    let work = |&(bug, sample): &(Bug, u64)| search(scenarios, bug, sample, options.seeds);
+    let on_search = |_, search| {
+        bar.suspend(|| println!("{}", describe(&search, options.seeds)));
+        bar.inc(1);
+        searches.push(search);
+    };
+    in_parallel(cores(), || jobs.next(), work, on_search)?;
     bar.finish_and_clear();
-    Ok(searches.into_inner().unwrap_or_default())
+    Ok(searches)
 }
 
 fn describe(search: &Search, seeds: u64) -> String {

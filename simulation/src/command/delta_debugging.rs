@@ -15,31 +15,23 @@ struct Part {
 const PARTS: [Part; 5] = [
     Part {
         count: |plan| plan.clients.len(),
-        without: |plan, range| {
-            let mut plan = plan.clone();
-            plan.clients.drain(range);
-            plan
-        },
+        without: |plan, range| Plan { clients: without(&plan.clients, range), ..plan.clone() },
     },
     Part {
         count: |plan| plan.subscribers.len(),
-        without: |plan, range| {
-            let mut plan = plan.clone();
-            plan.subscribers.drain(range);
-            plan
-        },
+        without: |plan, range| Plan { subscribers: without(&plan.subscribers, range), ..plan.clone() },
     },
     Part { count: callers, without: without_callers },
     Part {
         count: |plan| plan.steps.len(),
-        without: |plan, range| {
-            let mut plan = plan.clone();
-            plan.steps.drain(range);
-            plan
-        },
+        without: |plan, range| Plan { steps: without(&plan.steps, range), ..plan.clone() },
     },
     Part { count: Plan::operations, without: without_operations },
 ];
+
+fn without<T: Clone>(items: &[T], range: Range<usize>) -> Vec<T> {
+    [&items[..range.start], &items[range.end..]].concat()
+}
 
 fn callers(plan: &Plan) -> usize {
     plan.clients.iter().map(|client| client.callers.len()).sum()

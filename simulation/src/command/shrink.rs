@@ -1,6 +1,7 @@
 //! `shrink`: finds the smallest plan that breaks the same invariant.
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -8,9 +9,10 @@ use indicatif::ProgressBar;
 
 use super::delta_debugging::reduce;
 use super::saved_plan::SavedPlan;
-use super::subprocess::{RunOptions, Until, cores, run_in_subprocess, run_parallel};
+use super::subprocess::{Report, RunOptions, Until, cores, in_parallel, run_in_subprocess};
 use super::{Failure, PlanSelector, Verdict, program};
 use crate::check::{Invariant, Violation};
+use crate::lock;
 use crate::plan::Plan;
 use crate::run::Scenario;
 
@@ -52,33 +54,19 @@ impl ViolationSearch {
             return Ok(None);
         }
         let tries = self.tries;
-        let candidates = plans.into_iter().enumerate().flat_map(|(position, plan)| {
+        let mut candidates = plans.into_iter().enumerate().flat_map(|(position, plan)| {
             (0..tries)
                 .map(move |salt| (position, Plan { seed: plan.seed.wrapping_add(salt), ..plan.clone() }))
         });
-        let mut candidates = candidates.collect::<Vec<_>>().into_iter();
-        let (found, positions) = (std::sync::Mutex::new(None), std::sync::Mutex::new(Vec::new()));
-        let next = || {
-            if found.lock().is_ok_and(|found| found.is_some()) {
-                return None;
-            }
-            let (position, plan) = candidates.next()?;
-            positions.lock().ok()?.push((position, plan.clone()));
-            Some(plan)
-        };
-        let on_report = |plan: Plan, report: super::subprocess::Report| {
+        let found = Mutex::new(None);
+        let next = || if lock(&found).is_some() { None } else { candidates.next() };
+        let work = |(_, plan): &(usize, Plan)| run_in_subprocess(plan, &self.run_options);
+        in_parallel(cores(), next, work, |candidate, report: Report| {
             self.runs += 1;
-            if breaks(&report.outcome.stats.violations, self.invariant)
-                && let (Ok(mut found), Ok(positions)) = (found.lock(), positions.lock())
-            {
-                let position = positions
-                    .iter()
-                    .find(|(_, candidates)| *candidates == plan)
-                    .map(|(position, _)| *position);
-                *found = position.map(|position| (position, plan));
+            if breaks(&report.outcome.stats.violations, self.invariant) {
+                *lock(&found) = Some(candidate);
             }
-        };
-        run_parallel(cores(), &self.run_options, next, on_report)?;
+        })?;
         Ok(found.into_inner().unwrap_or_default())
     }
 }

@@ -3,7 +3,7 @@
 
 use std::io::{Read, Write};
 use std::process::{self, Stdio};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Failure, Verdict};
 use crate::check::{Invariant, Retention, Stats, Violation};
+use crate::lock;
 use crate::plan::Plan;
 use crate::run::{self, Outcome, Run, Scenario};
 
@@ -162,30 +163,41 @@ pub(crate) fn cores() -> usize {
 /// of each run, in any order.
 ///
 /// # Errors
-/// Fails if [`run_in_subprocess`] fails. After an error, no more runs are started.
+/// Fails if [`run_in_subprocess`] fails.
 pub(crate) fn run_parallel(
     jobs: usize,
     run_options: &RunOptions,
     plan: impl FnMut() -> Option<Plan> + Send,
     on_report: impl FnMut(Plan, Report) + Send,
 ) -> Result<(), Failure> {
-    let plan = std::sync::Mutex::new(plan);
-    let on_report = std::sync::Mutex::new(on_report);
-    let next = || plan.lock().ok().and_then(|mut plan| plan());
-    thread::scope(|scope| {
-        let work = || {
-            while let Some(plan) = next() {
-                let report = run_in_subprocess(&plan, run_options).map_err(|error| error.to_string())?;
-                if let Ok(mut on_report) = on_report.lock() {
-                    on_report(plan, report);
-                }
-            }
-            Ok::<(), String>(())
-        };
-        let workers: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
-        let ended = workers.into_iter().map(|worker| worker.join());
-        let failed =
-            ended.filter_map(|ended| ended.unwrap_or_else(|_| Err("a worker panicked".to_owned())).err());
-        failed.map(Failure::from).last().map_or(Ok(()), Err)
-    })
+    in_parallel(jobs, plan, |plan| run_in_subprocess(plan, run_options), on_report)
+}
+
+/// Calls `work` for each input from `next`, on several threads. Passes each input and its output to `on_output`, in any order.
+///
+/// # Errors
+/// Fails if `work` fails or panics. Then only the other threads continue.
+pub(super) fn in_parallel<I, O>(
+    threads: usize,
+    next: impl FnMut() -> Option<I> + Send,
+    work: impl Fn(&I) -> Result<O, Failure> + Sync,
+    on_output: impl FnMut(I, O) + Send,
+) -> Result<(), Failure> {
+    let (next, on_output) = (Mutex::new(next), Mutex::new(on_output));
+    let next = || lock(&next)();
+    let worker = || {
+        while let Some(input) = next() {
+            let output = work(&input).map_err(|error| error.to_string())?;
+            lock(&on_output)(input, output);
+        }
+        Ok::<(), String>(())
+    };
+    let results: Vec<_> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads.max(1)).map(|_| scope.spawn(worker)).collect();
+        workers.into_iter().map(|worker| worker.join()).collect()
+    });
+    for result in results {
+        result.map_err(|_| "a worker panicked")??;
+    }
+    Ok(())
 }

@@ -34,7 +34,7 @@ impl Instant {
     }
 }
 
-fn nanos_of(duration: Duration) -> u64 {
+pub(super) fn nanos_of(duration: Duration) -> u64 {
     // A `u64` can count the nanoseconds of 584 years. No run lasts that long.
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

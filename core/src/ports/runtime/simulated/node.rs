@@ -8,7 +8,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use madsim::plugin::{self, Simulator};
@@ -18,7 +18,8 @@ use madsim::time::TimeHandle;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
-use super::Instant;
+use super::instant::{Instant, nanos_of};
+use crate::ports::runtime::lock;
 
 const MILLION: i64 = 1_000_000;
 
@@ -57,10 +58,8 @@ pub(super) struct Nodes {
 
 impl Nodes {
     fn get(&self, id: NodeId) -> Arc<Node> {
-        match lock(&self.nodes).get(&id) {
-            Some(node) => node.clone(),
-            None => panic!("node {id} does not belong to this simulation"),
-        }
+        let node = lock(&self.nodes).get(&id).cloned();
+        node.unwrap_or_else(|| panic!("node {id} does not belong to this simulation"))
     }
 }
 
@@ -114,7 +113,7 @@ impl Clock {
 
 impl Node {
     fn new(time: TimeHandle, seed: u64) -> Self {
-        let true_nanos = nanos(time.elapsed());
+        let true_nanos = nanos_of(time.elapsed());
         let clock = Clock {
             true_nanos,
             local_nanos: Instant::START.nanos() + true_nanos,
@@ -126,13 +125,13 @@ impl Node {
     }
 
     pub(super) fn now(&self) -> Instant {
-        Instant::from_nanos(lock(&self.clock).local_time(nanos(self.time.elapsed())))
+        Instant::from_nanos(lock(&self.clock).local_time(nanos_of(self.time.elapsed())))
     }
 
     /// The true time until this clock shows `deadline`, if its rate does not change.
     pub(super) fn true_time_until(&self, deadline: Instant) -> Duration {
         let then = lock(&self.clock).true_time(deadline.nanos());
-        Duration::from_nanos(then.saturating_sub(nanos(self.time.elapsed())))
+        Duration::from_nanos(then.saturating_sub(nanos_of(self.time.elapsed())))
     }
 
     /// Remaining true time during which the node's workers are busy.
@@ -147,9 +146,9 @@ impl Node {
     pub(super) fn unix_time(&self) -> u64 {
         let elapsed = self.time.elapsed();
         let start = self.time.now_time() - elapsed;
-        let start = nanos(start.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let start = nanos_of(start.duration_since(UNIX_EPOCH).unwrap_or_default());
         let clock = lock(&self.clock);
-        (start + clock.local_time(nanos(elapsed)) - Instant::START.nanos())
+        (start + clock.local_time(nanos_of(elapsed)) - Instant::START.nanos())
             .saturating_add_signed(clock.wall_error_nanos)
     }
 
@@ -186,7 +185,7 @@ impl Clocks {
     pub fn set_drift(&self, node: NodeId, ppm: i32) {
         assert!(ppm.abs() <= 500_000, "a clock cannot be off by {ppm} ppm; at most 500000 are simulated");
         let node = self.0.get(node);
-        let now = nanos(node.time.elapsed());
+        let now = nanos_of(node.time.elapsed());
         let mut clock = lock(&node.clock);
         clock.local_nanos = clock.local_time(now);
         clock.true_nanos = now;
@@ -212,14 +211,4 @@ impl fmt::Debug for Clocks {
             .entries(lock(&self.0.nodes).iter().map(|(id, node)| (id, lock(&node.clock).drift_ppm)))
             .finish()
     }
-}
-
-fn nanos(duration: Duration) -> u64 {
-    // A `u64` can count the nanoseconds of 584 years. No run lasts that long.
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks, so the data behind a poisoned lock is still valid.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,13 +7,13 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use super::Instant;
 use super::node::{self, Node};
-use crate::ports::runtime::Elapsed;
+use crate::ports::runtime::{Elapsed, lock};
 
 /// Becomes ready when the clock of its node shows the deadline. Always takes at least one millisecond.
 #[must_use = "a sleep does nothing unless awaited"]
@@ -83,12 +83,12 @@ enum State {
 
 impl Alarm {
     fn replace(&self, state: State) -> State {
-        std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), state)
+        std::mem::replace(&mut *lock(&self.0), state)
     }
 
     /// Returns `Ready` if the timer has fired. Otherwise stores `waker` in place of the previous waker. The alarm will call this waker.
     fn wait(&self, waker: &Waker) -> Poll<()> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.0);
         match &mut *state {
             State::Fired => return Poll::Ready(()),
             State::Set(old) if old.will_wake(waker) => {}
