@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
+use std::process::Command;
 
 use lovebird_simulation::trace::explain::{Heading, page};
 use lovebird_simulation::trace::{Event, EventKind, Stage, Transition};
@@ -317,4 +319,26 @@ fn events_are_put_into_the_order_of_time() {
     };
     let page = page(&heading(), &[event(5, 1), event(3, 2), event(5, 3), event(0, 4)]);
     assert_eq!(unpack(&data(&page)), [event(0, 4), event(3, 2), event(5, 1), event(5, 3)]);
+}
+
+/// Runs the page's script with Node.js. Without Node.js, the test is skipped.
+#[test]
+fn status_dump_of_a_violation_is_folded() {
+    let mut trace = run();
+    let kind = EventKind::Violation { invariant: "serves when healed".into(), nodes: vec![] };
+    trace.push(12_000 * MS, kind, "node 5 has not served\nStatus 1\nStatus 2");
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("folded.html");
+    fs::write(&path, page(&heading(), &trace.events)).unwrap();
+
+    let output = match Command::new("node").args(["-e", include_str!("visible_text.js")]).arg(path).output() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return eprintln!("skipped: needs Node.js"),
+        output => output.unwrap(),
+    };
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let visible: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for id in ["violations", "list"] {
+        let text = visible[id].as_str().unwrap();
+        assert!(text.contains("node 5 has not served") && text.contains("2 more lines"), "{id}: {text}");
+        assert!(!text.contains("Status 1"), "{id}: {text}");
+    }
 }

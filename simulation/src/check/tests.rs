@@ -412,3 +412,16 @@ fn replay_mismatch_is_reported() {
     assert_violations(&[Invariant::Linearizable], replayed(written(0, digest), 0, 3));
     assert_violations(&[Invariant::Linearizable], replayed(written(0, digest), 2, 3));
 }
+
+#[test]
+fn divergence_names_both_replicas_and_a_decimal_log_index() {
+    let checker = checker();
+    checker.on_apply(node(3), record(85, 1));
+    checker.on_apply(node(2), ApplyResult { digest: 5, ..record(85, 1) });
+    let violations = checker.stats().violations;
+    let divergence = violations.iter().find(|violation| violation.invariant == Invariant::EqualStates);
+    let message = &divergence.expect("the digests differ").message;
+    assert!(message.contains("node 2 applied") && message.contains("node 3 applied"), "{message}");
+    // The index appears in the summary, and in the context of each replica.
+    assert_eq!(message.matches("log index 85").count(), 3, "{message}");
+}
