@@ -44,7 +44,7 @@
 //!
 //! # What is checked
 //!
-//! `check::Invariant` lists the invariants. Each proposal has a unique name, which is also part of its command. So the checker can
+//! `check::Invariant` lists the invariants. Each proposal has a unique id, which is also part of its command. So the checker can
 //! distinguish commands with the same content. The checker sees only bytes and digests, not the user's types. The checker is not part of
 //! the simulated cluster, and does not influence the cluster.
 //!
@@ -104,8 +104,8 @@
 //!
 //! # Repeatable runs
 //!
-//! Each run computes a hash of its events ([`trace`]). The same seed gives the same hash in every process. `cargo sim replay` runs a seed in
-//! two processes, and prints the first event that differs. All `cargo sim` commands execute each run in a separate process.
+//! Each run computes a hash of its events ([`trace`]). The same seed gives the same hash in every process. `cargo sim replay` runs a seed
+//! in two processes, and prints the first event that differs. All `cargo sim` commands execute each run in a separate process.
 //!
 //! # Planted bugs
 //!

@@ -44,7 +44,7 @@ fn leader_does_not_spin_while_a_follower_is_down() {
     }
 }
 
-/// Inflicts each fault alone, and checks that it has an effect.
+/// Injects each fault alone, and checks that it has an effect.
 #[test]
 fn every_fault_has_an_effect() {
     let baseline = run_steps(Vec::new(), 8000).stats;
@@ -88,14 +88,14 @@ fn every_fault_has_an_effect() {
     run_faults(&on_all_nodes(|node| Fault::Drift { node, ppm: 100_000 * node as i32 - 200_000 }));
 }
 
-/// Inflicts each rare fault alone, and checks that it has an effect.
+/// Injects each rare fault alone, and checks that it has an effect.
 #[test]
 fn every_rare_fault_has_an_effect() {
     let baseline = run_steps(Vec::new(), 8000).stats;
     let again = run_steps(vec![step(1500, Fault::RestartInProcess { target: Target::Leader })], 8000).stats;
     assert!(again.terms > baseline.terms && again.stops == 0, "{again:?}");
     let busy = run_steps(vec![step(1500, Fault::Busy { target: Target::Leader, for_ms: 3000 })], 8000).stats;
-    assert!(busy.terms > baseline.terms, "a leader whose service is busy makes way: {busy:?}");
+    assert!(busy.terms > baseline.terms, "a leader whose service is busy must step down: {busy:?}");
     let absurd = run_steps(vec![step(1500, Fault::AbsurdTerm { node: 2, term: u64::MAX })], 8000).stats;
     assert_eq!(absurd.terms, baseline.terms);
     let copy = run_steps(vec![step(1500, Fault::OlderCopy { node: 2 })], 8000).stats;

@@ -30,5 +30,5 @@ fn main() -> std::process::ExitCode {
 
 #[cfg(not(madsim))]
 fn main() {
-    eprintln!("error: this build has no simulated world: run it as the head of this file says");
+    eprintln!("error: this build has no simulator: build with `--cfg madsim`");
 }

@@ -7,6 +7,6 @@ fn main() -> std::process::ExitCode {
 
 #[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
-    eprintln!("error: this build has no simulated world: use `cargo sim`, or build with `--cfg madsim`");
+    eprintln!("error: this build has no simulator: use `cargo sim`, or build with `--cfg madsim`");
     std::process::ExitCode::from(2)
 }

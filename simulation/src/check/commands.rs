@@ -21,7 +21,7 @@ pub struct Session {
 /// The way in which a command is proposed. Each way has its own guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeMode {
-    /// The command is proposed in the session of this [`Session`]. The command is applied once and in order. The client retries until its
+    /// The command is proposed in this [`Session`]. The command is applied once and in order. The client retries until its
     /// timeout.
     Session(Session),
     /// The command has a key. Such a command is applied once, even if several clients propose it several times.
@@ -124,7 +124,7 @@ impl State {
             }
             ProposeError::Unknown { .. } => {
                 self.check_timeout(name, mode, wait, error);
-                lovebird_core::sometimes!("a caller is told that nobody knows");
+                lovebird_core::sometimes!("the outcome of a command is unknown");
                 self.stats.unknown += 1;
                 sent.is_unknown = true;
             }

@@ -154,7 +154,7 @@ struct State {
     commands: BTreeMap<ProposalId, commands::SentCommand>,
     /// Number of commands that clients sent, including commands that they sent again.
     commands_sent: u64,
-    /// `sessions`: the number of `Session` values so far. `operations`: the number of operations so far.
+    /// `sessions`: the number of sessions so far. `operations`: the number of operations so far.
     sessions: u64,
     operations: u64,
     /// The highest log index that any client or subscriber has seen.

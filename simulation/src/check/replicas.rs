@@ -132,8 +132,8 @@ impl Checker {
         });
     }
 
-    /// Compares the state and context of a primary with those of a replica. The primary executed a request on the state and context `pre_state`.
-    /// The replica applies the resulting command to `found`. `pre_state` and `found` must be equal.
+    /// Compares the state and context of a primary with those of a replica. The primary executed a request on the state and context
+    /// `pre_state`. The replica applies the resulting command to `found`. `pre_state` and `found` must be equal.
     pub(crate) fn check_fence(&self, node: u64, name: ProposalId, pre_state: PreState, found: PreState) {
         self.state().require(pre_state == found, Invariant::Fence, || {
             format!("{name:?} was executed on {pre_state}, but node {node} applies it to {found}")

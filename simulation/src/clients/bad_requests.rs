@@ -25,8 +25,8 @@ impl<S: Subject> Caller<S> {
         }
     }
 
-    /// Proposes a command with this [`ProposalKind`]. If the service refuses this command, it would also refuse a retry. So the client uses no
-    /// session, and does not retry.
+    /// Proposes a command with this [`ProposalKind`]. If the service refuses this command, it would also refuse a retry. So the client uses
+    /// no session, and does not retry.
     async fn propose_marked(&mut self, mark: ProposalKind) {
         let mut proposal = self.next();
         proposal.mark = mark;

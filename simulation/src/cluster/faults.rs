@@ -1,4 +1,4 @@
-//! Inflicts the faults of a plan on the cluster.
+//! Injects the faults of a plan into the cluster.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::plan::{Direction, Fault, Rng, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
 
 impl<S: Subject> Cluster<S> {
-    /// Inflicts a fault.
+    /// Injects a fault.
     pub(crate) fn inject(&self, fault: &Fault) {
         let targets = self.targets(fault);
         self.env.checker.on_fault(fault.kind(), targets.clone(), || format!("{fault:?}"));
@@ -78,7 +78,8 @@ impl<S: Subject> Cluster<S> {
             Fault::Deploy { node, newer } => {
                 self.deploy(*node, if *newer { Build::Newer } else { Build::Older });
             }
-            // These two faults take a long time, so other functions execute them: `Cluster::restore_older_copy` and `Cluster::restart_voters`.
+            // These two faults take a long time, so other functions execute them: `Cluster::restore_older_copy` and
+            // `Cluster::restart_voters`.
             Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}
             Fault::AbsurdTerm { node, term } => self.forge_vote(*node, *term),
         }
@@ -147,8 +148,8 @@ impl<S: Subject> Cluster<S> {
         });
     }
 
-    /// Calls `action` only if the node's process runs. If the process does not run, a disk fault would only take effect in a later run of the
-    /// node.
+    /// Calls `action` only if the node's process runs. If the process does not run, a disk fault would only take effect in a later run of
+    /// the node.
     fn with_running(&self, node: u64, action: impl FnOnce(&Arc<NodeState<S>>)) {
         let runs = self.machines.get(&node).is_some_and(|machine| machine.is_up());
         if runs {

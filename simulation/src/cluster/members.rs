@@ -83,7 +83,7 @@ impl<S: Subject> Cluster<S> {
                     && state.incarnation.load(Ordering::Relaxed) == *incarnation
             };
             if self.machines.get(id).is_some_and(|machine| is_refused(&machine.state)) {
-                lovebird_core::sometimes!("a member that took itself for removed is started again");
+                lovebird_core::sometimes!("a member that stopped on an outdated removal is restarted");
                 self.restart(*id);
             }
         }

@@ -84,8 +84,8 @@ struct NodeState<S: Subject> {
     exists: AtomicBool,
     /// If the node's log is empty at its start, this option selects what the node does.
     if_empty: Mutex<IfEmpty>,
-    /// `incarnation`: the incarnation of the current disk. `previous_incarnation`: the incarnation of the previous disk. The value 0 means that the disk
-    /// does not exist, or that no node has opened it yet.
+    /// `incarnation`: the incarnation of the current disk. `previous_incarnation`: the incarnation of the previous disk. The value 0 means
+    /// that the disk does not exist, or that no node has opened it yet.
     incarnation: AtomicU64,
     previous_incarnation: AtomicU64,
     /// `removal_requested`: an operator has requested the node's removal. `removed`: the node was told that it was removed.

@@ -183,7 +183,7 @@ pub(crate) fn address(id: u64) -> String {
 /// Returns the id of the node or client at this address.
 fn id_at(address: &str) -> u64 {
     let id = address.strip_prefix("at-").and_then(|id| id.parse().ok());
-    id.unwrap_or_else(|| panic!("{address} is no address of the simulated network"))
+    id.unwrap_or_else(|| panic!("{address} is not an address in the simulated network"))
 }
 
 impl Conditions for Links {
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn latency_has_a_long_tail() {
         let delays = delays(&send_thousand(1, "vote", |_| {}));
-        assert_eq!(delays.len(), 1000, "a message was lost on a link that is as it should be");
+        assert_eq!(delays.len(), 1000, "a message was lost on a link without faults");
         assert!(
             delays[0] >= Duration::from_micros(300) && delays[500] < Duration::from_millis(3),
             "{delays:?}"
@@ -364,7 +364,7 @@ mod tests {
             for _ in 0..1000 {
                 let sent = now();
                 let Fate::Arrives { at, .. } = links.fate(&sending("append", last)) else {
-                    panic!("a message was lost on a link that is as it should be");
+                    panic!("a message was lost on a link without faults");
                 };
                 assert!(at >= last);
                 last = at;

@@ -47,7 +47,7 @@ impl NodeDisk {
 
     fn disk(&self) -> io::Result<&dyn Disk> {
         if self.is_revoked.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the process that asks was killed"));
+            return Err(io::Error::other("the process was killed"));
         }
         Ok(&*self.disk)
     }

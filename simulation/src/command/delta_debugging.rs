@@ -94,9 +94,9 @@ fn smaller(plan: &Plan) -> Plan {
     plan
 }
 
-/// Makes a plan as small as possible. `find_failing` gets a list of smaller plans, and looks for a plan that still breaks the invariant. `find_failing`
-/// returns this plan, and the position of the plan in the list. The returned plan may have another seed. `at_ms` is the time when the
-/// invariant was broken.
+/// Makes a plan as small as possible. `find_failing` gets a list of smaller plans, and looks for a plan that still breaks the invariant.
+/// `find_failing` returns this plan, and the position of the plan in the list. The returned plan may have another seed. `at_ms` is the time
+/// when the invariant was broken.
 ///
 /// # Errors
 /// Fails if `find_failing` fails.

@@ -159,8 +159,8 @@ pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Executes several runs in parallel. `plan` returns the next plan, or `None` if there are no more plans. `on_report` is called with the report
-/// of each run, in any order.
+/// Executes several runs in parallel. `plan` returns the next plan, or `None` if there are no more plans. `on_report` is called with the
+/// report of each run, in any order.
 ///
 /// # Errors
 /// Fails if [`run_in_subprocess`] fails.

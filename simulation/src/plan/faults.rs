@@ -1,4 +1,4 @@
-//! The faults that a plan can inflict on a cluster.
+//! The faults that a plan can inject into a cluster.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Draws plans from a seed.
+//! Generates plans from a seed.
 //!
 //! A plan contains each class of faults with a probability of one half ("swarm testing", Groce et al. 2012). Some defects show only if a
 //! certain class of faults is missing. So no class is part of every plan. Each class has its own random numbers. So a new class does not
@@ -90,7 +90,7 @@ impl Class {
 }
 
 impl Plan {
-    /// Draws the plan of a seed, for the scenario with this name.
+    /// Generates the plan of a seed, for the scenario with this name.
     pub fn of(seed: u64, scenario: &str) -> Plan {
         let mut rng = Rng::new(seed, 1);
         let nodes = *rng.one_of(&[3, 3, 3, 5]);
@@ -315,7 +315,7 @@ impl Plan {
                     self.push(at + 500 + fault_duration(rng), Fault::RestartAll);
                 }
             }
-            other => unreachable!("{other:?} is not about disks"),
+            other => unreachable!("{other:?} is not a disk fault"),
         }
     }
 

@@ -3,6 +3,8 @@
 //!
 //! All other random choices are made during the run, such as the order of tasks, the delay of each message, and the nodes' random numbers.
 //! These choices depend on the same seed.
+//!
+//! Saved plans must stay readable. So some fields and variants have another name in JSON (`serde(rename)`).
 
 mod rng;
 mod generate;

@@ -36,7 +36,7 @@ impl Plan {
                 let term = *rng.one_of(&[1 << 63, u64::MAX - 1, u64::MAX]);
                 self.push(at, Fault::AbsurdTerm { node, term });
             }
-            other => unreachable!("{other:?} is drawn elsewhere"),
+            other => unreachable!("{other:?} is not a rare fault"),
         }
     }
 

@@ -24,7 +24,7 @@ impl Rng {
     /// # Panics
     /// Panics if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "no number is below 0");
+        assert!(bound > 0, "empty range: the bound must be above 0");
         self.any() % bound
     }
 
@@ -33,7 +33,7 @@ impl Rng {
     /// # Panics
     /// Panics if `start >= end`.
     pub fn between(&mut self, start: u64, end: u64) -> u64 {
-        assert!(start < end, "no number from {start} on is below {end}");
+        assert!(start < end, "empty range {start}..{end}");
         start + self.below(end - start)
     }
 

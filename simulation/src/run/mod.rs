@@ -1,4 +1,4 @@
-//! Executes one run: starts a cluster and its clients, inflicts the faults of a plan, heals them, and compares all results.
+//! Executes one run: starts a cluster and its clients, injects the faults of a plan, heals them, and compares all results.
 
 mod scenario;
 mod observer;

@@ -15,7 +15,7 @@ use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     match Bincode::encode(value) {
         Ok(bytes) => bytes.into(),
-        Err(error) => panic!("a value of the workload's cannot be encoded: {error}"),
+        Err(error) => panic!("cannot encode a value of the workload: {error}"),
     }
 }
 

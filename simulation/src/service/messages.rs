@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::faults::{self, Build};
 
-/// The name of a proposal. Each name is unique in a run.
+/// The id of a proposal. Each id is unique in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposalId {
     /// The client.
@@ -101,12 +101,12 @@ impl<'de> Deserialize<'de> for ProposalKind {
     }
 }
 
-/// A proposal or a command with its name.
+/// A proposal or a command with its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedCommand<T> {
     /// Its special property.
     pub mark: ProposalKind,
-    /// The name.
+    /// The id.
     pub name: ProposalId,
     /// The user's command or request.
     pub content: T,

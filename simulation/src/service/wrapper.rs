@@ -1,9 +1,9 @@
 //! Wraps the user's state machine, in both models, and reports its work to the checker.
 //!
-//! Each command is wrapped in a [`TaggedCommand`] value, which has the client and a number. So the checker can distinguish commands with the same
-//! content. In the primary-backup model, the primary executes a request on some state and context. The [`TaggedCommand`] command then also
-//! contains this context and the digest of this state. Before a replica applies the command, the wrapper compares this data with the
-//! replica's own context and digest.
+//! Each command is wrapped in a [`TaggedCommand`] value, which has the client and a number. So the checker can distinguish commands with
+//! the same content. In the primary-backup model, the primary executes a request on some state and context. The [`TaggedCommand`] command
+//! then also contains this context and the digest of this state. Before a replica applies the command, the wrapper compares this data with
+//! the replica's own context and digest.
 
 use std::io::{self, Read, Write};
 use std::panic::resume_unwind;
@@ -33,7 +33,7 @@ impl<S: Snapshot> Snapshot for IndexedSnapshot<S> {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.index.to_le_bytes())?;
         if faults::snapshot_panics() {
-            panic_silently("a snapshot that was to panic");
+            panic_silently("injected panic in a snapshot");
         }
         out.write_all(&self.digest.to_le_bytes())?;
         self.inner.write(out)
@@ -53,7 +53,7 @@ impl<S: Snapshot> Snapshot for IndexedSnapshot<S> {
 /// A command that a replica has applied, with the results on this replica.
 #[derive(Clone, Debug)]
 pub struct ApplyResult {
-    /// The name of its proposal.
+    /// The id of its proposal.
     pub name: ProposalId,
     /// Its context.
     pub context: Context,
@@ -190,7 +190,7 @@ impl<W: Workload> StateMachine for Wrapper<W> {
         match query {
             Query::User(query) => Answer::User(self.machine.query(&user_context::<W>(context), query)),
             Query::Digest => Answer::Digest(self.index, self.digest),
-            Query::Panics => panic_silently("a query that was to panic"),
+            Query::Panics => panic_silently("injected panic in a query"),
             Query::Large(bytes) => Answer::Large(vec![7; bytes as usize]),
         }
     }
@@ -219,7 +219,7 @@ where
         self.checker.on_execute(self.replica, stamp.term);
         let TaggedCommand { mark, name, content, .. } = request;
         if mark == ProposalKind::Panics {
-            panic_silently("a request that was to panic");
+            panic_silently("injected panic in a request");
         }
         let content = self.machine.execute(&user_context::<W>(context), content);
         TaggedCommand { mark, name, content, pre_state: Some(PreState { stamp, digest: self.digest }) }

@@ -19,7 +19,7 @@ pub struct Event {
 /// The kinds of events. Nodes have the numbers 1, 2, …, clients have numbers above 100.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EventKind {
-    /// A fault was inflicted, or ended.
+    /// A fault was injected, or ended.
     Fault {
         /// Its kind.
         kind: Cow<'static, str>,
@@ -128,7 +128,7 @@ pub enum EventKind {
     },
 }
 
-/// A change in the life of a node, such as its start or its end.
+/// A step in a node's lifecycle, such as its start or its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Transition {
     /// The node starts.

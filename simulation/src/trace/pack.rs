@@ -1,22 +1,22 @@
 //! Packs events as rows of numbers for the page's script.
 //!
-//! A row is `[time, what, detail, …]`. The time is in nanoseconds. In the first row, it is the time since the start of the run. In all
+//! A row is `[time, kind, detail, …]`. The time is in nanoseconds. In the first row, it is the time since the start of the run. In all
 //! other rows, it is the time since the previous row. Words are stored in one list, and a row contains only their positions in this list.
 //! The text in `detail` is stored in the same way. The first word in the list is empty. The other numbers depend on the variant of
 //! [`EventKind`]:
 //!
-//! | what | | then |
+//! | kind | | fields |
 //! |---|---|---|
 //! | 0 | fault | kind, list of nodes |
-//! | 1 | life | node, its run, turn (0 starts, 1 serves, 2 killed, 3 stopped, 4 refused) |
-//! | 2 | seen | node, role, term, committed, applied |
+//! | 1 | lifecycle | node, its run, transition (0 start, 1 ready, 2 killed, 3 stopped, 4 refused) |
+//! | 2 | status | node, role, term, committed, applied |
 //! | 3 | message | from, to, kind, bytes, nanoseconds until it arrives or -1 |
 //! | 4 | sync | node, nanoseconds that it lasts |
 //! | 5 | applied | node, its run, log index, digest |
 //! | 6 | executed | node, its run, term |
 //! | 7 | restored | node, its run, log index, digest |
 //! | 8 | operation | client, number, kind, stage (0 begins, 1 succeeded, 2 failed, 3 unknown), log index if it succeeded |
-//! | 9 | followed | subscriber, kind, log index |
+//! | 9 | subscription | subscriber, kind, log index |
 //! | 10 | violation | invariant, list of nodes |
 //!
 //! Digests are hexadecimal texts, because numbers in JavaScript have only 53 bits.

@@ -54,10 +54,7 @@ impl Sub<Duration> for Instant {
 
     fn sub(self, duration: Duration) -> Instant {
         let nanos = self.nanos.checked_sub(nanos_of(duration));
-        Instant {
-            nanos: nanos
-                .unwrap_or_else(|| panic!("{self:?} minus {duration:?} is before the beginning of time")),
-        }
+        Instant { nanos: nanos.unwrap_or_else(|| panic!("{self:?} minus {duration:?} is negative")) }
     }
 }
 
