@@ -18,17 +18,17 @@ mod mistakes;
 
 #[cfg(madsim)]
 fn main() -> std::process::ExitCode {
-    use lovebird_simulation::scenario::Scenario;
+    use lovebird_simulation::run::Scenario;
 
     lovebird_simulation::command::main(&[
         Scenario::replicated::<workload::Shop>("stock"),
         Scenario::replicated::<mistakes::HashOrder>("hash-order"),
         Scenario::replicated::<mistakes::OwnClock>("own-clock"),
-        Scenario::replicated::<mistakes::Forgetful>("forgetful"),
+        Scenario::replicated::<mistakes::PartialSnapshot>("forgetful"),
     ])
 }
 
 #[cfg(not(madsim))]
 fn main() {
-    eprintln!("error: this build has no simulated world: run it as the head of this file says");
+    eprintln!("error: this build has no simulator: build with `--cfg madsim`");
 }

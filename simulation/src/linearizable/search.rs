@@ -10,10 +10,12 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
+use super::bit_set::{BitSet, is_subset};
+use super::timeline::Timeline;
 use super::{Contradiction, History, Model, Verdict};
 
 /// The value for "no node", "no timeline entry" and "no operation".
-const NONE: usize = usize::MAX;
+pub(super) const NONE: usize = usize::MAX;
 
 /// A node of the tree: the last placed operation, and the parent node.
 struct Node<S> {
@@ -27,7 +29,7 @@ struct Node<S> {
 
 /// The priority of a node. Nodes with more explained answers come first. Among nodes with equally many explained answers, nodes with fewer
 /// operations without an answer come first. If this number is also equal, newer nodes come first.
-type Promise = (usize, Reverse<usize>, usize);
+type Priority = (usize, Reverse<usize>, usize);
 
 /// Remembers how the search has reached each state. For each state and each set of explained answers, the map has a list. Each entry of the
 /// list belongs to one order that led to this state. The entry is the set of this order's operations without an answer.
@@ -41,21 +43,21 @@ struct Search<'a, M: Model> {
     operations: Vec<usize>,
     answered: usize,
     /// For each operation without an answer: the previous operation that has the same input and also has no answer.
-    twins: Vec<usize>,
+    duplicates: Vec<usize>,
     /// For each operation with an answer: whether it leaves the state unchanged.
-    looks: Vec<bool>,
+    read_only: Vec<bool>,
     timeline: Timeline,
     nodes: Vec<Node<M::State>>,
-    waiting: BinaryHeap<Promise>,
+    frontier: BinaryHeap<Priority>,
     memory: Memory<M::State>,
     /// The nodes on the path from the root to the current node, without the root.
     path: Vec<usize>,
     /// The placed operations with an answer.
-    placed: Bits,
+    placed: BitSet,
     /// The placed operations without an answer.
-    used: Bits,
+    used: BitSet,
     /// For each operation: whether it has fitted at any point of the search.
-    ever: Vec<bool>,
+    has_fitted: Vec<bool>,
     steps: u64,
 }
 
@@ -69,7 +71,7 @@ pub(super) fn search<M: Model>(
 ) -> Verdict<M::State> {
     let mut search = Search::new(model, initial, history, operations);
     let mut longest = (0, 0);
-    while let Some((explained, _, node)) = search.waiting.pop() {
+    while let Some((explained, _, node)) = search.frontier.pop() {
         search.move_to(node);
         if explained == search.answered {
             return Verdict::Linearizable(search.order(node));
@@ -91,16 +93,18 @@ pub(super) fn search<M: Model>(
 impl<'a, M: Model> Search<'a, M> {
     fn new(model: &'a M, initial: M::State, history: &'a History<M>, operations: &[usize]) -> Self {
         let output = |at: usize| history[at].returned.as_ref().map(|(_, output)| output);
-        let only_looks = |&at: &usize| model.only_looks(&history[at].input, output(at));
+        let is_read_only = |&at: &usize| model.is_read_only(&history[at].input, output(at));
         // A read without an answer cannot contradict any order, so it is left out.
         let mut operations: Vec<usize> =
-            operations.iter().copied().filter(|at| output(*at).is_some() || !only_looks(at)).collect();
+            operations.iter().copied().filter(|at| output(*at).is_some() || !is_read_only(at)).collect();
         operations.sort_by_key(|&at| (history[at].returned.is_none(), history[at].called));
         let answered = operations.partition_point(|&at| history[at].returned.is_some());
-        let twins = (answered..operations.len())
+        let duplicates = (answered..operations.len())
             .map(|number| {
                 let input = &history[operations[number]].input;
-                let before = (answered..number).rev().find(|&twin| history[operations[twin]].input == *input);
+                let before = (answered..number)
+                    .rev()
+                    .find(|&duplicate| history[operations[duplicate]].input == *input);
                 before.unwrap_or(NONE)
             })
             .collect();
@@ -112,16 +116,16 @@ impl<'a, M: Model> Search<'a, M> {
             model,
             history,
             answered,
-            twins,
-            looks: operations[..answered].iter().map(only_looks).collect(),
+            duplicates,
+            read_only: operations[..answered].iter().map(is_read_only).collect(),
             timeline: Timeline::new(&operations.iter().map(times).collect::<Vec<_>>()),
             nodes: vec![Node { parent: NONE, operation: NONE, depth: 0, state: initial }],
-            waiting: BinaryHeap::from([(0, Reverse(0), 0)]),
+            frontier: BinaryHeap::from([(0, Reverse(0), 0)]),
             memory: HashMap::new(),
             path: Vec::new(),
-            placed: Bits::new(answered),
-            used: Bits::new(operations.len() - answered),
-            ever: vec![false; operations.len()],
+            placed: BitSet::new(answered),
+            used: BitSet::new(operations.len() - answered),
+            has_fitted: vec![false; operations.len()],
             operations,
             steps: 0,
         }
@@ -181,8 +185,8 @@ impl<'a, M: Model> Search<'a, M> {
         for number in self.timeline.candidates() {
             let without_answer = number.checked_sub(self.answered);
             if let Some(without_answer) = without_answer
-                && self.twins[without_answer] != NONE
-                && !self.used.has(self.twins[without_answer] - self.answered)
+                && self.duplicates[without_answer] != NONE
+                && !self.used.has(self.duplicates[without_answer] - self.answered)
             {
                 continue;
             }
@@ -194,9 +198,9 @@ impl<'a, M: Model> Search<'a, M> {
             if without_answer.is_some() && next == *state {
                 continue;
             }
-            self.ever[number] = true;
+            self.has_fitted[number] = true;
             let child = Node { parent: node, operation: number, depth: depth + 1, state: next };
-            if self.looks.get(number) == Some(&true) {
+            if self.read_only.get(number) == Some(&true) {
                 // This operation does not change the state, so everything that can follow the current node can also follow this operation.
                 // No other child is needed.
                 self.nodes.truncate(first);
@@ -209,11 +213,11 @@ impl<'a, M: Model> Search<'a, M> {
         // the heap returns the newest node first. So the children are added in reverse order.
         self.nodes[first..].reverse();
         for child in first..self.nodes.len() {
-            let promise = match self.nodes[child].operation < self.answered {
+            let priority = match self.nodes[child].operation < self.answered {
                 true => (explained + 1, Reverse(used), child),
                 false => (explained, Reverse(used + 1), child),
             };
-            self.waiting.push(promise);
+            self.frontier.push(priority);
         }
     }
 
@@ -238,7 +242,7 @@ impl<'a, M: Model> Search<'a, M> {
         stuck.sort_by_key(|&number| {
             history[self.operations[number]].returned.as_ref().map(|(returned, _)| *returned)
         });
-        let misfits = stuck.iter().filter(|&&number| !self.ever[number]);
+        let misfits = stuck.iter().filter(|&&number| !self.has_fitted[number]);
         Contradiction {
             prefix: self.order(node),
             state: self.nodes[node].state.clone(),
@@ -246,129 +250,4 @@ impl<'a, M: Model> Search<'a, M> {
             stuck: stuck.iter().map(|&number| self.operations[number]).collect(),
         }
     }
-}
-
-/// The calls and returns of all operations that are not placed yet, in the order of time. In a doubly linked list, an operation can be
-/// removed and put back in constant time (Knuth's dancing links). Entry `2 * i` is the call of operation `i`, and entry `2 * i + 1` is its
-/// return. The last entry only marks the beginning and the end of the list.
-struct Timeline {
-    next: Vec<usize>,
-    previous: Vec<usize>,
-}
-
-impl Timeline {
-    fn new(times: &[(u64, Option<u64>)]) -> Self {
-        let mut entries = Vec::new();
-        for (number, (called, returned)) in times.iter().enumerate() {
-            entries.push((*called, false, 2 * number));
-            entries.extend(returned.map(|returned| (returned, true, 2 * number + 1)));
-        }
-        // If a call and a return have the same time, the call comes first. So the two operations overlap.
-        entries.sort_unstable();
-        let end = 2 * times.len();
-        let mut timeline = Timeline { next: vec![NONE; end + 1], previous: vec![NONE; end + 1] };
-        let mut last = end;
-        for (_, _, entry) in entries {
-            timeline.next[last] = entry;
-            timeline.previous[entry] = last;
-            last = entry;
-        }
-        timeline.next[last] = end;
-        timeline.previous[end] = last;
-        timeline
-    }
-
-    /// Returns the operations that can come next. These operations were called before the first return in the timeline.
-    fn candidates(&self) -> impl Iterator<Item = usize> {
-        let end = self.next.len() - 1;
-        let mut entry = end;
-        std::iter::from_fn(move || {
-            entry = self.next[entry];
-            (entry != end && entry.is_multiple_of(2)).then_some(entry / 2)
-        })
-    }
-
-    fn has_return(&self, operation: usize) -> bool {
-        self.next[2 * operation + 1] != NONE
-    }
-
-    fn unlink(&mut self, operation: usize) {
-        self.unlink_entry(2 * operation);
-        if self.has_return(operation) {
-            self.unlink_entry(2 * operation + 1);
-        }
-    }
-
-    fn unlink_entry(&mut self, entry: usize) {
-        let (previous, next) = (self.previous[entry], self.next[entry]);
-        self.next[previous] = next;
-        self.previous[next] = previous;
-    }
-
-    /// Puts an operation back at its old position. Operations must be put back in the reverse order of their removal. Then the old
-    /// neighbours of each operation are already in the list again.
-    fn link(&mut self, operation: usize) {
-        if self.has_return(operation) {
-            self.link_entry(2 * operation + 1);
-        }
-        self.link_entry(2 * operation);
-    }
-
-    fn link_entry(&mut self, entry: usize) {
-        let (previous, next) = (self.previous[entry], self.next[entry]);
-        self.next[previous] = entry;
-        self.previous[next] = entry;
-    }
-}
-
-/// A set of numbers. A copy of this set needs little memory. During a search, the set usually contains all numbers below some limit, and
-/// only a few higher numbers.
-struct Bits {
-    words: Vec<u64>,
-    /// Number of leading words in which all 64 bits are set.
-    full: usize,
-    /// The position after the last word that is not zero.
-    end: usize,
-}
-
-impl Bits {
-    fn new(numbers: usize) -> Self {
-        Bits { words: vec![0; numbers.div_ceil(64)], full: 0, end: 0 }
-    }
-
-    fn has(&self, number: usize) -> bool {
-        self.words[number / 64] & (1 << (number % 64)) != 0
-    }
-
-    fn set(&mut self, number: usize, there: bool) {
-        let (word, bit) = (number / 64, 1 << (number % 64));
-        if there {
-            self.words[word] |= bit;
-            self.end = self.end.max(word + 1);
-            while self.full < self.end && self.words[self.full] == u64::MAX {
-                self.full += 1;
-            }
-        } else {
-            self.words[word] &= !bit;
-            self.full = self.full.min(word);
-            while self.end > 0 && self.words[self.end - 1] == 0 {
-                self.end -= 1;
-            }
-        }
-    }
-
-    /// A short form of the set: the number of full words, and the words after them.
-    fn key(&self) -> Box<[u64]> {
-        let mut key = vec![self.full as u64];
-        key.extend_from_slice(&self.words[self.full..self.end]);
-        key.into()
-    }
-
-    fn words(&self) -> &[u64] {
-        &self.words[..self.end]
-    }
-}
-
-fn is_subset(less: &[u64], more: &[u64]) -> bool {
-    less.len() <= more.len() && less.iter().zip(more).all(|(less, more)| less & !more == 0)
 }

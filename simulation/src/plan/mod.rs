@@ -3,18 +3,22 @@
 //!
 //! All other random choices are made during the run, such as the order of tasks, the delay of each message, and the nodes' random numbers.
 //! These choices depend on the same seed.
+//!
+//! Saved plans must stay readable. So some fields and variants have another name in JSON (`serde(rename)`).
 
-mod draw;
+mod rng;
+mod generate;
 mod faults;
 mod members;
-mod rare;
-mod work;
+mod rare_faults;
+mod operations;
 
 use serde::{Deserialize, Serialize};
 
-pub use faults::{Direction, Fault, Survives, Who};
+pub use faults::{Direction, Fault, Target, UnsyncedData};
 pub use members::Request;
-pub use work::{Act, Client, Op, Provocation, Reading, Subscriber};
+pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
+pub use rng::Rng;
 
 /// The faults, clients and subscribers of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +53,7 @@ pub struct Step {
 
 impl Plan {
     /// The addresses of all clients and subscribers.
-    pub fn outsiders(&self) -> Vec<u64> {
+    pub fn client_addresses(&self) -> Vec<u64> {
         let clients = self.clients.iter().map(|client| client.address);
         clients.chain(self.subscribers.iter().map(|subscriber| subscriber.address)).collect()
     }
@@ -61,8 +65,8 @@ impl Plan {
 
     /// Whether any wall clock jumps. This can make log time jump, but only if all nodes stop. In this case, the nodes set log time again
     /// from their wall clocks.
-    pub fn has_leap(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.fault, Fault::Leap { .. }))
+    pub fn has_clock_jump(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.fault, Fault::ClockJump { .. }))
     }
 
     /// Whether nodes get another build of the service during this plan. If so, all nodes begin with the older build.

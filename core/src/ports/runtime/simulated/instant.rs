@@ -34,7 +34,7 @@ impl Instant {
     }
 }
 
-fn nanos_of(duration: Duration) -> u64 {
+pub(super) fn nanos_of(duration: Duration) -> u64 {
     // A `u64` can count the nanoseconds of 584 years. No run lasts that long.
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -44,8 +44,8 @@ impl Add<Duration> for Instant {
 
     fn add(self, duration: Duration) -> Instant {
         // If this type cannot represent the deadline, use a time in thirty years. Later additions then do not overflow.
-        const FAR: u64 = 1_000_000_000 * 1_000_000_000;
-        Instant { nanos: self.nanos.saturating_add(nanos_of(duration).min(FAR)) }
+        const NANOS_MAX: u64 = 1_000_000_000 * 1_000_000_000;
+        Instant { nanos: self.nanos.saturating_add(nanos_of(duration).min(NANOS_MAX)) }
     }
 }
 
@@ -54,10 +54,7 @@ impl Sub<Duration> for Instant {
 
     fn sub(self, duration: Duration) -> Instant {
         let nanos = self.nanos.checked_sub(nanos_of(duration));
-        Instant {
-            nanos: nanos
-                .unwrap_or_else(|| panic!("{self:?} minus {duration:?} is before the beginning of time")),
-        }
+        Instant { nanos: nanos.unwrap_or_else(|| panic!("{self:?} minus {duration:?} is negative")) }
     }
 }
 

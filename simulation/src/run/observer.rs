@@ -1,0 +1,65 @@
+//! Reports the messages and the statuses of the nodes to the checker.
+
+use std::sync::Arc;
+
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Role;
+use lovebird_transport::Delivery;
+use madsim::time::TimeHandle;
+
+use super::POLL_INTERVAL;
+use crate::check::{Checker, Invariant};
+use crate::cluster::Cluster;
+use crate::cluster::network::Links;
+use crate::service::Subject;
+use crate::trace::EventKind;
+
+/// Reports every message to the checker.
+pub(super) fn observe_links(links: &Links, checker: &Checker) {
+    let checker = checker.clone();
+    let start = TimeHandle::current().elapsed();
+    links.observe(move |message| {
+        let arrival_nanos = match message.fate {
+            Delivery::Arrives { at, .. } => Some(at.saturating_sub(start).as_nanos() as u64),
+            Delivery::Lost | Delivery::Reset => None,
+        };
+        checker.trace_event(|| EventKind::Message {
+            from: message.from,
+            to: message.to,
+            kind: message.kind.into(),
+            bytes: message.bytes as u64,
+            arrival_nanos,
+        });
+    });
+}
+
+/// Reads the status of all nodes at intervals, and reports it to the checker.
+pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Checker) {
+    let mut known = std::collections::BTreeMap::new();
+    loop {
+        for (node, replica) in cluster.replicas() {
+            let status = replica.node.status();
+            cluster.record_term(node, status.term);
+            if status.role == Role::Leader {
+                checker.on_leader(node, status.term);
+            }
+            if status.applied > status.committed || status.snapshot > status.applied {
+                checker.violation(
+                    Invariant::AppliedInOrder,
+                    format!("node {node} reports an impossible status: {status:?}"),
+                );
+            }
+            let now = (status.role, status.term, status.committed, status.applied);
+            if known.insert(node, now) != Some(now) {
+                checker.trace_event(|| EventKind::Status {
+                    node,
+                    role: format!("{:?}", status.role).to_lowercase().into(),
+                    term: status.term,
+                    committed: status.committed,
+                    applied: status.applied,
+                });
+            }
+        }
+        runtime::sleep(POLL_INTERVAL).await;
+    }
+}
