@@ -30,7 +30,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 // The written data.
-mod chance;
+mod rng;
 
 // Measurements.
 mod latencies;
@@ -43,11 +43,11 @@ mod goal;
 mod number;
 mod table;
 
-pub use chance::Chance;
 pub use goal::{Goal, goals};
 pub use latencies::Latencies;
 pub use machine::{cores, file_system, load};
 pub use memory::{peak_bytes, resident_bytes};
 pub use number::{duration, grouped, mebibytes, short, times};
+pub use rng::Chance;
 pub use spread::Spread;
 pub use table::Table;

@@ -2,15 +2,20 @@
 //! them off from one another.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
-mod churn;
+// A client of the library needs the types of the example.
+#[path = "../../examples/arithmetic/primary.rs"]
+mod primary;
+#[path = "../../examples/arithmetic/service.rs"]
+mod service;
+
+mod exactly_once;
+mod example;
 mod failover;
-mod harness_itself;
-mod http;
+mod harness;
 mod identity;
-mod launch;
-mod models;
-mod one_way;
-mod quorum;
+mod membership_churn;
+mod one_way_links;
+mod quorum_loss;
 mod restart;
-mod rolling;
+mod rolling_restart;
 mod snapshots;

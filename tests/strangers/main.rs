@@ -1,6 +1,8 @@
 //! Strangers and broken clients attack a node. The tests check how the node answers.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod error_privacy;
 mod extremes;
-mod refusals;
-mod requests;
+mod huge_requests;
+mod impossible_terms;
+mod stalled_stream;

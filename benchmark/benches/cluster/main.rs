@@ -24,7 +24,6 @@ mod load;
 mod parts;
 
 // Results.
-mod part;
 mod plot;
 
 use std::fs;
@@ -39,7 +38,7 @@ use tempfile::TempDir;
 
 use load::{Closed, Mix};
 use options::{Child, Options, PartName};
-use part::Part;
+use parts::Part;
 use scale::Scale;
 use subject::{Clients, Running, Subject};
 use system::Outcome;

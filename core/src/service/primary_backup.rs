@@ -38,7 +38,7 @@
 //! The working copy also includes the sessions ([`crate::session`]). The primary uses the sessions to decide whether a request is a
 //! duplicate. This decision must still be right when the replicas apply the command.
 //!
-//! `core/tests/fence` searches the states of a model for a violation of **W**. In `tests/primary_backup.rs`, the primary loses the
+//! `core/tests/fence` searches the states of a model for a violation of **W**. In `tests/library/services`, the primary loses the
 //! leadership between `execute` and the append, and then wins it again.
 //!
 //! # Costs

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use lovebird_benchmark::{Chance, Latencies};
 
 use super::period::Period;
-use super::ring::Ring;
+use super::ring_file::Ring;
 use crate::system::Outcome;
 
 /// Size of an append: one page.

@@ -8,7 +8,7 @@ use std::thread;
 
 use futures_util::StreamExt;
 
-use super::link;
+use super::raw_grpc;
 use crate::process::{Process, free_ports};
 use crate::system::Outcome;
 use crate::systems::until_input_ends;
@@ -57,7 +57,7 @@ pub(crate) async fn run(options: EchoOptions) -> Outcome<()> {
         }
     });
     tokio::select! {
-        served = link::serve(options.grpc, StreamExt::boxed) => served,
+        served = raw_grpc::serve(options.grpc, StreamExt::boxed) => served,
         ended = until_input_ends() => Ok(ended?),
     }
 }

@@ -9,8 +9,8 @@
 //! As in the measured systems, the two ends of each connection are in different processes.
 
 // Shared tools.
-mod ring;
-mod link;
+mod ring_file;
+mod raw_grpc;
 mod period;
 mod echo;
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use lovebird_benchmark::Latencies;
 
 use super::echo::Echo;
-use super::link::START_MAX;
 use super::period::Period;
+use super::raw_grpc::START_MAX;
 use crate::system::Outcome;
 
 /// About the size of a command of 100 bytes with its headers.

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::echo::Echo;
-use super::link;
 use super::period::Period;
+use super::raw_grpc;
 use crate::process::Usage;
 use crate::system::Outcome;
 
@@ -32,7 +32,7 @@ pub(crate) struct Calls {
 
 /// Measures unary calls over one connection, with `outstanding` calls in flight.
 pub(crate) async fn unary(echo: &Echo, outstanding: usize, time: Duration) -> Outcome<Calls> {
-    let channel = link::connect(echo.grpc).await?;
+    let channel = raw_grpc::connect(echo.grpc).await?;
     let period = Period::of(time);
     let callers = (0..outstanding).map(|_| {
         let channel = channel.clone();
@@ -41,7 +41,7 @@ pub(crate) async fn unary(echo: &Echo, outstanding: usize, time: Duration) -> Ou
             let mut latencies = Latencies::new();
             loop {
                 let begun = Instant::now();
-                link::unary(&channel, message.clone()).await?;
+                raw_grpc::unary(&channel, message.clone()).await?;
                 let now = Instant::now();
                 if period.counts(now) {
                     latencies.record(now - begun);
@@ -56,9 +56,9 @@ pub(crate) async fn unary(echo: &Echo, outstanding: usize, time: Duration) -> Ou
 
 /// Measures messages on one stream. Each message has one command, and `outstanding` messages are in flight.
 pub(crate) async fn streamed(echo: &Echo, outstanding: usize, time: Duration) -> Outcome<Calls> {
-    let channel = link::connect(echo.grpc).await?;
+    let channel = raw_grpc::connect(echo.grpc).await?;
     let (send, mut sent) = mpsc::unbounded_channel();
-    let mut answers = link::stream(&channel, poll_fn(move |context| sent.poll_recv(context))).await?;
+    let mut answers = raw_grpc::stream(&channel, poll_fn(move |context| sent.poll_recv(context))).await?;
     let period = Period::of(time);
     let caller = tokio::spawn(async move {
         let message = Bytes::from_static(&[7; MESSAGE_BYTES]);

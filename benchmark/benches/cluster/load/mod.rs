@@ -1,9 +1,9 @@
 //! The load: many callers that write and read, and the results that they see.
 
 mod caller;
-mod closed;
-mod paced;
+mod closed_loop;
+mod open_loop;
 
 pub(crate) use caller::{Mix, Value};
-pub(crate) use closed::{Closed, Measured, closed};
-pub(crate) use paced::{Paced, paced};
+pub(crate) use closed_loop::{Closed, Measured, closed};
+pub(crate) use open_loop::{Paced, paced};

@@ -3,7 +3,7 @@
 use super::goals::at_least;
 use super::writes::{figures, rate, rows, table};
 use crate::load::Mix;
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
 use crate::system::Outcome;

@@ -10,7 +10,7 @@ use lovebird_benchmark::{Goal, Spread, Table, duration};
 use serde_json::json;
 
 use crate::load::Value;
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::system::{Client, Fresh, Outcome, Place, System};
 use crate::systems::{Lovebird, Settings};

@@ -7,7 +7,7 @@ use lovebird_benchmark::{Latencies, Table, duration, grouped};
 use serde_json::{Value, json};
 
 use crate::limits::{Echo, appends, consensus, round_trips, streamed, unary};
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::system::Outcome;
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::load::Value;
-use crate::part::Part;
+use crate::parts::Part;
 use crate::process::Usage;
 use crate::scale::Scale;
 use crate::service::{Put, Values};

@@ -12,3 +12,16 @@ pub(crate) mod payloads;
 pub(crate) mod reads;
 pub(crate) mod snapshots;
 pub(crate) mod writes;
+
+use lovebird_benchmark::{Goal, Table};
+use serde_json::Value;
+
+/// The results of one part: tables for people, and JSON for programs.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    pub(crate) name: &'static str,
+    pub(crate) tables: Vec<Table>,
+    pub(crate) goals: Vec<Goal>,
+    /// The values of the tables in full precision.
+    pub(crate) figures: Value,
+}

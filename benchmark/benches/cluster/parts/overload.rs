@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 
 use crate::load::{Closed, Mix, Value};
-use crate::part::Part;
+use crate::parts::Part;
 use crate::process::Usage;
 use crate::scale::Scale;
 use crate::service::Put;

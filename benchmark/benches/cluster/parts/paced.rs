@@ -4,7 +4,7 @@ use lovebird_benchmark::{Latencies, Spread, Table, duration, grouped};
 use serde_json::{Value, json};
 
 use crate::load::{Closed, Mix, Paced};
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
 use crate::system::Outcome;

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::writes::{figures, rows, table};
 use crate::load::Mix;
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
 use crate::system::Outcome;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::goals::at_least;
 use super::writes::{Row, figures, rows, table};
 use crate::load::Mix;
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
 use crate::system::{Fresh, Outcome};

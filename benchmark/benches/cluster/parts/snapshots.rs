@@ -8,7 +8,7 @@ use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped, time
 use serde_json::json;
 
 use crate::load::{Closed, Mix};
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Running, Subject};
 use crate::system::Outcome;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::goals::at_least;
 use super::limits::Limits;
 use crate::load::{Closed, Mix};
-use crate::part::Part;
+use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
 use crate::system::{Outcome, is_named};

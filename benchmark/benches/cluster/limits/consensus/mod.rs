@@ -23,8 +23,8 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use self::log::Log;
 use self::machine::Machine;
 use self::network::Network;
-use super::link::START_MAX;
 use super::period::Period;
+use super::raw_grpc::START_MAX;
 use crate::system::Outcome;
 
 openraft::declare_raft_types!(

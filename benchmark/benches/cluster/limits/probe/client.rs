@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use futures_util::stream;
 use tonic::Streaming;
 
-use super::link;
+use super::raw_grpc;
 use super::wire::{Gathering, NO_VALUE, READS, WRITES};
 use crate::system::{Client, Fresh, Outcome};
 
@@ -44,7 +44,7 @@ impl Handle {
         let shared = Arc::new(Shared::default());
         let sending = shared.clone();
         let messages = stream::poll_fn(move |context| sending.lock().poll_message(context).map(Some));
-        let replies = link::stream(&link::connect(port).await?, messages).await?;
+        let replies = raw_grpc::stream(&raw_grpc::connect(port).await?, messages).await?;
         tokio::spawn(receive(shared.clone(), replies));
         Ok(Handle(shared))
     }

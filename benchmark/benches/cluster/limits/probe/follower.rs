@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use tonic::Streaming;
 
 use super::wire::{Outbox, check};
-use super::{Failures, Ring, link};
+use super::{Failures, Ring, raw_grpc};
 use crate::system::Outcome;
 
 /// A batch, its end position in the log, and the outbox for its acknowledgement.
@@ -24,7 +24,7 @@ pub(super) async fn follow(port: u16, ring: Ring, failures: Failures) -> Outcome
         // If nobody receives this message, the process is ending already, so the error does not matter.
         let _ = failed.send(format!("the follower's log ended: {written:?}"));
     })?;
-    link::serve(port, move |batches| {
+    raw_grpc::serve(port, move |batches| {
         let outbox = Arc::new(Outbox::default());
         tokio::spawn(receive(batches, outbox.clone(), send.clone(), failures.clone()));
         outbox.messages().boxed()

@@ -13,7 +13,7 @@ use tokio::sync::mpsc as tasks;
 use tonic::Streaming;
 
 use super::wire::{BATCH_HEADER, Outbox, READS, next_write, put_reply, seal};
-use super::{Failures, Ring, link};
+use super::{Failures, Ring, raw_grpc};
 use crate::system::Outcome;
 
 /// Size limit of a batch. When a batch has reached this size, the leader adds no further messages to it.
@@ -41,8 +41,9 @@ pub(super) async fn lead(port: u16, ring: Ring, followers: &[u16], failures: Fai
     let mut sending = Vec::new();
     for (place, follower) in followers.iter().enumerate() {
         let (send, mut batches) = tasks::unbounded_channel();
-        let channel = link::connect(*follower).await?;
-        let acknowledged = link::stream(&channel, poll_fn(move |context| batches.poll_recv(context))).await?;
+        let channel = raw_grpc::connect(*follower).await?;
+        let acknowledged =
+            raw_grpc::stream(&channel, poll_fn(move |context| batches.poll_recv(context))).await?;
         tokio::spawn(count(committing.clone(), place + 1, acknowledged, failures.clone()));
         sending.push(send);
     }
@@ -53,7 +54,7 @@ pub(super) async fn lead(port: u16, ring: Ring, followers: &[u16], failures: Fai
         // If nobody receives this message, the process is ending already, so the error does not matter.
         let _ = failures.send(format!("the leader's log ended: {written:?}"));
     })?;
-    link::serve(port, move |messages| {
+    raw_grpc::serve(port, move |messages| {
         let outbox = Arc::new(Outbox::default());
         tokio::spawn(receive(messages, outbox.clone(), send.clone(), committing.clone()));
         outbox.messages().boxed()

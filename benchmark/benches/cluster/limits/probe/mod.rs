@@ -22,8 +22,8 @@ use std::process::Command;
 use tokio::sync::mpsc;
 
 pub(crate) use self::client::Handle;
-use super::link;
-use super::ring::Ring;
+use super::raw_grpc;
+use super::ring_file::Ring;
 use crate::process::{Process, free_ports};
 use crate::system::{Facts, Outcome, Place, System};
 use crate::systems::until_input_ends;
@@ -70,7 +70,7 @@ impl Probe {
             nodes.push(Process::start(&name, command, &dir.join(format!("{name}.log")))?);
         }
         let mut probe = Probe { nodes, leader };
-        let connected = link::connect(leader).await;
+        let connected = raw_grpc::connect(leader).await;
         for node in &mut probe.nodes {
             node.check()?;
         }

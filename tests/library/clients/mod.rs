@@ -1,0 +1,10 @@
+//! Tests of clients: sessions, retries, queries, and batches of commands.
+
+mod batching;
+mod command_retries;
+mod failover_and_limits;
+mod propose_all;
+mod query_retries;
+mod raft_groups;
+mod reads;
+mod sessions;

@@ -1,0 +1,9 @@
+//! Wrong clocks, leases across a restart, and distant or slow nodes.
+
+#[path = "../../../examples/leases/service.rs"]
+mod service;
+
+mod leader_lease;
+mod log_time;
+mod slow_nodes;
+mod wrong_clock;

@@ -1,0 +1,124 @@
+//! Log time while one node has a wrong wall clock.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, stream};
+use lovebird::Client;
+use lovebird_core::format::identity::RaftId;
+use lovebird_core::ports::log_store::Vote;
+use lovebird_core::ports::runtime::unix_time;
+use lovebird_core::ports::transport::{AppendRequest, Route};
+
+use super::service::{Command, Leases, Reply};
+use lovebird_tests::in_memory::{Cluster, Sum, quick};
+
+const ALL: [u64; 3] = [1, 2, 3];
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn hour_ahead() -> u64 {
+    unix_time() + HOUR.as_nanos() as u64
+}
+
+fn hour_behind() -> u64 {
+    unix_time() - HOUR.as_nanos() as u64
+}
+
+async fn acquire(client: &Client<Leases>, lease: &str, holder: &str, duration: Duration) -> bool {
+    let command = Command::Acquire { lease: lease.to_owned(), holder: holder.to_owned(), duration };
+    matches!(client.propose(command).await.unwrap().reply, Reply::Granted { .. })
+}
+
+/// Checks that the long lease from the beginning of the test has not ended. Then checks that a new short lease ends on time.
+async fn leases_end_on_time(client: &Client<Leases>, when: &str) {
+    assert!(!acquire(client, "long", "bob", HOUR / 2).await, "the long lease ended early {when}");
+    let (began, short) = (Instant::now(), Duration::from_millis(200));
+    assert!(acquire(client, "short", "alice", short).await, "the short lease was taken {when}");
+    while !acquire(client, "short", "bob", Duration::ZERO).await {
+        assert!(began.elapsed() < short * 20, "the short lease never ends {when}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert!(began.elapsed() > short * 9 / 10, "the short lease ended after {:?} {when}", began.elapsed());
+}
+
+/// Gives one node a wrong clock. This node is a follower first, then the leader, and then a follower again. At the end, the whole cluster
+/// restarts.
+async fn live_with(clock: fn() -> u64) {
+    let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
+    let client = cluster.client_at("client", &ALL);
+    let leader = cluster.leader().await;
+    let wrong = cluster.others(leader)[0];
+    cluster.kill(wrong).await;
+    cluster.set_clock(wrong, clock);
+    cluster.restart(wrong).await;
+    assert!(acquire(&client, "long", "alice", HOUR / 2).await);
+    leases_end_on_time(&client, "while the node with the wrong clock follows").await;
+    let off_ms = i64::try_from(clock().abs_diff(unix_time()) / 1_000_000).unwrap();
+    for to in [wrong, leader, wrong] {
+        cluster.make_leader(to).await;
+        leases_end_on_time(&client, &format!("while node {to} leads, and node {wrong} has the wrong clock"))
+            .await;
+        let shown_ms = cluster.node(wrong).status().clock.unwrap().ahead_ms().unwrap().abs();
+        assert!((shown_ms - off_ms).abs() < 10_000, "the wrong clock is shown as {shown_ms} ms off");
+    }
+    cluster.kill_all().await;
+    for id in ALL {
+        cluster.restart(id).await;
+    }
+    leases_end_on_time(&client, "after all nodes had stopped").await;
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_ahead() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    tracing_subscriber::fmt().with_writer(Mutex::new(log.reopen().unwrap())).init();
+    live_with(hour_ahead).await;
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    assert!(log.contains("ahead of log time: check the clocks of all nodes"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_behind() {
+    live_with(hour_behind).await;
+}
+
+/// Log time never goes back. If a node accepted one false message with a time in the far future, log time would jump to this time and stay
+/// there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_message_makes_log_time_leap() {
+    forge_log_time(false).await;
+    forge_log_time(true).await;
+}
+
+/// Sends a follower an absurd log time. If `as_leader` is true, the message names the leader as its sender. Otherwise it names the other
+/// follower. In both cases, the follower that received the message then becomes the leader.
+async fn forge_log_time(as_leader: bool) {
+    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let leader = cluster.leader().await;
+    let [follower, other] = cluster.others(leader)[..] else { unreachable!() };
+    cluster.client_at("client", &[leader]).propose(1).await.unwrap();
+    cluster.applied(1).await;
+    let status = cluster.node(leader).status();
+    // In this cluster, the incarnation number of a node's first disk equals the node's id.
+    let sender = if as_leader { leader } else { other };
+    let (from, to) = (RaftId::new(sender, sender), RaftId::new(follower, follower));
+    let request = AppendRequest {
+        vote: Vote { term: status.term, node: from, committed: true },
+        previous: None,
+        entries: Vec::new(),
+        committed: None,
+        acknowledged: None,
+        held: None,
+        log_time_ns: u64::MAX,
+    };
+    let route = Route { cluster: status.cluster.id, cluster_key: 0, group: 0, from, to };
+    let requests = stream::iter([request]).boxed();
+    let mut replies = cluster.node(follower).endpoint().append(route, requests).await.unwrap();
+    replies.next().await;
+    cluster.make_leader(follower).await;
+    cluster.client_at("client", &[follower]).propose(1).await.unwrap();
+    let time = cluster.node(follower).status().clock.unwrap().log_time_ns.unwrap();
+    assert!(time < hour_ahead(), "a false message has moved log time forward");
+    cluster.kill_all().await;
+}

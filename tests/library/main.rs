@@ -1,0 +1,17 @@
+//! Tests of the library, with nodes in the test's own process.
+//!
+//! All folders share one test binary, so the generic code of a node is compiled only once for each service.
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
+
+mod clients;
+mod clocks;
+mod members;
+mod replication;
+mod restarts;
+mod services;
+mod subscriptions;
+mod testing_cluster;
+mod upgrades;
+
+// The ledger in the fixtures imports from `crate::core`.
+use upgrades::core;

@@ -1,0 +1,231 @@
+//! If the first start of a cluster goes wrong, the nodes form one cluster or none. They never form two clusters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use lovebird::Node;
+use lovebird_core::format::entry::{Entry, EntryKind};
+use lovebird_core::format::identity::{ClusterId, RaftId};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::log_store::{LogStore, Vote};
+use lovebird_core::ports::transport::{AppendRequest, Hello, Route};
+use lovebird_storage::{LogOptions, MemoryDisk};
+use lovebird_transport::MemoryNetwork;
+
+use lovebird_tests::in_memory::{self, Cluster, Sum, until};
+use lovebird_tests::network::Gate;
+
+struct Running {
+    id: RaftId,
+    node: Node<Sum>,
+    log: Arc<dyn LogStore>,
+    disk: MemoryDisk,
+}
+
+impl Running {
+    /// Opens a node and connects it to the network. The node does not join a cluster yet.
+    async fn open(network: &MemoryNetwork, id: RaftId, members: &BTreeMap<u64, String>) -> Running {
+        Running::open_on(MemoryDisk::new(), network, id, members).await
+    }
+
+    async fn open_on(
+        disk: MemoryDisk,
+        network: &MemoryNetwork,
+        id: RaftId,
+        members: &BTreeMap<u64, String>,
+    ) -> Running {
+        let log_options = LogOptions::default();
+        let parts = in_memory::parts(network, Arc::new(disk.clone()), id, members.clone(), &log_options);
+        let log = parts.log.clone();
+        let node = Node::open(Sum::default(), parts, in_memory::quick()).await.unwrap();
+        network.register(&members[&id.node], node.endpoint());
+        Running { id, node, log, disk }
+    }
+
+    /// Restarts the node with only the data that was durable.
+    async fn restart(self, network: &MemoryNetwork, members: &BTreeMap<u64, String>) -> Running {
+        let Running { id, node, log, disk } = self;
+        node.abort().await;
+        drop((node, log));
+        disk.crash();
+        Running::open_on(disk, network, id, members).await
+    }
+
+    /// Returns the entry that created the cluster, if this node's log contains it.
+    fn founding(&self) -> Option<Entry> {
+        self.log.read(0..1, usize::MAX).unwrap().into_iter().next()
+    }
+}
+
+/// Two machines were started with empty directories and the founder's id. Both machines ask the other nodes, which have no data either.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_most_one_of_two_founders_gets_the_other_nodes() {
+    for round in 0..10 {
+        let network = MemoryNetwork::new();
+        let members = |founder: &str| {
+            BTreeMap::from([(1, founder.to_owned()), (2, "second".to_owned()), (3, "third".to_owned())])
+        };
+        let one = Running::open(&network, RaftId::new(1, 100), &members("first")).await;
+        let other = Running::open(&network, RaftId::new(1, 200), &members("also first")).await;
+        let second = Running::open(&network, RaftId::new(2, 300), &members("first")).await;
+        let third = Running::open(&network, RaftId::new(3, 400), &members("first")).await;
+        // All nodes join at the same time. The other nodes learn about the founders when the founders contact them.
+        let joined = [&one, &other, &second, &third].map(|running| {
+            let node = running.node.clone();
+            tokio::spawn(async move { node.join().await })
+        });
+        for joining in joined {
+            // If a founder comes too late, the other nodes may refuse it.
+            let _ = joining.await.unwrap();
+        }
+        until("the others belong to one cluster", || {
+            let (second, third) = (second.founding()?, third.founding()?);
+            assert_eq!(second, third, "in round {round} each founder got one of the other nodes");
+            Some(())
+        })
+        .await;
+        let founders = [&one, &other].map(|founder| founder.founding() == second.founding());
+        // The other nodes know only one address for node 1. This address may belong to the founder that failed. The successful founder
+        // still reaches the other nodes.
+        let founder =
+            founders.iter().position(|belongs| *belongs).expect("the cluster was founded by one of the two");
+        let client = [&one, &other][founder].node.client().with_timeout(Duration::from_secs(60));
+        assert_eq!(client.propose(5).await.unwrap().reply, 5);
+        let applied = [&one, &other].map(|founder| founder.node.status().applied);
+        for (belongs, applied) in founders.iter().zip(applied) {
+            assert!(*belongs || applied == 0, "the other founder has a cluster of its own");
+        }
+        for running in [one, other, second, third] {
+            running.node.shutdown().await;
+        }
+    }
+}
+
+/// Each founder forms its own cluster before any other node follows it. Then the network is split into two halves, each with a founder and
+/// one other member. In version 0.1, both halves acknowledged commands.
+async fn two_founders_in_a_split_network(members_restart: bool) {
+    // At first the network carries only `hello` messages. So each founder forms a cluster, but no other node follows it yet.
+    let (gate, network) = Gate::for_all(|sending| !sending.kind.starts_with("hello"));
+    let members = |founder: &str| {
+        BTreeMap::from([(1, founder.to_owned()), (2, "second".to_owned()), (3, "third".to_owned())])
+    };
+    let (near_one, near_other) = (members("first"), members("also first"));
+    let one = Running::open(&network, RaftId::new(1, 100), &near_one).await;
+    let other = Running::open(&network, RaftId::new(1, 200), &near_other).await;
+    let mut second = Running::open(&network, RaftId::new(2, 300), &near_one).await;
+    let mut third = Running::open(&network, RaftId::new(3, 400), &near_other).await;
+    for founder in [&one, &other] {
+        founder.node.join().await.unwrap();
+        until("the founder forms a cluster", || founder.founding().map(drop)).await;
+    }
+    if members_restart {
+        second = second.restart(&network, &near_one).await;
+        third = third.restart(&network, &near_other).await;
+    }
+    for (a, b) in [("first", "third"), ("also first", "second"), ("second", "third")] {
+        network.cut(a, b);
+        network.cut(b, a);
+    }
+    // The members vote only after they have joined.
+    let (second_joined, third_joined) = tokio::join!(second.node.join(), third.node.join());
+    second_joined.and(third_joined).unwrap();
+    gate.open();
+    let propose = async |founder: &Running| {
+        founder.node.client().with_timeout(Duration::from_secs(2)).propose(5).await.is_ok()
+    };
+    let acknowledged = tokio::join!(propose(&one), propose(&other));
+    assert_ne!(acknowledged, (true, true), "two clusters were formed, and both acknowledge");
+    assert_ne!(acknowledged, (false, false), "one of the halves must acknowledge");
+    for running in [one, other, second, third] {
+        running.node.abort().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_founders_never_both_get_a_follower() {
+    two_founders_in_a_split_network(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_remembers_its_founder_after_a_crash() {
+    two_founders_in_a_split_network(true).await;
+}
+
+/// The first founder opens a stream to a member. Then another founder sends this member a claim with a higher number. After that, the first
+/// founder sends entries on its stream.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
+    let network = MemoryNetwork::new();
+    let members = ["first", "second", "third"].map(str::to_owned);
+    let members: BTreeMap<u64, String> = (1..).zip(members).collect();
+    for outbid in [false, true] {
+        let id = RaftId::new(2, 300 + u64::from(outbid));
+        let second = Running::open(&network, id, &members).await;
+        second.node.join().await.unwrap();
+        let endpoint = second.node.endpoint();
+        let cluster = ClusterId::of("in memory", &members.keys().copied().collect());
+        let (one, other) = (RaftId::new(1, 100), RaftId::new(1, 200));
+        let claim = async |from: RaftId, claim| {
+            let reply = endpoint.hello(Hello { cluster, from, claim, ..Hello::default() }).await.unwrap();
+            reply.claim.map(|claim| (claim.number, claim.incarnation))
+        };
+        assert_eq!(claim(one, 1).await, Some((1, 100)));
+        let (sender, requests) = tokio::sync::mpsc::unbounded_channel();
+        let requests =
+            stream::unfold(requests, async |mut requests| Some((requests.recv().await?, requests))).boxed();
+        let route = Route { cluster, cluster_key: 0, group: 0, from: one, to: id };
+        let mut replies = endpoint.append(route, requests).await.unwrap();
+        if outbid {
+            assert_eq!(claim(other, 2).await, Some((2, 200)));
+            assert_eq!(claim(one, 1).await, Some((2, 200)));
+        }
+        let mut entry = Entry::new(EntryKind::Blank, Bytes::new());
+        entry.header.term = 1;
+        let vote = Vote { term: 1, node: one, committed: true };
+        let entries = vec![entry];
+        sender
+            .send(AppendRequest {
+                vote,
+                previous: None,
+                entries,
+                committed: None,
+                acknowledged: None,
+                held: None,
+                log_time_ns: 0,
+            })
+            .unwrap();
+        drop(sender);
+        let reply = replies.next().await;
+        assert_eq!(second.log.state().last.is_some(), !outbid, "{reply:?}");
+        second.node.shutdown().await;
+    }
+}
+
+/// Two machines were emptied to form a new cluster with the same name. On a third machine, which was forgotten, a node of the old cluster
+/// still runs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_cluster_forms_though_the_founder_of_the_former_one_still_runs() {
+    let mut cluster = Cluster::start_with(3, in_memory::quick(), |_| Sum::default()).await;
+    let leader = cluster.leader().await;
+    cluster.client_at("client", &[leader]).propose(1).await.unwrap();
+    cluster.applied(1).await;
+    cluster.kill_all().await;
+    cluster.restart(1).await;
+    cluster.move_to(1, "new machine");
+    for id in [2, 3] {
+        cluster.lose_disk(id);
+        cluster.start_again(id, IfEmpty::Form).await.unwrap();
+    }
+    // The old founder contacts its former members, at first twice a second. The test waits long enough for several attempts.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.move_to(1, "node-1");
+    cluster.kill(1).await;
+    cluster.move_to(1, "new machine");
+    cluster.lose_disk(1);
+    cluster.start_again(1, IfEmpty::Form).await.unwrap();
+    assert_eq!(cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap().reply, 5);
+    cluster.kill_all().await;
+}

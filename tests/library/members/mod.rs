@@ -1,0 +1,12 @@
+//! Tests who may take part in a cluster: founders, replaced nodes, copied directories and forged messages.
+
+mod addresses;
+mod changes;
+mod disk_replacement;
+mod formation;
+mod forwarding;
+mod impostors;
+mod older_copies;
+mod older_copy_races;
+mod restart_after_changes;
+mod same_cluster_name;

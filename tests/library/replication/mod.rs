@@ -1,0 +1,8 @@
+//! Tests of replicas: logs, snapshots, followers that are behind, and disks that fail.
+
+mod crash_during_install;
+mod damaged_snapshot;
+mod durability;
+mod log_purge;
+mod lost_stream_end;
+mod snapshot_catch_up;

@@ -1,0 +1,9 @@
+//! User code that panics, is slow, or returns a lot of data. This may affect the caller, but never the cluster.
+
+mod large_replies;
+mod nested_state;
+mod panics;
+mod primary_backup;
+mod slow;
+mod state_with_lock;
+mod undecodable_state;

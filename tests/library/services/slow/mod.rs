@@ -1,0 +1,5 @@
+//! User code that is slow or never returns.
+
+mod apply;
+mod blocked_leader;
+mod primary;

@@ -1,0 +1,5 @@
+//! Subscribers that follow the log.
+
+mod delivery;
+mod purged_records;
+mod whole_state;

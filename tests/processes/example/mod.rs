@@ -1,0 +1,5 @@
+//! The arithmetic example as its users see it.
+
+mod http;
+mod launcher;
+mod models;
