@@ -21,7 +21,7 @@ const GROWTH_BYTES_MAX: u64 = 100 << 20;
 struct Large(u64);
 
 /// A snapshot: a number, and 200 MiB of data that are computed from this number.
-struct Captured(u64);
+struct SumSnapshot(u64);
 
 /// The bytes that are computed from `seed`, one block at a time (xorshift64, Marsaglia 2003).
 fn blocks(seed: u64) -> impl Iterator<Item = [u8; 4096]> {
@@ -38,7 +38,7 @@ fn blocks(seed: u64) -> impl Iterator<Item = [u8; 4096]> {
     })
 }
 
-impl Snapshot for Captured {
+impl Snapshot for SumSnapshot {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.0.to_le_bytes())?;
         for block in blocks(self.0) {
@@ -57,7 +57,7 @@ impl Snapshot for Captured {
             assert!(found == expected, "the snapshot differs from the written one");
         }
         assert_eq!(input.read(&mut found)?, 0, "the snapshot is longer than the written one");
-        Ok(Captured(seed))
+        Ok(SumSnapshot(seed))
     }
 }
 
@@ -66,7 +66,7 @@ impl StateMachine for Large {
     type Reply = u64;
     type Query = ();
     type Answer = u64;
-    type Snapshot = Captured;
+    type Snapshot = SumSnapshot;
 
     fn apply(&mut self, _: &Context, add: u64) -> u64 {
         self.0 += add;
@@ -77,11 +77,11 @@ impl StateMachine for Large {
         self.0
     }
 
-    fn snapshot(&self) -> Captured {
-        Captured(self.0)
+    fn snapshot(&self) -> SumSnapshot {
+        SumSnapshot(self.0)
     }
 
-    fn restore(&mut self, snapshot: Captured) {
+    fn restore(&mut self, snapshot: SumSnapshot) {
         self.0 = snapshot.0;
     }
 }

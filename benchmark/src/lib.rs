@@ -48,6 +48,6 @@ pub use latencies::Latencies;
 pub use machine::{cores, file_system, load};
 pub use memory::{peak_bytes, resident_bytes};
 pub use number::{duration, grouped, mebibytes, short, times};
-pub use rng::Chance;
+pub use rng::Rng;
 pub use spread::Spread;
 pub use table::Table;

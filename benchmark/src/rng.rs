@@ -3,12 +3,12 @@
 /// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014, figure 17). Generating a number takes only
 /// two multiplications. So generating the data is much faster than writing it.
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     /// Creates the generator for `seed`.
     pub fn new(seed: u64) -> Self {
-        Chance(seed)
+        Rng(seed)
     }
 
     /// The next number.
@@ -40,16 +40,16 @@ mod tests {
 
     #[test]
     fn numbers_match_the_published_generator() {
-        let mut chance = Chance::new(1_234_567);
-        assert_eq!(chance.next_u64(), 6_457_827_717_110_365_317);
-        assert_eq!(chance.next_u64(), 3_203_168_211_198_807_973);
+        let mut rng = Rng::new(1_234_567);
+        assert_eq!(rng.next_u64(), 6_457_827_717_110_365_317);
+        assert_eq!(rng.next_u64(), 3_203_168_211_198_807_973);
     }
 
     #[test]
     fn bytes_depend_only_on_the_seed() {
         let bytes = |seed, length| {
             let mut bytes = vec![0; length];
-            Chance::new(seed).fill(&mut bytes);
+            Rng::new(seed).fill(&mut bytes);
             bytes
         };
         assert_eq!(bytes(7, 100)[..99], bytes(7, 99));

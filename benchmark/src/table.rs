@@ -34,7 +34,7 @@ impl Table {
         self.notes.push(note.into());
     }
 
-    fn is_of_words(&self, column: usize) -> bool {
+    fn is_text_column(&self, column: usize) -> bool {
         let first = self.rows.first().and_then(|row| row[column].chars().next());
         first.is_some_and(char::is_alphabetic)
     }
@@ -45,7 +45,7 @@ impl fmt::Display for Table {
         writeln!(f, "### {}\n", self.title)?;
         writeln!(f, "| {} |", self.columns.join(" | "))?;
         let lines: Vec<&str> = (0..self.columns.len())
-            .map(|column| if self.is_of_words(column) { "---" } else { "---:" })
+            .map(|column| if self.is_text_column(column) { "---" } else { "---:" })
             .collect();
         writeln!(f, "|{}|", lines.join("|"))?;
         for row in &self.rows {

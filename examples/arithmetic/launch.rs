@@ -16,14 +16,14 @@ use tokio::process::{ChildStdin, Command};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::node::{CLUSTER, Mode, asked_to_end};
+use crate::node::{CLUSTER, Mode, shutdown_signal};
 use crate::service::Arithmetic;
 
 /// The smallest cluster that survives the loss of a node.
 const NODES: u16 = 3;
 
 /// Timeout for the shutdown of all nodes. Nodes that still run after this time are killed.
-const END_MAX: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub struct Options {
@@ -95,7 +95,7 @@ struct Nodes {
 
 /// Runs three nodes until a signal stops the launcher, or until all nodes have ended by themselves.
 pub async fn run(options: Options) -> Result<(), Box<dyn Error>> {
-    let stop_request = asked_to_end(false)?;
+    let stop_request = shutdown_signal(false)?;
     tokio::pin!(stop_request);
     check_ports(&options)?;
     if options.fresh {
@@ -157,12 +157,12 @@ impl Nodes {
             }
             Ok::<(), JoinError>(())
         };
-        match timeout(END_MAX, all).await {
+        match timeout(SHUTDOWN_TIMEOUT, all).await {
             Ok(ended) => Ok(ended?),
             Err(_) => {
                 self.exits.shutdown().await;
                 Err(format!(
-                    "some nodes did not stop within {END_MAX:?} and were killed; no acknowledged write is lost"
+                    "some nodes did not stop within {SHUTDOWN_TIMEOUT:?} and were killed; no acknowledged write is lost"
                 )
                 .into())
             }

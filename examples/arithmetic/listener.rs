@@ -22,18 +22,18 @@ const CONNECTIONS_MAX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Accepts client connections.
-pub struct Limited {
+pub struct LimitedListener {
     listener: TcpListener,
     permits: Arc<Semaphore>,
 }
 
-impl Limited {
+impl LimitedListener {
     pub fn new(listener: TcpListener) -> Self {
-        Limited { listener, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
+        LimitedListener { listener, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
     }
 }
 
-impl Listener for Limited {
+impl Listener for LimitedListener {
     type Io = Connection;
     type Addr = SocketAddr;
 

@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 use crate::http::{self, Calculator};
-use crate::listener::Limited;
+use crate::listener::LimitedListener;
 use crate::peer::Peer;
 use crate::service::Arithmetic;
 
@@ -112,7 +112,7 @@ async fn run_service<S: Calculator>(service: fn() -> S, options: Options) -> Res
         lovebird::remove_data(&options.data)?;
     }
     // This future exists before the node starts, so a signal can also interrupt the start.
-    let stop_request = asked_to_end(options.until_stdin_ends)?;
+    let stop_request = shutdown_signal(options.until_stdin_ends)?;
     tokio::pin!(stop_request);
     let listener = TcpListener::bind(options.http).await.map_err(|error| {
         format!("cannot listen on {}: {error}; free it or choose another --http", options.http)
@@ -123,7 +123,7 @@ async fn run_service<S: Calculator>(service: fn() -> S, options: Options) -> Res
     };
     let (end_http, http_ends) = tokio::sync::oneshot::channel::<()>();
     let router = http::router(node.clone());
-    let http = axum::serve(Limited::new(listener), router).with_graceful_shutdown(async move {
+    let http = axum::serve(LimitedListener::new(listener), router).with_graceful_shutdown(async move {
         // Nobody sends a value to `http_ends`. When the sender is dropped, `http_ends` returns an error, and the HTTP server shuts down.
         let _ = http_ends.await;
     });
@@ -184,7 +184,7 @@ async fn start<S: Calculator>(
 }
 
 /// Returns a future that waits for SIGTERM or Ctrl-C. With `watch_stdin`, the future also ends when standard input is closed.
-pub fn asked_to_end(watch_stdin: bool) -> std::io::Result<impl Future<Output = ()>> {
+pub fn shutdown_signal(watch_stdin: bool) -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut stdin = if watch_stdin { Some(stdin_pipe()?) } else { None };

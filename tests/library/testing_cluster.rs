@@ -41,7 +41,7 @@ impl StateMachine for Clock {
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_hour_passes_at_once_and_stays_passed_under_the_next_leader() {
+async fn advanced_log_time_survives_a_leader_change() {
     let mut cluster = Cluster::start(3, Clock::default).await;
     let client = cluster.client();
     client.propose(()).await.unwrap();

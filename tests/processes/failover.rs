@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use lovebird_tests::harness::load::Account;
+use lovebird_tests::harness::load::Histories;
 use lovebird_tests::harness::{Cluster, Load};
 
 const CLIENTS: usize = 6;
@@ -52,7 +52,7 @@ fn the_leader_is_killed_under_load() {
 #[test]
 fn each_node_is_killed_in_turn_under_load() {
     let mut cluster = Cluster::start(3, &[]);
-    let mut account = Account::default();
+    let mut histories = Histories::default();
     for id in cluster.ids() {
         let load = Load::start(&cluster, CLIENTS);
         load.run(200);
@@ -64,15 +64,15 @@ fn each_node_is_killed_in_turn_under_load() {
         cluster.leader();
         load.run(200);
         // Checks the answers of this load and of all earlier loads.
-        account.add(load.stop());
-        account.check(&cluster);
+        histories.add(load.stop());
+        histories.check(&cluster);
     }
 }
 
 #[test]
 fn all_nodes_are_killed_at_once_under_load() {
     let mut cluster = Cluster::start(3, &[]);
-    let mut account = Account::default();
+    let mut histories = Histories::default();
     for _ in 0..3 {
         let load = Load::start(&cluster, CLIENTS);
         load.run(200);
@@ -84,7 +84,7 @@ fn all_nodes_are_killed_at_once_under_load() {
             resumed.as_millis()
         );
         load.run(200);
-        account.add(load.stop());
-        account.check(&cluster);
+        histories.add(load.stop());
+        histories.check(&cluster);
     }
 }

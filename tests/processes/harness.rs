@@ -34,10 +34,10 @@ fn a_link_cut_in_one_direction_holds_bytes_only_there() {
     let error = two.read_exact(&mut byte).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::WouldBlock, "a byte passed through a cut link");
 
-    links.mend(1, 2);
+    links.heal(1, 2);
     two.set_read_timeout(None).unwrap();
     two.read_exact(&mut byte).unwrap();
-    assert_eq!(byte, *b"b", "the held byte arrives after the link is mended");
+    assert_eq!(byte, *b"b", "the held byte arrives after the link is healed");
 
     links.cut(2, 1);
     one.write_all(b"d").unwrap();
@@ -68,11 +68,11 @@ fn history(acknowledged: &[(u64, i64, u64)], unknown: u64) -> History {
 }
 
 #[track_caller]
-fn assert_noticed(history: History, value: i64) {
-    let told = format!("{history:?}");
+fn assert_check_fails(history: History, value: i64) {
+    let text = format!("{history:?}");
     assert!(
         catch_unwind(|| history.check(value)).is_err(),
-        "the check missed a wrong answer: x is {value} after {told}"
+        "the check missed a wrong answer: x is {value} after {text}"
     );
 }
 
@@ -84,15 +84,15 @@ fn a_history_with_a_wrong_answer_fails_the_check() {
     history(&kept, 2).check(5);
 
     // An acknowledged command is lost.
-    assert_noticed(history(&kept, 1), 2);
+    assert_check_fails(history(&kept, 1), 2);
     // A command took effect twice.
-    assert_noticed(history(&kept, 1), 5);
-    assert_noticed(history(&[(1, 1, 0), (2, 3, 0)], 0), 2);
+    assert_check_fails(history(&kept, 1), 5);
+    assert_check_fails(history(&[(1, 1, 0), (2, 3, 0)], 0), 2);
     // A command took effect although its outcome was "not committed".
-    assert_noticed(history(&[], 0), 1);
+    assert_check_fails(history(&[], 0), 1);
     // Acknowledged values or log indexes decrease.
-    assert_noticed(history(&[(1, 2, 1), (2, 1, 1)], 1), 2);
-    assert_noticed(history(&[(2, 1, 0), (1, 2, 0)], 0), 2);
+    assert_check_fails(history(&[(1, 2, 1), (2, 1, 1)], 1), 2);
+    assert_check_fails(history(&[(2, 1, 0), (1, 2, 0)], 0), 2);
 }
 
 #[test]

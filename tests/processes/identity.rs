@@ -16,9 +16,9 @@ fn without_node_3() -> Cluster {
 }
 
 #[track_caller]
-fn assert_says(said: &str, words: &[&str]) {
+fn assert_contains(output: &str, words: &[&str]) {
     for word in words {
-        assert!(said.contains(word), "{word:?} is missing in the node's output: {said:?}");
+        assert!(output.contains(word), "{word:?} is missing in the node's output: {output:?}");
     }
 }
 
@@ -26,11 +26,11 @@ fn assert_says(said: &str, words: &[&str]) {
 fn a_node_with_an_emptied_directory_does_not_start() {
     let mut cluster = without_node_3();
     fs::remove_dir_all(&cluster.node(3).data).unwrap();
-    let said = cluster.node(3).refusal();
-    assert_says(&said, &["node 3", "empty data directory"]);
+    let output = cluster.node(3).refusal();
+    assert_contains(&output, &["node 3", "empty data directory"]);
     // The refused start left files in the directory, so the directory is no longer empty. The next start must still be refused.
-    let said = cluster.node(3).refusal();
-    assert_says(&said, &["node 3"]);
+    let output = cluster.node(3).refusal();
+    assert_contains(&output, &["node 3"]);
     assert_eq!(cluster.propose(1, "x+=1").1, 6, "the other nodes must continue");
 }
 
@@ -40,8 +40,8 @@ fn one_peer_that_remembers_is_enough_to_refuse_an_emptied_directory() {
     cluster.kill_all();
     fs::remove_dir_all(&cluster.node(3).data).unwrap();
     cluster.node(1).start();
-    let said = cluster.node(3).refusal();
-    assert_says(&said, &["node 3", "empty data directory"]);
+    let output = cluster.node(3).refusal();
+    assert_contains(&output, &["node 3", "empty data directory"]);
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn a_directory_of_another_node_is_refused() {
     let (own, anothers) = (cluster.node(3).data.clone(), cluster.directory().join("1"));
     cluster.node(1).kill();
     cluster.node(3).data = anothers;
-    let said = cluster.node(3).refusal();
-    assert_says(&said, &["the data directory", "node 1", "3"]);
+    let output = cluster.node(3).refusal();
+    assert_contains(&output, &["the data directory", "node 1", "3"]);
     // The refused start has not changed the data of any node.
     cluster.node(3).data = own;
     cluster.start_all();
@@ -63,8 +63,8 @@ fn a_directory_of_another_node_is_refused() {
 fn a_directory_of_another_cluster_is_refused() {
     let mut cluster = without_node_3();
     cluster.node(3).cluster = "another".to_owned();
-    let said = cluster.node(3).refusal();
-    assert_says(&said, &["the data directory", "test", "another"]);
+    let output = cluster.node(3).refusal();
+    assert_contains(&output, &["the data directory", "test", "another"]);
     cluster.node(3).cluster = "test".to_owned();
     cluster.node(3).start();
     cluster.leader();
@@ -76,8 +76,8 @@ fn another_list_of_initial_members_is_refused() {
     let mut cluster = without_node_3();
     let peers = cluster.node(3).peers.clone();
     cluster.node(3).peers.remove(0);
-    let said = cluster.node(3).refusal();
-    assert_says(&said, &["the data directory"]);
+    let output = cluster.node(3).refusal();
+    assert_contains(&output, &["the data directory"]);
     cluster.node(3).peers = peers;
     cluster.node(3).start();
     cluster.leader();
@@ -89,12 +89,12 @@ fn a_directory_in_use_is_refused() {
     let cluster = Cluster::start(1, &[]);
     cluster.propose(1, "x+=5");
     // Starts the same node again, with other ports.
-    let mut second = Cluster::twin_of(&cluster, 1);
-    let said = second.refusal();
-    assert_says(&said, &["the data directory", "in use"]);
+    let mut second = Cluster::duplicate_of(&cluster, 1);
+    let output = second.refusal();
+    assert_contains(&output, &["the data directory", "in use"]);
     second.flags.push("--fresh".to_owned());
-    let said = second.refusal();
-    assert_says(&said, &["in use"]);
+    let output = second.refusal();
+    assert_contains(&output, &["in use"]);
     assert_eq!(cluster.read(1, "x").1, 5);
 }
 
@@ -103,11 +103,11 @@ fn nodes_of_different_clusters_do_not_form_one() {
     let mut cluster = Cluster::stopped(3, &[]);
     cluster.node(3).cluster = "another".to_owned();
     cluster.start_all();
-    let (said, status) = until("a node meets the other cluster", || {
+    let (output, status) = until("a node meets the other cluster", || {
         cluster.nodes.iter_mut().find_map(|node| node.process().ended().map(|status| (node.output(), status)))
     });
     assert!(!status.success());
-    assert_says(&said, &["test", "another", "same cluster name"]);
+    assert_contains(&output, &["test", "another", "same cluster name"]);
     for status in cluster.nodes.iter().filter_map(|node| node.status()) {
         assert_eq!((status.leader, status.committed), (None, 0), "{status:?}");
     }
@@ -118,10 +118,10 @@ fn addresses_change_from_one_start_to_the_next() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.propose(1, "x+=5");
     cluster.kill_all();
-    cluster.move_everywhere();
+    cluster.change_all_addresses();
     cluster.start_all();
     cluster.leader();
-    assert_eq!(cluster.insist(2, "x+=0").1, 5);
+    assert_eq!(cluster.propose_with_retries(2, "x+=0").1, 5);
     assert_eq!(cluster.agree(&["x".to_owned()]).1, [5]);
 }
 

@@ -21,8 +21,8 @@ const CLIENTS: usize = 4;
 const NODES: u64 = 6;
 
 /// Minimum number of voters. With fewer voters, the cluster would lose its quorum during the events.
-const VOTERS_LEAST: usize = 3;
-const VOTERS_MOST: usize = 5;
+const VOTERS_MIN: usize = 3;
+const VOTERS_MAX: usize = 5;
 
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name)
@@ -31,18 +31,18 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 /// The random number generator SplitMix64 (Steele, Lea, Flood, OOPSLA 2014). It is good enough to choose events.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
-    fn draw(&mut self) -> u64 {
+impl Rng {
+    fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
 
-    fn one_of<T: Copy>(&mut self, of: &[T]) -> Option<T> {
-        (!of.is_empty()).then(|| of[(self.draw() % of.len() as u64) as usize])
+    fn choose<T: Copy>(&mut self, of: &[T]) -> Option<T> {
+        (!of.is_empty()).then(|| of[(self.next_u64() % of.len() as u64) as usize])
     }
 }
 
@@ -57,8 +57,8 @@ enum Event {
     LoseDisk,
     ReplaceByAnother,
     HandOver,
-    EndLeader,
-    EndFollower,
+    TerminateLeader,
+    TerminateFollower,
     KillLeader,
     KillFollower,
     KillLeaderInAChange,
@@ -73,22 +73,22 @@ const EVENTS: [Event; 13] = [
     Event::LoseDisk,
     Event::ReplaceByAnother,
     Event::HandOver,
-    Event::EndLeader,
-    Event::EndFollower,
+    Event::TerminateLeader,
+    Event::TerminateFollower,
     Event::KillLeader,
     Event::KillFollower,
     Event::KillLeaderInAChange,
 ];
 
 /// State of the test: the cluster, the random numbers, and the reasons why changes were refused.
-struct Story {
+struct Scenario {
     cluster: Cluster,
-    chance: Chance,
+    rng: Rng,
     runtime: tokio::runtime::Runtime,
     refused: Vec<String>,
 }
 
-impl Story {
+impl Scenario {
     fn operator(&self) -> Operator {
         let running = self.cluster.nodes.iter().filter(|node| node.process.is_some());
         let _within = self.runtime.enter();
@@ -151,8 +151,11 @@ impl Story {
     /// Waits until a removed node has stopped.
     fn await_end(&mut self, id: u64) {
         let status = self.cluster.node(id).wait();
-        let said = self.cluster.node(id).output();
-        assert!(!status.success() && said.contains("was removed from the cluster"), "node {id} said {said}");
+        let output = self.cluster.node(id).output();
+        assert!(
+            !status.success() && output.contains("was removed from the cluster"),
+            "node {id} said {output}"
+        );
     }
 
     fn remove(&mut self, id: u64) {
@@ -169,21 +172,21 @@ impl Story {
     }
 
     /// Causes one event. Returns false if the event is impossible at the moment.
-    fn happen(&mut self, event: Event, load: &Load) -> bool {
+    fn cause(&mut self, event: Event, load: &Load) -> bool {
         let status = self.status();
         let leader = status.leader.unwrap();
         let (followers, outsiders) = (self.followers(&status), self.outsiders(&status));
-        let many = status.voters.len() > VOTERS_LEAST;
-        let follower = self.chance.one_of(&followers);
-        let outsider = self.chance.one_of(&outsiders);
+        let many = status.voters.len() > VOTERS_MIN;
+        let follower = self.rng.choose(&followers);
+        let outsider = self.rng.choose(&outsiders);
         match (event, follower, outsider) {
-            (Event::AddVoter | Event::AddLearner, _, Some(new)) if status.voters.len() < VOTERS_MOST => {
+            (Event::AddVoter | Event::AddLearner, _, Some(new)) if status.voters.len() < VOTERS_MAX => {
                 let standing = if event == Event::AddVoter { Standing::Voter } else { Standing::Learner };
                 self.start_new(new);
                 self.change(Change::Add { node: new, address: self.address(new), standing });
             }
-            (Event::Promote, ..) if status.voters.len() < VOTERS_MOST => {
-                let Some(node) = self.chance.one_of(&status.learners) else { return false };
+            (Event::Promote, ..) if status.voters.len() < VOTERS_MAX => {
+                let Some(node) = self.rng.choose(&status.learners) else { return false };
                 self.change(Change::Promote { node });
             }
             (Event::RemoveFollower, Some(gone), _) if many => self.remove(gone),
@@ -206,26 +209,26 @@ impl Story {
                 self.change(Change::Replace { old, node: new, address: self.address(new) });
                 self.await_end(old);
             }
-            (Event::HandOver, Some(heir), _) => {
+            (Event::HandOver, Some(successor), _) => {
                 let operator = self.operator();
-                assert_eq!(self.runtime.block_on(operator.hand_over(Some(heir))).unwrap(), heir);
+                assert_eq!(self.runtime.block_on(operator.hand_over(Some(successor))).unwrap(), successor);
             }
-            (Event::EndLeader, ..) => {
+            (Event::TerminateLeader, ..) => {
                 assert!(self.cluster.node(leader).terminate().success());
                 self.cluster.node(leader).start();
             }
-            (Event::EndFollower, Some(follower), _) => {
+            (Event::TerminateFollower, Some(follower), _) => {
                 assert!(self.cluster.node(follower).terminate().success());
                 self.cluster.node(follower).start();
             }
             (Event::KillLeader, ..) => self.kill_and_start(leader, load),
             (Event::KillFollower, Some(follower), _) => self.kill_and_start(follower, load),
-            (Event::KillLeaderInAChange, _, Some(new)) if status.voters.len() < VOTERS_MOST => {
+            (Event::KillLeaderInAChange, _, Some(new)) if status.voters.len() < VOTERS_MAX => {
                 self.start_new(new);
                 let operator = self.operator();
                 let change = Change::Add { node: new, address: self.address(new), standing: Standing::Voter };
                 let asked = self.runtime.spawn(async move { operator.change(change, None, |_| {}).await });
-                thread::sleep(Duration::from_millis(self.chance.draw() % 100));
+                thread::sleep(Duration::from_millis(self.rng.next_u64() % 100));
                 self.kill_and_start(leader, load);
                 // The operator's client retries until it finds the next leader.
                 match self.runtime.block_on(asked).unwrap() {
@@ -243,7 +246,7 @@ impl Story {
 }
 
 /// Reads from every node in turn. Each read must see all commands of the first client that were acknowledged before the read began.
-fn read_for_ever(nodes: Vec<Http>, load: &Load, stop: &AtomicBool) -> u64 {
+fn read_until_stopped(nodes: Vec<Http>, load: &Load, stop: &AtomicBool) -> u64 {
     let (variable, mut reads) = (load.variables[0].clone(), 0);
     for node in nodes.iter().cycle() {
         if stop.load(Ordering::SeqCst) {
@@ -279,22 +282,22 @@ fn members_come_and_go_under_load() {
         cluster.newcomer(&flags);
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let mut story = Story { cluster, chance: Chance(seed), runtime, refused: Vec::new() };
-    let load = Arc::new(Load::start(&story.cluster, CLIENTS));
+    let mut scenario = Scenario { cluster, rng: Rng(seed), runtime, refused: Vec::new() };
+    let load = Arc::new(Load::start(&scenario.cluster, CLIENTS));
     load.run(100);
     let stop = Arc::new(AtomicBool::new(false));
     let nodes: Vec<Http> =
-        story.cluster.nodes.iter().map(|node| Http::keeping_alive(node.http.address())).collect();
+        scenario.cluster.nodes.iter().map(|node| Http::keeping_alive(node.http.address())).collect();
     let (reading, stopped) = (load.clone(), stop.clone());
-    let reader = thread::spawn(move || read_for_ever(nodes, &reading, &stopped));
+    let reader = thread::spawn(move || read_until_stopped(nodes, &reading, &stopped));
 
-    let (begun, mut gaps) = (Instant::now(), BTreeMap::<Event, (u64, Duration)>::new());
+    let (started_at, mut gaps) = (Instant::now(), BTreeMap::<Event, (u64, Duration)>::new());
     load.worst_gap();
-    while begun.elapsed() < Duration::from_secs(seconds) {
-        let event = story.chance.one_of(&EVENTS).unwrap();
-        let at = begun.elapsed();
-        if story.happen(event, &load) {
-            story.status();
+    while started_at.elapsed() < Duration::from_secs(seconds) {
+        let event = scenario.rng.choose(&EVENTS).unwrap();
+        let at = started_at.elapsed();
+        if scenario.cause(event, &load) {
+            scenario.status();
             // To measure the gap that the event causes, the test waits until more commands are acknowledged.
             load.run(20);
             let gap = load.worst_gap();
@@ -311,9 +314,9 @@ fn members_come_and_go_under_load() {
     }
     println!(
         "measured: {reads} linearizable reads; {} changes were refused: {:#?}",
-        story.refused.len(),
-        story.refused
+        scenario.refused.len(),
+        scenario.refused
     );
     let load = Arc::into_inner(load).expect("the reader has ended");
-    load.check(&story.cluster);
+    load.check(&scenario.cluster);
 }

@@ -27,14 +27,14 @@ fn assert_replaced(cluster: &Cluster, deposed: u64, candidates: &[u64]) {
     });
     assert_ne!(next, deposed);
     for id in candidates {
-        cluster.insist(*id, "x+=0");
+        cluster.propose_with_retries(*id, "x+=0");
     }
     let reply = cluster.http(deposed).statement_within("x+=100", Duration::from_secs(1)).unwrap();
     assert_eq!(reply.status, 503, "node {deposed} has no majority, but answered {reply:?}");
 }
 
 #[test]
-fn a_leader_that_can_send_but_not_receive_makes_way() {
+fn a_leader_that_can_send_but_not_receive_steps_down() {
     let (cluster, links) = start();
     let load = Load::start(&cluster, 6);
     load.run(100);
@@ -45,7 +45,7 @@ fn a_leader_that_can_send_but_not_receive_makes_way() {
     }
     assert_replaced(&cluster, leader, &others);
     load.run(100);
-    links.mend_all();
+    links.heal_all();
     cluster.leader();
     load.run(100);
     load.check(&cluster);
@@ -63,7 +63,7 @@ fn a_leader_that_can_receive_but_not_send_is_replaced() {
     }
     assert_replaced(&cluster, leader, &others);
     load.run(100);
-    links.mend_all();
+    links.heal_all();
     cluster.leader();
     load.run(100);
     load.check(&cluster);
@@ -78,7 +78,7 @@ fn replication_resumes_after_a_followers_answers_were_lost() {
     let follower = cluster.others(leader)[0];
     links.cut(follower, leader);
     load.run_for(4 * ELECTION);
-    links.mend_all();
+    links.heal_all();
     // At the end, all nodes must have the same state. So replication to the follower must work again.
     load.run(100);
     load.check(&cluster);
@@ -101,7 +101,7 @@ fn a_follower_that_receives_nothing_does_not_depose_the_leader() {
     }
     // The test waits for several election timeouts. In this time, the follower must not start an election.
     load.run_for(4 * ELECTION);
-    links.mend_all();
+    links.heal_all();
     load.run(100);
     load.check(&cluster);
     assert_eq!(
@@ -123,7 +123,7 @@ fn a_follower_that_was_cut_off_both_ways_catches_up() {
         links.cut(follower, other);
     }
     load.run_for(4 * ELECTION);
-    links.mend_all();
+    links.heal_all();
     load.run(100);
     load.check(&cluster);
     assert_eq!(cluster.leadership(), (leader, term), "the other nodes had a leader all the time");

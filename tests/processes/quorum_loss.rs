@@ -58,7 +58,7 @@ fn two_of_three_down(survivor: Survivor) {
 
     cluster.node(down[0]).start();
     cluster.leader();
-    let (_, value) = cluster.insist(survivor, "x+=0");
+    let (_, value) = cluster.propose_with_retries(survivor, "x+=0");
     assert!(
         (acknowledged..=acknowledged + unknown).contains(&value),
         "x is {value}; {acknowledged} was acknowledged, and {unknown} more commands have an unknown outcome"
@@ -71,9 +71,9 @@ fn two_of_three_down(survivor: Survivor) {
 /// Sends a request. The node must reply in time, with status 503 and with the outcome of the request.
 #[track_caller]
 fn unavailable(request: impl FnOnce() -> Result<Reply, NoReply>) -> Reply {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let reply = request().unwrap();
-    let taken = begun.elapsed();
+    let taken = started_at.elapsed();
     assert_eq!(reply.status, 503, "expected status 503 without a majority, got {reply:?}");
     assert!(["not-committed", "unknown"].contains(&reply.text("outcome")), "{reply:?}");
     assert!(!reply.text("error").is_empty());

@@ -68,7 +68,7 @@ fn cleanly_stopped_nodes_can_start_in_another_order() {
         // Waits until this node answers before the next node starts.
         until("the node answers", || cluster.http(id).get("/status").ok());
     }
-    cluster.insist(2, "y+=0");
+    cluster.propose_with_retries(2, "y+=0");
     assert_eq!(cluster.read(1, "x").1, 5);
     assert_eq!(cluster.agree(&["x".to_owned()]).1, [5]);
 }
@@ -104,7 +104,7 @@ fn two_of_three_nodes_continue_from_their_disks() {
     }
     cluster.leader();
     assert_eq!(cluster.read(2, "x").1, 5);
-    let (next, value) = cluster.insist(1, "x+=0");
+    let (next, value) = cluster.propose_with_retries(1, "x+=0");
     assert!(value == 5 && next > index, "x is {value} at log index {next}, but was 5 at {index}");
     cluster.node(3).start();
     cluster.leader();

@@ -32,9 +32,9 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
         gaps.push(load.worst_gap().as_millis());
     }
     println!("measured: worst gaps between writes {gaps:?} ms, by hand-overs");
-    let account = load.stop();
-    account.check(&cluster);
-    assert_eq!(account.unsuccessful(), 0, "a hand-over must not make requests fail");
+    let histories = load.stop();
+    histories.check(&cluster);
+    assert_eq!(histories.unsuccessful(), 0, "a hand-over must not make requests fail");
 }
 
 #[test]
@@ -70,11 +70,11 @@ fn a_rolling_restart_under_load_loses_nothing() {
             assert!(led != id || gap < Duration::from_millis(750), "the leader has not handed over: {gap:?}");
         }
     }
-    let account = load.stop();
-    account.check(&cluster);
+    let histories = load.stop();
+    histories.check(&cluster);
     // A connection may break just when a client sends a request on it. In this case the request gets no answer. But no node may answer a
     // request with a failure. Older builds do not hand over leadership, so the test does not check them.
     if older.is_none() {
-        assert_eq!(account.failed(), 0, "no request may be answered with a failure");
+        assert_eq!(histories.failed(), 0, "no request may be answered with a failure");
     }
 }

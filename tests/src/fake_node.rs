@@ -6,37 +6,37 @@ use lovebird_core::ports::transport::*;
 
 /// The calls that a test can answer. The node refuses all other calls.
 #[async_trait]
-pub trait Plays: Send + Sync + 'static {
+pub trait FakeHandler: Send + Sync + 'static {
     /// Called when somebody opens a stream of commands.
     async fn propose(&self, _: BoxStream<'static, ProposeRequest>) -> TransportResult<Replies<ProposeReply>> {
-        not_played()
+        unsupported()
     }
 
     /// Called when somebody opens a stream of queries.
     async fn query(&self, _: BoxStream<'static, QueryRequest>) -> TransportResult<Replies<QueryReply>> {
-        not_played()
+        unsupported()
     }
 
     /// Called when a node introduces itself.
     async fn hello(&self, _: Hello) -> TransportResult<HelloReply> {
-        not_played()
+        unsupported()
     }
 
     /// Called when a leader opens a stream of appends.
     async fn append(&self, _: BoxStream<'static, AppendRequest>) -> TransportResult<Replies<AppendReply>> {
-        not_played()
+        unsupported()
     }
 }
 
-fn not_played<T>() -> TransportResult<T> {
-    Err(TransportError::Refused("the test does not play this".to_owned()))
+fn unsupported<T>() -> TransportResult<T> {
+    Err(TransportError::Refused("the fake node does not support this call".to_owned()))
 }
 
 /// An endpoint that passes every call to `P`, which the test defines.
-pub struct Played<P>(pub P);
+pub struct FakeNode<P>(pub P);
 
 #[async_trait]
-impl<P: Plays> Endpoint for Played<P> {
+impl<P: FakeHandler> Endpoint for FakeNode<P> {
     async fn propose(
         &self,
         _: ProposeOpen,
@@ -62,11 +62,11 @@ impl<P: Plays> Endpoint for Played<P> {
     }
 
     async fn vote(&self, _: Route, _: VoteRequest) -> TransportResult<VoteReply> {
-        not_played()
+        unsupported()
     }
 
     async fn pre_vote(&self, _: Route, _: VoteRequest) -> TransportResult<VoteReply> {
-        not_played()
+        unsupported()
     }
 
     async fn snapshot(
@@ -75,11 +75,11 @@ impl<P: Plays> Endpoint for Played<P> {
         _: SnapshotOffer,
         _: BoxStream<'static, SnapshotChunk>,
     ) -> TransportResult<Replies<SnapshotReply>> {
-        not_played()
+        unsupported()
     }
 
     async fn transfer(&self, _: Route, _: TransferRequest) -> TransportResult<()> {
-        not_played()
+        unsupported()
     }
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
@@ -87,30 +87,30 @@ impl<P: Plays> Endpoint for Played<P> {
     }
 
     async fn read_index(&self, _: Route, _: Confirm) -> TransportResult<ReadIndex> {
-        not_played()
+        unsupported()
     }
 
     async fn subscribe(&self, _: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
-        not_played()
+        unsupported()
     }
 
     async fn status(&self, _: u32) -> TransportResult<Status> {
-        not_played()
+        unsupported()
     }
 
     async fn change(&self, _: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
-        not_played()
+        unsupported()
     }
 
     async fn hand_over(&self, _: HandOverRequest) -> TransportResult<HandOverReply> {
-        not_played()
+        unsupported()
     }
 
     async fn take_snapshot(&self, _: u32) -> TransportResult<u64> {
-        not_played()
+        unsupported()
     }
 
     async fn export(&self, _: u32) -> TransportResult<Replies<ExportPiece>> {
-        not_played()
+        unsupported()
     }
 }

@@ -18,5 +18,5 @@ mod services;
 pub mod in_memory {
     pub use lovebird::testing::{Cluster, parts, quick};
 
-    pub use crate::services::{Hooked, LONG, List, Sum, until};
+    pub use crate::services::{HookedSum, LONG, List, Sum, until};
 }

@@ -66,25 +66,25 @@ impl StateMachine for List {
 }
 
 /// A state machine that adds numbers. It calls a function of the test before each command or query.
-pub struct Hooked {
+pub struct HookedSum {
     sum: u64,
     before_apply: Box<dyn Fn(u64) + Send>,
     before_query: Box<dyn Fn() + Send>,
 }
 
-impl Hooked {
+impl HookedSum {
     /// Calls `hook` with each number before it is added.
     pub fn on_apply(hook: impl Fn(u64) + Send + 'static) -> Self {
-        Hooked { sum: 0, before_apply: Box::new(hook), before_query: Box::new(|| ()) }
+        HookedSum { sum: 0, before_apply: Box::new(hook), before_query: Box::new(|| ()) }
     }
 
     /// Calls `hook` before each query is answered.
     pub fn on_query(hook: impl Fn() + Send + 'static) -> Self {
-        Hooked { sum: 0, before_apply: Box::new(|_| ()), before_query: Box::new(hook) }
+        HookedSum { sum: 0, before_apply: Box::new(|_| ()), before_query: Box::new(hook) }
     }
 }
 
-impl StateMachine for Hooked {
+impl StateMachine for HookedSum {
     type Command = u64;
     type Reply = u64;
     type Query = ();

@@ -14,7 +14,7 @@ use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::*;
 use lovebird_storage::disk::Fault;
 
-use lovebird_tests::in_memory::{Cluster, Hooked, Sum, quick};
+use lovebird_tests::in_memory::{Cluster, HookedSum, Sum, quick};
 
 fn one_command(command: u64) -> ProposeRequest {
     let mut batch = BytesMut::new();
@@ -66,33 +66,33 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
         async { format!("{:?}", node.hand_over(hand_over).await) }.boxed(),
         async { format!("{:?}", node.take_snapshot(0).await) }.boxed(),
     ];
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for answer in asked {
-        heard.push(tokio::time::timeout(Duration::from_secs(10), answer).await.expect("an answer"));
+        received.push(tokio::time::timeout(Duration::from_secs(10), answer).await.expect("an answer"));
     }
-    heard
+    received
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
     let mut cluster = Cluster::start_with(1, quick(), |_| {
-        Hooked::on_apply(|add| assert_ne!(add, 13, "the account of Alice"))
+        HookedSum::on_apply(|add| assert_ne!(add, 13, "the account of Alice"))
     })
     .await;
     cluster.leader_among(&[1]).await;
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));
     let requests = stream::iter([one_command(13)]).chain(stream::pending()).boxed();
-    let mut heard = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];
+    let mut received = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];
     let reason = cluster.node(1).stopped().await;
     assert!(matches!(&reason, Stopped::StateMachine { panic, .. } if panic.contains("Alice")), "{reason}");
-    heard.extend(answers(stranger).await);
-    for text in &heard {
+    received.extend(answers(stranger).await);
+    for text in &received {
         assert!(!text.contains("Alice"), "a stranger can read: {text}");
     }
     assert!(
-        heard[2].contains("its state machine panicked"),
+        received[2].contains("its state machine panicked"),
         "callers must learn the kind of failure: {}",
-        heard[2]
+        received[2]
     );
     cluster.kill_all().await;
 }
@@ -105,11 +105,11 @@ async fn only_the_operator_sees_the_details_of_a_disk_failure() {
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));
     cluster.disk(1).fail_within(Path::new("log"), Fault::Write, 1, ErrorKind::Other);
     let requests = stream::iter([one_command(1)]).chain(stream::pending()).boxed();
-    let mut heard = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];
+    let mut received = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];
     let Stopped::Storage(text) = cluster.node(1).stopped().await else { panic!("another reason") };
     assert!(text.contains(".segment"), "{text}");
-    heard.extend(answers(stranger).await);
-    for text in &heard {
+    received.extend(answers(stranger).await);
+    for text in &received {
         assert!(!text.contains("segment") && !text.contains("told to fail"), "a stranger can read: {text}");
     }
     cluster.kill_all().await;

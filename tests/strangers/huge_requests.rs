@@ -16,10 +16,10 @@ use lovebird_tests::in_memory::{Cluster, Sum, quick};
 const SOON: Duration = Duration::from_secs(1);
 
 async fn honest(client: &Client<Sum>) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     client.propose(1).await.unwrap();
     client.query((), Read::Linearizable).await.unwrap();
-    assert!(begun.elapsed() < SOON, "an honest client had to wait for {:?}", begun.elapsed());
+    assert!(started_at.elapsed() < SOON, "an honest client had to wait for {:?}", started_at.elapsed());
 }
 
 /// Opens a stream and sends these requests. The stream stays open.
@@ -95,10 +95,10 @@ async fn queries_that_wait_for_ever_leave_room_for_other_clients() {
     for replies in &mut streams {
         // The node keeps some of the requests and refuses the others. The stranger gets a refusal for each refused request, and heartbeats
         // for each kept request.
-        let mut heard = BTreeSet::new();
-        while heard.len() < 4 {
+        let mut received = BTreeSet::new();
+        while received.len() < 4 {
             let reply = replies.next().await.unwrap().unwrap();
-            heard.insert(reply.id);
+            received.insert(reply.id);
             refused += reply.answers.len();
         }
     }

@@ -13,7 +13,7 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::*;
 
-use lovebird_tests::fake_node::{Played, Plays};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode};
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 
 /// A vote of a node that is not a member.
@@ -69,14 +69,14 @@ async fn message_with_an_absurd_term_is_refused() {
 }
 
 /// A node whose replies to the leader contain an absurdly high term, as if the node had accepted this term.
-struct Poisoned {
+struct HighTermNode {
     cluster: ClusterId,
     id: RaftId,
     answers: Arc<AtomicU64>,
 }
 
 #[async_trait]
-impl Plays for Poisoned {
+impl FakeHandler for HighTermNode {
     async fn hello(&self, _: Hello) -> TransportResult<HelloReply> {
         Ok(HelloReply { cluster: self.cluster, id: self.id, formed: true, ..HelloReply::default() })
     }
@@ -104,8 +104,8 @@ async fn answer_with_an_absurd_term_is_refused() {
     cluster.kill(poisoned).await;
     let answers = Arc::new(AtomicU64::new(0));
     let (id, counter) = (RaftId::new(member.id, member.incarnation), answers.clone());
-    let node = Poisoned { cluster: status.cluster.id, id, answers: counter };
-    cluster.network.register(&member.address, Arc::new(Played(node)));
+    let node = HighTermNode { cluster: status.cluster.id, id, answers: counter };
+    cluster.network.register(&member.address, Arc::new(FakeNode(node)));
     until("the leader is answered", || (answers.load(Ordering::Relaxed) > 2).then_some(())).await;
     assert_serves(&cluster, &cluster.others(poisoned)).await;
 }

@@ -36,11 +36,11 @@ use lovebird_benchmark::{Table, cores, file_system, goals, load as machine_load}
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
-use load::{Closed, Mix};
+use load::{ClosedLoop, Mix};
 use options::{Child, Options, PartName};
 use parts::Part;
 use scale::Scale;
-use subject::{Clients, Running, Subject};
+use subject::{Clients, RunningSystem, Subject};
 use system::Outcome;
 use systems::Settings;
 
@@ -87,7 +87,7 @@ async fn run(options: &Options) -> Outcome<()> {
     for subject in &subjects {
         eprintln!("warming up: {}", subject.facts().name);
         let (warm_up, time) = (scale.first_warm_up, Duration::ZERO);
-        let load = Closed { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
+        let load = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
         subject.closed(Clients::Shared, load).await?;
     }
     beside(&subjects, options, &scale, dir.path(), &mut report).await?;
@@ -118,17 +118,17 @@ async fn run(options: &Options) -> Outcome<()> {
 /// Starts all selected systems. Other projects' systems are left out if they are not installed.
 async fn subjects(dir: &Path, options: &Options) -> Outcome<Vec<Box<dyn Subject>>> {
     let mut subjects: Vec<Box<dyn Subject>> = Vec::new();
-    if !options.wants_beside() {
+    if !options.wants_comparison() {
         return Ok(subjects);
     }
     if options.wants_system("lovebird") {
         let system = systems::Lovebird::start(&dir.join("beside"), Settings::default()).await?;
-        subjects.push(Box::new(Running::new(system, dir)));
+        subjects.push(Box::new(RunningSystem::new(system, dir)));
     }
     if options.wants_system("probe") {
         let probe = dir.join("probe");
         fs::create_dir(&probe)?;
-        subjects.push(Box::new(Running::new(limits::Probe::start(&probe).await?, dir)));
+        subjects.push(Box::new(RunningSystem::new(limits::Probe::start(&probe).await?, dir)));
     }
     #[cfg(feature = "peers")]
     for kind in systems::PeerKind::ALL {
@@ -183,7 +183,7 @@ async fn beside(
     if options.wants(PartName::Payloads) {
         report.add(parts::payloads::measure(subjects, scale).await?)?;
     }
-    if options.wants(PartName::Paced) {
+    if options.wants(PartName::OpenLoop) {
         report.add(parts::paced::measure(subjects, scale).await?)?;
     }
     Ok(())

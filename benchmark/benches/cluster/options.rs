@@ -21,7 +21,7 @@ pub(crate) enum PartName {
     /// Values of 16 and of 1,024 bytes.
     Payloads,
     /// Writes at a fixed rate. The latency of a write counts from its planned start.
-    Paced,
+    OpenLoop,
     /// Reads of every freshness. They go to the leader or to all nodes. Some measurements mix them with writes.
     Reads,
     /// Appends batches of records to the log and reads them back.
@@ -111,13 +111,13 @@ impl Options {
     }
 
     /// Whether any selected part compares systems with each other.
-    pub(crate) fn wants_beside(&self) -> bool {
+    pub(crate) fn wants_comparison(&self) -> bool {
         let beside = [
             PartName::Limits,
             PartName::Writes,
             PartName::Connections,
             PartName::Payloads,
-            PartName::Paced,
+            PartName::OpenLoop,
             PartName::Reads,
         ];
         beside.into_iter().any(|part| self.wants(part))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::system::Outcome;
 
 /// Units of CPU time per second in the kernel's statistics. All current architectures of Linux use this value (`sysconf(_SC_CLK_TCK)`).
-const TICKS_A_SECOND: u64 = 100;
+const TICKS_PER_SECOND: u64 = 100;
 
 /// A child process. Dropping this value kills the child. Before you drop the value, check the writes that the child has acknowledged.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl Usage {
             let (Some(user), Some(system)) = (ticks(11), ticks(12)) else {
                 return Err(format!("/proc/{process}/stat has no CPU times").into());
             };
-            sum.cpu += Duration::from_millis((user + system) * 1_000 / TICKS_A_SECOND);
+            sum.cpu += Duration::from_millis((user + system) * 1_000 / TICKS_PER_SECOND);
             sum.resident_bytes += field(&read("status")?, "VmRSS:").unwrap_or(0) << 10;
         }
         Ok(sum)

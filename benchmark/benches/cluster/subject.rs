@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use lovebird_benchmark::Latencies;
 use tokio::sync::Mutex;
 
-use crate::load::{Closed, Measured, Paced, Value, closed, paced};
-use crate::system::{Facts, Outcome, Place, System};
+use crate::load::{ClosedLoop, Measurement, OpenLoop, Value, closed, paced};
+use crate::system::{Facts, Outcome, System, Target};
 
 /// Assignment of the callers to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,27 +29,27 @@ pub(crate) trait Subject: Send + Sync {
     fn facts(&self) -> Facts;
 
     /// Runs a closed loop and checks that no acknowledged write is lost.
-    async fn closed(&self, clients: Clients, load: Closed) -> Outcome<Measured>;
+    async fn closed(&self, clients: Clients, load: ClosedLoop) -> Outcome<Measurement>;
 
     /// Runs an open loop with one client that talks to the leader. Checks that no acknowledged write is lost.
-    async fn paced(&self, load: Paced) -> Outcome<Latencies>;
+    async fn paced(&self, load: OpenLoop) -> Outcome<Latencies>;
 }
 
 /// A running system and its acknowledged writes.
-pub(crate) struct Running<S> {
+pub(crate) struct RunningSystem<S> {
     system: S,
     /// The parent directory of all its nodes' data.
     dir: PathBuf,
     acknowledged: Mutex<Vec<Value>>,
 }
 
-impl<S> Running<S> {
+impl<S> RunningSystem<S> {
     pub(crate) fn new(system: S, dir: &Path) -> Self {
-        Running { system, dir: dir.to_owned(), acknowledged: Mutex::default() }
+        RunningSystem { system, dir: dir.to_owned(), acknowledged: Mutex::default() }
     }
 }
 
-impl<S: System> Running<S> {
+impl<S: System> RunningSystem<S> {
     /// Runs a load with a timeout. Adds the system's name to any error.
     async fn within<T>(&self, longest: Duration, load: impl Future<Output = Outcome<T>>) -> Outcome<T> {
         let result = match tokio::time::timeout(longest, load).await {
@@ -61,16 +61,16 @@ impl<S: System> Running<S> {
 }
 
 #[async_trait]
-impl<S: System> Subject for Running<S> {
+impl<S: System> Subject for RunningSystem<S> {
     fn facts(&self) -> Facts {
         self.system.facts()
     }
 
-    async fn closed(&self, clients: Clients, load: Closed) -> Outcome<Measured> {
+    async fn closed(&self, clients: Clients, load: ClosedLoop) -> Outcome<Measurement> {
         let places = match clients {
-            Clients::Shared => vec![Place::Leader],
-            Clients::Each => vec![Place::Leader; load.callers],
-            Clients::Spread => (0..3).map(Place::Node).collect(),
+            Clients::Shared => vec![Target::Leader],
+            Clients::Each => vec![Target::Leader; load.callers],
+            Clients::Spread => (0..3).map(Target::Node).collect(),
         };
         let mut connected = Vec::with_capacity(places.len());
         for place in places {
@@ -84,8 +84,8 @@ impl<S: System> Subject for Running<S> {
         self.within(longest, running).await
     }
 
-    async fn paced(&self, load: Paced) -> Outcome<Latencies> {
-        let client = self.system.connect(Place::Leader).await?;
+    async fn paced(&self, load: OpenLoop) -> Outcome<Latencies> {
+        let client = self.system.connect(Target::Leader).await?;
         let mut acknowledged = self.acknowledged.lock().await;
         let longest = load.warm_up + load.time + Duration::from_secs(60);
         self.within(longest, paced(&client, load, &mut acknowledged)).await

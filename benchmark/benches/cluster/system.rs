@@ -32,14 +32,14 @@ pub(crate) fn is_named(full: &str, name: &str) -> bool {
 
 /// The node that a client talks to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Target {
     /// The leader, or any node if the system has no leader.
     Leader,
     /// The node with this number. Numbers start at 0. In a system of three nodes, number 3 means the first node again.
     Node(usize),
 }
 
-impl Place {
+impl Target {
     /// Position of this node in a system of `nodes` nodes, counted from 0. The future `leader` returns the position of the leader.
     pub(crate) async fn among(
         self,
@@ -47,15 +47,15 @@ impl Place {
         leader: impl Future<Output = Outcome<usize>>,
     ) -> Outcome<usize> {
         match self {
-            Place::Leader => leader.await,
-            Place::Node(place) => Ok(place % nodes),
+            Target::Leader => leader.await,
+            Target::Node(place) => Ok(place % nodes),
         }
     }
 }
 
 /// Freshness of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fresh {
+pub(crate) enum Freshness {
     /// Sees all writes that were acknowledged to any client before the read.
     Linearizable,
     /// The same as `Linearizable`, as long as all clocks run at the same rate. Systems without leases use `Linearizable`.
@@ -77,7 +77,7 @@ pub(crate) trait System: Send + Sync + 'static {
     fn processes(&self) -> Vec<u32>;
 
     /// Creates a client with its own connection.
-    fn connect(&self, place: Place) -> impl Future<Output = Outcome<Self::Client>> + Send;
+    fn connect(&self, place: Target) -> impl Future<Output = Outcome<Self::Client>> + Send;
 }
 
 /// A client. Clones share its connection, which allows any number of calls in flight.
@@ -86,5 +86,5 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
     fn write(&self, key: u32, value: Bytes) -> impl Future<Output = Outcome<()>> + Send;
 
     /// The last value under `key`, if there is one.
-    fn read(&self, key: u32, fresh: Fresh) -> impl Future<Output = Outcome<Option<Bytes>>> + Send;
+    fn read(&self, key: u32, fresh: Freshness) -> impl Future<Output = Outcome<Option<Bytes>>> + Send;
 }

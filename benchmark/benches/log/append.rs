@@ -64,17 +64,17 @@ impl Run {
     }
 
     /// Opens the store again, checks all acknowledged entries, and deletes the store.
-    fn finish(self) -> Outcome<Measured> {
+    fn finish(self) -> Outcome<Measurement> {
         let Run { kind, dir, store, next, rates, latencies } = self;
         drop(store);
         check(kind.name(), &*kind.open(&dir)?, next - 1)?;
         fs::remove_dir_all(&dir)?;
-        Ok(Measured { kind, rates, latencies })
+        Ok(Measurement { kind, rates, latencies })
     }
 }
 
 /// The results of one store with one batch size.
-struct Measured {
+struct Measurement {
     kind: StoreKind,
     rates: Vec<f64>,
     latencies: Latencies,
@@ -119,7 +119,7 @@ pub(crate) fn measure(dir: &Path, scale: &Scale, rounds: usize) -> Outcome<Part>
     Ok(Part { name: "append", tables: vec![table, summary], goals, figures: json!(figures) })
 }
 
-fn measure_batch(dir: &Path, scale: &Scale, rounds: usize, batch: u64) -> Outcome<Vec<Measured>> {
+fn measure_batch(dir: &Path, scale: &Scale, rounds: usize, batch: u64) -> Outcome<Vec<Measurement>> {
     let dir = dir.join(format!("append-{batch}"));
     let mut runs = Vec::new();
     for kind in StoreKind::ALL {
@@ -148,7 +148,7 @@ fn ratios(ours: &[f64], other: impl Fn(usize) -> f64) -> Vec<f64> {
     ours.iter().enumerate().map(|(round, ours)| ours / other(round)).collect()
 }
 
-fn row(batch: u64, one: &Measured, ours: &[f64]) -> [String; 7] {
+fn row(batch: u64, one: &Measurement, ours: &[f64]) -> [String; 7] {
     let Spread { median, min, max } = Spread::of(&one.rates);
     let ratio = Spread::of(&ratios(ours, |round| one.rates[round])).median;
     [
@@ -162,7 +162,7 @@ fn row(batch: u64, one: &Measured, ours: &[f64]) -> [String; 7] {
     ]
 }
 
-fn json_of(one: &Measured) -> Value {
+fn json_of(one: &Measurement) -> Value {
     json!({
         "store": one.kind.name(),
         "entries_per_second": one.rates,

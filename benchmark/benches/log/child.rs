@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use lovebird_benchmark::{Chance, Latencies, peak_bytes, resident_bytes};
+use lovebird_benchmark::{Latencies, Rng, peak_bytes, resident_bytes};
 use serde_json::{Value, json};
 
 use crate::check::check;
@@ -20,7 +20,7 @@ pub(crate) const READ_ENTRIES: u64 = 64;
 
 /// The results of one process.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     pub(crate) open: Duration,
     /// Additional memory in bytes: the process's memory after it opened the store, minus its memory before. Never negative.
     pub(crate) opened_bytes: f64,
@@ -35,7 +35,7 @@ pub(crate) struct Measured {
 }
 
 /// Starts this program again to measure the store in `dir`, and reads its results.
-pub(crate) fn start(kind: StoreKind, dir: &Path, smoke: bool) -> Outcome<Measured> {
+pub(crate) fn start(kind: StoreKind, dir: &Path, smoke: bool) -> Outcome<Measurement> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("--child").arg(kind.name()).arg("--dir").arg(dir).stderr(Stdio::inherit());
     if smoke {
@@ -51,7 +51,7 @@ pub(crate) fn start(kind: StoreKind, dir: &Path, smoke: bool) -> Outcome<Measure
             .as_f64()
             .ok_or_else(|| format!("the process that opened {} did not say {name}", kind.name()))
     };
-    Ok(Measured {
+    Ok(Measurement {
         open: Duration::from_secs_f64(figure("open_s")?),
         opened_bytes: figure("opened_bytes")?,
         peak_bytes: figure("peak_bytes")?,
@@ -94,9 +94,9 @@ pub(crate) fn run(kind: StoreKind, options: &Options) -> Outcome<()> {
 /// find their entries in the cache.
 fn read_at_random(kind: StoreKind, store: &dyn Store, scale: &Scale) -> Outcome<Latencies> {
     let mut latencies = Latencies::new();
-    let mut chance = Chance::new(1);
+    let mut rng = Rng::new(1);
     for read in 0..scale.reads_before + scale.reads {
-        let first = 1 + chance.below(scale.entries * 3 / 4 - READ_ENTRIES);
+        let first = 1 + rng.below(scale.entries * 3 / 4 - READ_ENTRIES);
         let mut count = 0;
         let mut sum = 0_u64;
         let begun = Instant::now();

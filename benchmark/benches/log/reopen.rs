@@ -7,7 +7,7 @@ use std::time::Duration;
 use lovebird_benchmark::{Goal, Spread, Table, duration, grouped, mebibytes};
 use serde_json::{Value, json};
 
-use crate::child::{self, Measured, READ_ENTRIES};
+use crate::child::{self, Measurement, READ_ENTRIES};
 use crate::part::Part;
 use crate::scale::Scale;
 use crate::store::Outcome;
@@ -24,15 +24,15 @@ const READ_MAX: Duration = Duration::from_micros(10);
 /// The results of one store, which was opened several times.
 pub(crate) struct Runs {
     kind: StoreKind,
-    measured: Vec<Measured>,
+    measured: Vec<Measurement>,
 }
 
 impl Runs {
-    fn spread(&self, figure: impl Fn(&Measured) -> f64) -> Spread {
+    fn spread(&self, figure: impl Fn(&Measurement) -> f64) -> Spread {
         Spread::of(&self.measured.iter().map(figure).collect::<Vec<_>>())
     }
 
-    fn median(&self, figure: impl Fn(&Measured) -> Duration) -> Duration {
+    fn median(&self, figure: impl Fn(&Measurement) -> Duration) -> Duration {
         Duration::from_secs_f64(self.spread(|one| figure(one).as_secs_f64()).median)
     }
 }
@@ -110,7 +110,7 @@ pub(crate) fn opening(runs: &[Runs], scale: &Scale) -> Part {
             met: memory < OPENED_BYTES_MAX,
         },
     ];
-    let figure = |one: &Measured| {
+    let figure = |one: &Measurement| {
         json!({
             "open_ms": one.open.as_secs_f64() * 1e3,
             "opened_bytes": one.opened_bytes,
@@ -139,11 +139,11 @@ pub(crate) fn reading(runs: &[Runs]) -> Part {
         measured: duration(ours),
         met: ours < READ_MAX,
     }];
-    let figure = |one: &Measured| json!({ "p50_us": one.read_p50.as_secs_f64() * 1e6, "p99_us": one.read_p99.as_secs_f64() * 1e6 });
+    let figure = |one: &Measurement| json!({ "p50_us": one.read_p50.as_secs_f64() * 1e6, "p99_us": one.read_p99.as_secs_f64() * 1e6 });
     Part { name: "read", tables: vec![table], goals, figures: json_of(runs, figure) }
 }
 
-fn json_of(runs: &[Runs], figure: impl Fn(&Measured) -> Value) -> Value {
+fn json_of(runs: &[Runs], figure: impl Fn(&Measurement) -> Value) -> Value {
     let of = |one: &Runs| {
         let rounds: Vec<Value> = one.measured.iter().map(&figure).collect();
         json!({ "store": one.kind.name(), "rounds": rounds })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use lovebird_benchmark::{Chance, Goal, Latencies, Spread, Table, duration, mebibytes};
+use lovebird_benchmark::{Goal, Latencies, Rng, Spread, Table, duration, mebibytes};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{ClusterId, GroupId, Membership};
 use lovebird_core::format::versions::VersionEntry;
@@ -64,7 +64,7 @@ pub(crate) fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let mut producer = Producer { store: kind.open(&log)?, next: 1 };
     let snapshots = open_snapshots(&dir)?;
     let mut content = vec![0; CONTENT_BYTES];
-    Chance::new(2).fill(&mut content);
+    Rng::new(2).fill(&mut content);
     let (mut idle, mut meanwhile, mut rates) = (Latencies::new(), Latencies::new(), Vec::new());
     for number in 1..=scale.snapshots {
         eprintln!("appending, then also writing snapshot {number} of {} …", scale.snapshots);

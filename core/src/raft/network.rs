@@ -11,7 +11,7 @@
 //! openraft still sends unacknowledged entries, again and again. These entries reach the followers and prevent an election. So after an
 //! append to a peer has failed, the leader first sends the peer a [`Hello`](crate::ports::transport::Hello). This message does not delay an
 //! election. The leader sends no more entries to this peer until the peer has answered the `Hello`. The test
-//! `a_leader_that_can_send_but_not_receive_makes_way` in `tests/processes/one_way_links.rs` covers this case.
+//! `a_leader_that_can_send_but_not_receive_steps_down` in `tests/processes/one_way_links.rs` covers this case.
 //!
 //! # A follower that was started with an old copy of its data directory
 //!

@@ -14,7 +14,7 @@ use lovebird_core::format::record::{Record, records};
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::*;
 use lovebird_core::session::Opened;
-use lovebird_tests::fake_node::{Played, Plays};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// A service that no node runs. The client needs only its types.
@@ -88,12 +88,12 @@ struct Node(UnboundedSender<Stream>);
 
 impl Transport for Node {
     fn endpoint(&self, _: &str) -> Arc<dyn Endpoint> {
-        Arc::new(Played(Node(self.0.clone())))
+        Arc::new(FakeNode(Node(self.0.clone())))
     }
 }
 
 #[async_trait]
-impl Plays for Node {
+impl FakeHandler for Node {
     async fn propose(
         &self,
         requests: BoxStream<'static, ProposeRequest>,
@@ -111,7 +111,7 @@ fn client() -> (Client<Echo>, UnboundedReceiver<Stream>) {
 }
 
 /// Puts a command into the client's queue.
-fn hand_over(client: &Client<Echo>, command: u64) -> Attempt<Echo> {
+fn enqueue(client: &Client<Echo>, command: u64) -> Attempt<Echo> {
     let mut attempt = client.attempt(command).unwrap();
     assert!(attempt.outcome().now_or_never().is_none());
     attempt
@@ -120,11 +120,11 @@ fn hand_over(client: &Client<Echo>, command: u64) -> Attempt<Echo> {
 #[tokio::test]
 async fn sequence_numbers_of_refused_commands_are_used_again() {
     let (client, mut streams) = client();
-    let mut first = hand_over(&client, 10);
+    let mut first = enqueue(&client, 10);
     let mut stream = streams.recv().await.unwrap();
     let (message, records) = stream.next().await;
     assert_eq!(numbers(&records), [(1, 10)]);
-    let mut second = hand_over(&client, 20);
+    let mut second = enqueue(&client, 20);
     let (other, records) = stream.next().await;
     assert_eq!(numbers(&records), [(2, 20)]);
     // Both commands are refused, so their sequence numbers are free again. The client sends the commands again in the same order, with
@@ -143,12 +143,12 @@ async fn sequence_numbers_of_refused_commands_are_used_again() {
 #[tokio::test]
 async fn a_command_with_an_unknown_outcome_keeps_its_number_and_is_retried_first() {
     let (client, mut streams) = client();
-    let mut first = hand_over(&client, 10);
+    let mut first = enqueue(&client, 10);
     let mut stream = streams.recv().await.unwrap();
     let (message, _) = stream.next().await;
     stream.answer(message, Outcome::Unknown { reason: "the test says so".to_owned() });
     let mut stream = streams.recv().await.unwrap();
-    let mut second = hand_over(&client, 20);
+    let mut second = enqueue(&client, 20);
     let (message, records) = stream.next().await;
     assert_eq!(numbers(&records), [(1, 10)]);
     let (other, records) = stream.next().await;
@@ -164,7 +164,7 @@ async fn a_command_with_an_unknown_outcome_keeps_its_number_and_is_retried_first
     stream.answer(message_again, Outcome::Parts(vec![part(5, 10), part(6, 20)]));
     assert_eq!(first.outcome().await.unwrap().reply, 10);
     assert_eq!(second.outcome().await.unwrap().reply, 20);
-    let mut third = hand_over(&client, 30);
+    let mut third = enqueue(&client, 30);
     let (message, records) = stream.next().await;
     assert_eq!((numbers(&records), records[0].number.window), (vec![(3, 30)], 0));
     stream.answer(message, committed(7, &30_u64));
@@ -175,10 +175,10 @@ async fn a_command_with_an_unknown_outcome_keeps_its_number_and_is_retried_first
 #[tokio::test]
 async fn the_number_of_a_command_with_an_unknown_outcome_is_never_used_again() {
     let (client, mut streams) = client();
-    let mut first = hand_over(&client, 10);
+    let mut first = enqueue(&client, 10);
     let mut stream = streams.recv().await.unwrap();
     let (message, _) = stream.next().await;
-    let mut second = hand_over(&client, 20);
+    let mut second = enqueue(&client, 20);
     stream.next().await;
     // The first command was certainly not committed. The outcome of the second one is unknown.
     stream.answer(message, refused(true));
@@ -192,7 +192,7 @@ async fn the_number_of_a_command_with_an_unknown_outcome_is_never_used_again() {
     let error = second.outcome().await.unwrap_err();
     assert!(matches!(error, ProposeError::Unknown { .. }), "an earlier attempt may have entered: {error}");
     let mut stream = streams.recv().await.unwrap();
-    let mut third = hand_over(&client, 30);
+    let mut third = enqueue(&client, 30);
     let (message, records) = stream.next().await;
     assert_eq!(numbers(&records), [(1, 10)]);
     let (other, records) = stream.next().await;
@@ -206,12 +206,12 @@ async fn the_number_of_a_command_with_an_unknown_outcome_is_never_used_again() {
 #[tokio::test]
 async fn an_expired_session_fails_only_commands_with_an_unknown_outcome() {
     let (client, mut streams) = client();
-    let mut first = hand_over(&client, 10);
+    let mut first = enqueue(&client, 10);
     let mut stream = streams.recv().await.unwrap();
     stream.next().await;
     drop(stream);
     let mut stream = streams.recv().await.unwrap();
-    let mut second = hand_over(&client, 20);
+    let mut second = enqueue(&client, 20);
     let (message, _) = stream.next().await;
     let (other, records) = stream.next().await;
     assert_eq!(numbers(&records), [(2, 20)]);
@@ -231,7 +231,7 @@ async fn an_expired_session_fails_only_commands_with_an_unknown_outcome() {
 async fn a_plain_command_is_sent_again_only_if_it_was_refused() {
     let (client, mut streams) = client();
     let plain = client.without_session();
-    let mut first = hand_over(&plain, 10);
+    let mut first = enqueue(&plain, 10);
     let mut stream = streams.recv().await.unwrap();
     let (message, records) = stream.next().await;
     assert_eq!(records[0].number.session, 0);
@@ -240,8 +240,8 @@ async fn a_plain_command_is_sent_again_only_if_it_was_refused() {
     let (_, records) = stream.next().await;
     assert_eq!(Bytes::from(Bincode::encode(&10_u64).unwrap()), records[0].payload);
     drop(stream);
-    let told = tokio::time::timeout(Duration::from_secs(10), first.outcome()).await;
-    let error = told.expect("the caller gets the outcome at once").unwrap_err();
+    let outcome = tokio::time::timeout(Duration::from_secs(10), first.outcome()).await;
+    let error = outcome.expect("the caller gets the outcome at once").unwrap_err();
     assert!(matches!(error, ProposeError::Unknown { .. }), "{error}");
     assert!(tokio::time::timeout(Duration::from_millis(200), streams.recv()).await.is_err());
 }
@@ -252,15 +252,15 @@ async fn propose_unanswered(client: &Client<Echo>, command: u64) -> ProposeError
     // Runs the call in its own task, which only the client can wake. A timeout around the call itself would also wake the task. Then the
     // test would not notice a client that does not wake the task.
     let proposing = tokio::spawn(async move { client.propose(command).await });
-    let told = tokio::time::timeout(Duration::from_secs(10), proposing);
-    told.await.expect("the caller learns of its timeout").unwrap().unwrap_err()
+    let outcome = tokio::time::timeout(Duration::from_secs(10), proposing);
+    outcome.await.expect("the caller learns of its timeout").unwrap().unwrap_err()
 }
 
 #[tokio::test]
 async fn a_caller_times_out_in_time_while_others_get_replies() {
     let (client, mut streams) = client();
     let with_short_timeout = client.with_timeout(Duration::from_millis(300));
-    let opening = hand_over(&client, 1);
+    let opening = enqueue(&client, 1);
     let mut stream = streams.recv().await.unwrap();
     let (ignored, _) = stream.next().await;
     let answering = tokio::spawn(async move {
@@ -305,8 +305,8 @@ async fn a_caller_without_a_session_times_out_in_time() {
 async fn a_short_timeout_does_not_shorten_the_timeout_of_another_caller() {
     let (client, mut streams) = client();
     let plain = client.without_session();
-    let _with_short_timeout = hand_over(&plain.with_timeout(Duration::from_millis(500)), 1);
-    let _patient = hand_over(&plain, 2);
+    let _with_short_timeout = enqueue(&plain.with_timeout(Duration::from_millis(500)), 1);
+    let _with_long_timeout = enqueue(&plain, 2);
     let request = streams.recv().await.unwrap().requests.next().await.unwrap();
     assert_eq!(request.count, 2);
     assert!(request.timeout_ms > 20_000, "the node may hold them for {} ms only", request.timeout_ms);
@@ -315,7 +315,7 @@ async fn a_short_timeout_does_not_shorten_the_timeout_of_another_caller() {
 #[tokio::test]
 async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
     let (client, mut streams) = client();
-    let mut attempt = hand_over(&client, 10);
+    let mut attempt = enqueue(&client, 10);
     let key = Key { name: "alice".to_owned(), number: 1 };
     let mut stream = streams.recv().await.unwrap();
     let answer_full = async |stream: &mut Stream| {
@@ -337,7 +337,7 @@ async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
         "{refused}"
     );
     // The same client can continue as soon as the cluster has room for another session.
-    let mut attempt = hand_over(&client, 30);
+    let mut attempt = enqueue(&client, 30);
     let (message, records) = stream.next().await;
     assert_eq!(numbers(&records), [(1, 30)]);
     stream.answer(message, committed(7, &30_u64));

@@ -28,14 +28,14 @@ async fn a_client_leaves_a_node_that_is_cut_off_from_the_others() {
     };
     let addresses = [address(&cut_off, survivor), address(&healthy, 1)];
     let client = Client::<Sum>::over(&GrpcTransport::new(), addresses.clone());
-    let impatient = client.with_timeout(Duration::from_millis(300));
-    impatient.propose(1).await.unwrap_err();
+    let with_short_timeout = client.with_timeout(Duration::from_millis(300));
+    with_short_timeout.propose(1).await.unwrap_err();
     assert_eq!(client.with_timeout(Duration::from_secs(30)).propose(1).await.unwrap().reply, 1);
     let client = Client::<Sum>::over(&GrpcTransport::new(), addresses);
-    let impatient = client.with_timeout(Duration::from_millis(300));
-    impatient.query((), Read::Linearizable).await.unwrap_err();
-    let patient = client.with_timeout(Duration::from_secs(30));
-    assert_eq!(patient.query((), Read::Linearizable).await.unwrap().answer, 1);
+    let with_short_timeout = client.with_timeout(Duration::from_millis(300));
+    with_short_timeout.query((), Read::Linearizable).await.unwrap_err();
+    let with_long_timeout = client.with_timeout(Duration::from_secs(30));
+    assert_eq!(with_long_timeout.query((), Read::Linearizable).await.unwrap().answer, 1);
     cut_off.stop_all().await;
     healthy.stop_all().await;
 }

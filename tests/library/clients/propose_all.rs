@@ -40,9 +40,9 @@ async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_i
 
 /// Accepts commands of any length and counts them.
 #[derive(Default)]
-struct Bin(u64);
+struct Counter(u64);
 
-impl StateMachine for Bin {
+impl StateMachine for Counter {
     type Command = Vec<u8>;
     type Reply = u64;
     type Query = ();
@@ -62,14 +62,14 @@ impl StateMachine for Bin {
         self.0
     }
 
-    fn restore(&mut self, thrown: u64) {
-        self.0 = thrown;
+    fn restore(&mut self, count: u64) {
+        self.0 = count;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_sent_if_commands_proposed_together_are_too_large() {
-    let mut cluster = Cluster::<Bin>::start_with(1, quick(), |_| Bin::default()).await;
+    let mut cluster = Cluster::<Counter>::start_with(1, quick(), |_| Counter::default()).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &[1]).without_session();
     let one_too_long = [vec![1], vec![0; (16 << 20) + 1]];

@@ -14,7 +14,7 @@ use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::query_batch::take_query;
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::*;
-use lovebird_tests::fake_node::{Played, Plays};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode};
 use lovebird_tests::in_memory::{Cluster, Sum, quick};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -87,12 +87,12 @@ struct Node(String, UnboundedSender<Stream>);
 
 impl Transport for Nodes {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        Arc::new(Played(Node(address.to_owned(), self.0.clone())))
+        Arc::new(FakeNode(Node(address.to_owned(), self.0.clone())))
     }
 }
 
 #[async_trait]
-impl Plays for Node {
+impl FakeHandler for Node {
     async fn query(
         &self,
         requests: BoxStream<'static, QueryRequest>,
@@ -109,14 +109,14 @@ fn client(nodes: &[&str]) -> (Client<Echo>, UnboundedReceiver<Stream>) {
     (Client::over_with(&Nodes(streams), nodes.iter().map(|node| (*node).to_owned()), options), at_test)
 }
 
-type Asked = tokio::task::JoinHandle<Result<Answered<String>, QueryError>>;
+type QueryTask = tokio::task::JoinHandle<Result<Answered<String>, QueryError>>;
 
-fn ask(client: &Client<Echo>, query: &str, read: Read) -> Asked {
+fn ask(client: &Client<Echo>, query: &str, read: Read) -> QueryTask {
     let (client, query) = (client.clone(), query.to_owned());
     tokio::spawn(async move { client.query(query, read).await })
 }
 
-async fn answered(asked: Asked) -> (u64, String) {
+async fn answered(asked: QueryTask) -> (u64, String) {
     let Answered { index, answer } = asked.await.unwrap().unwrap();
     (index, answer)
 }
@@ -124,11 +124,11 @@ async fn answered(asked: Asked) -> (u64, String) {
 #[tokio::test]
 async fn queries_sent_together_share_a_message_and_are_grouped_by_freshness() {
     let (client, mut streams) = client(&["a"]);
-    let patient = client.with_timeout(Duration::from_secs(300));
+    let with_long_timeout = client.with_timeout(Duration::from_secs(300));
     let reads = [Read::AtLeast(7), Read::Stale, Read::Linearizable, Read::AtLeast(7), Read::Linearizable];
-    let asked: Vec<Asked> =
+    let asked: Vec<QueryTask> =
         reads.iter().enumerate().map(|(i, read)| ask(&client, &i.to_string(), *read)).collect();
-    let late = ask(&patient, "late", Read::Linearizable);
+    let late = ask(&with_long_timeout, "late", Read::Linearizable);
     let mut stream = streams.recv().await.unwrap();
     let (request, queries) = stream.next().await;
     assert_eq!(queries, ["2", "4", "late", "1", "0", "3"]);
@@ -272,16 +272,16 @@ async fn a_query_is_refused_at_once_if_too_many_bytes_are_waiting() {
 #[tokio::test]
 async fn query_times_out_in_time_if_nobody_answers() {
     let (client, mut streams) = client(&["a"]);
-    let brief = client.with_timeout(Duration::from_millis(100));
-    let asked = ask(&brief, "x", Read::Stale);
+    let with_short_timeout = client.with_timeout(Duration::from_millis(100));
+    let asked = ask(&with_short_timeout, "x", Read::Stale);
     let mut stream = streams.recv().await.unwrap();
     stream.next().await;
-    let told = tokio::time::timeout(Duration::from_secs(10), asked)
+    let outcome = tokio::time::timeout(Duration::from_secs(10), asked)
         .await
         .expect("the caller must learn of its timeout")
         .unwrap();
     let reason = "the node does not answer".to_owned();
-    assert_eq!(told.unwrap_err(), QueryError::Unavailable { reason, applied: None });
+    assert_eq!(outcome.unwrap_err(), QueryError::Unavailable { reason, applied: None });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -289,15 +289,15 @@ async fn read_that_waits_for_its_record_does_not_delay_other_queries() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let client = cluster.node(cluster.others(leader)[0]).client();
-    let hasty = client.with_timeout(Duration::from_secs(30));
-    let waits = hasty.query((), Read::AtLeast(1));
+    let with_long_timeout = client.with_timeout(Duration::from_secs(30));
+    let waits = with_long_timeout.query((), Read::AtLeast(1));
     let others = async {
-        let stale = join_all((0..100).map(|_| hasty.query((), Read::Stale))).await;
+        let stale = join_all((0..100).map(|_| with_long_timeout.query((), Read::Stale))).await;
         assert!(stale.into_iter().all(|answered| answered.unwrap().index == 0));
-        hasty.query((), Read::Linearizable).await.unwrap();
+        with_long_timeout.query((), Read::Linearizable).await.unwrap();
         client.propose(1).await.unwrap();
     };
-    let (waited, (), at_once) = join3(waits, others, hasty.query((), Read::Stale)).await;
+    let (waited, (), at_once) = join3(waits, others, with_long_timeout.query((), Read::Stale)).await;
     assert_eq!((waited.unwrap().answer, at_once.unwrap().answer), (1, 0));
     cluster.kill_all().await;
 }

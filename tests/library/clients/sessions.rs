@@ -435,11 +435,11 @@ async fn command_that_was_lost_with_its_leader_is_executed_after_a_retry() {
     let new = cluster.leader_among(&others).await;
     cluster.client_at("elsewhere", &others).propose(3).await.unwrap();
     cluster.rejoin(old);
-    let mut told = again.await.unwrap();
-    while matches!(told, Err(ProposeError::Unknown { .. })) {
-        told = cluster.node(old).client().propose_as(&key("alice", 1), 1).await;
+    let mut outcome = again.await.unwrap();
+    while matches!(outcome, Err(ProposeError::Unknown { .. })) {
+        outcome = cluster.node(old).client().propose_as(&key("alice", 1), 1).await;
     }
-    assert_eq!(told.unwrap().reply, 3);
+    assert_eq!(outcome.unwrap().reply, 3);
     assert_eq!(list(&cluster, new).await, [2, 3, 1]);
     cluster.kill_all().await;
 }

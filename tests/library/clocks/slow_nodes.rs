@@ -11,7 +11,7 @@ use lovebird::{Options, Read};
 use lovebird_storage::disk::Call;
 use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
 
-use lovebird_tests::in_memory::{Cluster, Hooked, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, Sum, quick, until};
 
 /// A network with a fixed delay for every message between nodes.
 struct Far {
@@ -56,7 +56,7 @@ async fn node_that_has_not_applied_the_log_is_not_made_leader() {
     let is_shut = gate.clone();
     let make = move |id| {
         let is_shut = is_shut.clone();
-        Hooked::on_apply(move |_| {
+        HookedSum::on_apply(move |_| {
             while id == 1 && is_shut.load(Ordering::SeqCst) {
                 thread::sleep(Duration::from_millis(1));
             }

@@ -43,7 +43,7 @@ async fn leases_end_on_time(client: &Client<Leases>, when: &str) {
 
 /// Gives one node a wrong clock. This node is a follower first, then the leader, and then a follower again. At the end, the whole cluster
 /// restarts.
-async fn live_with(clock: fn() -> u64) {
+async fn run_with_wrong_clock(clock: fn() -> u64) {
     let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
     let client = cluster.client_at("client", &ALL);
     let leader = cluster.leader().await;
@@ -73,14 +73,14 @@ async fn live_with(clock: fn() -> u64) {
 async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_ahead() {
     let log = tempfile::NamedTempFile::new().unwrap();
     tracing_subscriber::fmt().with_writer(Mutex::new(log.reopen().unwrap())).init();
-    live_with(hour_ahead).await;
+    run_with_wrong_clock(hour_ahead).await;
     let log = std::fs::read_to_string(log.path()).unwrap();
     assert!(log.contains("ahead of log time: check the clocks of all nodes"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_behind() {
-    live_with(hour_behind).await;
+    run_with_wrong_clock(hour_behind).await;
 }
 
 /// Log time never goes back. If a node accepted one false message with a time in the far future, log time would jump to this time and stay

@@ -15,12 +15,12 @@ use lovebird_transport::{MemoryNetwork, MemoryTransport};
 use lovebird_tests::in_memory::{self, Sum, until};
 
 /// A transport that can tell which of its connections are still in use.
-struct Counting {
+struct TrackingTransport {
     inner: MemoryTransport,
     made: Arc<Mutex<Vec<Weak<dyn Endpoint>>>>,
 }
 
-impl Transport for Counting {
+impl Transport for TrackingTransport {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
         let made = self.inner.endpoint(address);
         self.made.lock().unwrap().push(Arc::downgrade(&made));
@@ -35,7 +35,7 @@ async fn no_connection_stays_open_to_an_address_from_a_refused_change() {
     let (id, disk) = (RaftId::new(1, 1), Arc::new(MemoryDisk::new()));
     let mut parts = in_memory::parts(&network, disk, id, members, &LogOptions::default());
     let made = Arc::new(Mutex::new(Vec::new()));
-    parts.transport = Arc::new(Counting { inner: network.transport("alone"), made: made.clone() });
+    parts.transport = Arc::new(TrackingTransport { inner: network.transport("alone"), made: made.clone() });
     let node = Node::open(Sum::default(), parts, in_memory::quick()).await.unwrap();
     network.register("alone", node.endpoint());
     node.join().await.unwrap();

@@ -179,8 +179,8 @@ async fn one_lost_disk_and_another_node_down_cost_availability_and_no_data() {
     cluster.kill(3).await;
     cluster.lose_disk(2);
     cluster.start_again(2, IfEmpty::Replace).await.unwrap();
-    let brief = client.clone().with_timeout(SHORT);
-    brief.query((), Read::Linearizable).await.unwrap_err();
+    let with_short_timeout = client.clone().with_timeout(SHORT);
+    with_short_timeout.query((), Read::Linearizable).await.unwrap_err();
     assert!(!votes(&cluster.node(1).status(), 2, 1002));
     cluster.restart(3).await;
     until("node 2 is a voter again", || {
@@ -329,12 +329,12 @@ async fn a_second_change_at_the_same_time_is_refused_with_the_reason() {
     change(&cluster, &[leader], add(&cluster, 4, Standing::Learner)).await;
     cluster.isolate(4);
     cluster.client_at("client", &[leader]).propose(1).await.unwrap();
-    let (told, waits) = tokio::sync::oneshot::channel();
-    let mut told = Some(told);
+    let (on_progress, waits) = tokio::sync::oneshot::channel();
+    let mut on_progress = Some(on_progress);
     let promoting = tokio::spawn(async move {
         let progress = |_| {
-            if let Some(told) = told.take() {
-                let _ = told.send(());
+            if let Some(on_progress) = on_progress.take() {
+                let _ = on_progress.send(());
             }
         };
         first.change(Change::Promote { node: 4 }, None, progress).await
@@ -378,8 +378,8 @@ async fn a_change_that_would_leave_no_majority_is_refused() {
     let others = cluster.others(leader);
     cluster.kill(others[0]).await;
     let asked = operator(&cluster, &[leader]);
-    let brief = asked.clone().with_timeout(SHORT);
-    let refused = until_refused(&brief, Change::Remove { node: others[1] }).await;
+    let with_short_timeout = asked.clone().with_timeout(SHORT);
+    let refused = until_refused(&with_short_timeout, Change::Remove { node: others[1] }).await;
     assert!(refused.contains("the cluster would stop"), "{refused}");
     // The stopped node can be removed, because both remaining voters are running.
     change(&cluster, &[leader], Change::Remove { node: others[0] }).await;

@@ -79,7 +79,7 @@ async fn cluster() -> (Cluster<Sum>, Gate, u64, u64) {
 
 /// In version 0.1, the old and the new process replaced each other again and again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_process_gives_way_to_the_new_disk_and_does_not_rejoin() {
+async fn old_process_is_replaced_by_the_new_disk_and_does_not_rejoin() {
     let (cluster, gate, leader, replaced) = cluster().await;
     let new = NewDisk::of(replaced, 700);
     let half_way = new.begin(&cluster, leader).await;

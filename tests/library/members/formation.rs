@@ -18,17 +18,17 @@ use lovebird_transport::MemoryNetwork;
 use lovebird_tests::in_memory::{self, Cluster, Sum, until};
 use lovebird_tests::network::Gate;
 
-struct Running {
+struct TestNode {
     id: RaftId,
     node: Node<Sum>,
     log: Arc<dyn LogStore>,
     disk: MemoryDisk,
 }
 
-impl Running {
+impl TestNode {
     /// Opens a node and connects it to the network. The node does not join a cluster yet.
-    async fn open(network: &MemoryNetwork, id: RaftId, members: &BTreeMap<u64, String>) -> Running {
-        Running::open_on(MemoryDisk::new(), network, id, members).await
+    async fn open(network: &MemoryNetwork, id: RaftId, members: &BTreeMap<u64, String>) -> TestNode {
+        TestNode::open_on(MemoryDisk::new(), network, id, members).await
     }
 
     async fn open_on(
@@ -36,26 +36,26 @@ impl Running {
         network: &MemoryNetwork,
         id: RaftId,
         members: &BTreeMap<u64, String>,
-    ) -> Running {
+    ) -> TestNode {
         let log_options = LogOptions::default();
         let parts = in_memory::parts(network, Arc::new(disk.clone()), id, members.clone(), &log_options);
         let log = parts.log.clone();
         let node = Node::open(Sum::default(), parts, in_memory::quick()).await.unwrap();
         network.register(&members[&id.node], node.endpoint());
-        Running { id, node, log, disk }
+        TestNode { id, node, log, disk }
     }
 
     /// Restarts the node with only the data that was durable.
-    async fn restart(self, network: &MemoryNetwork, members: &BTreeMap<u64, String>) -> Running {
-        let Running { id, node, log, disk } = self;
+    async fn restart(self, network: &MemoryNetwork, members: &BTreeMap<u64, String>) -> TestNode {
+        let TestNode { id, node, log, disk } = self;
         node.abort().await;
         drop((node, log));
         disk.crash();
-        Running::open_on(disk, network, id, members).await
+        TestNode::open_on(disk, network, id, members).await
     }
 
     /// Returns the entry that created the cluster, if this node's log contains it.
-    fn founding(&self) -> Option<Entry> {
+    fn first_entry(&self) -> Option<Entry> {
         self.log.read(0..1, usize::MAX).unwrap().into_iter().next()
     }
 }
@@ -68,10 +68,10 @@ async fn at_most_one_of_two_founders_gets_the_other_nodes() {
         let members = |founder: &str| {
             BTreeMap::from([(1, founder.to_owned()), (2, "second".to_owned()), (3, "third".to_owned())])
         };
-        let one = Running::open(&network, RaftId::new(1, 100), &members("first")).await;
-        let other = Running::open(&network, RaftId::new(1, 200), &members("also first")).await;
-        let second = Running::open(&network, RaftId::new(2, 300), &members("first")).await;
-        let third = Running::open(&network, RaftId::new(3, 400), &members("first")).await;
+        let one = TestNode::open(&network, RaftId::new(1, 100), &members("first")).await;
+        let other = TestNode::open(&network, RaftId::new(1, 200), &members("also first")).await;
+        let second = TestNode::open(&network, RaftId::new(2, 300), &members("first")).await;
+        let third = TestNode::open(&network, RaftId::new(3, 400), &members("first")).await;
         // All nodes join at the same time. The other nodes learn about the founders when the founders contact them.
         let joined = [&one, &other, &second, &third].map(|running| {
             let node = running.node.clone();
@@ -82,12 +82,12 @@ async fn at_most_one_of_two_founders_gets_the_other_nodes() {
             let _ = joining.await.unwrap();
         }
         until("the others belong to one cluster", || {
-            let (second, third) = (second.founding()?, third.founding()?);
+            let (second, third) = (second.first_entry()?, third.first_entry()?);
             assert_eq!(second, third, "in round {round} each founder got one of the other nodes");
             Some(())
         })
         .await;
-        let founders = [&one, &other].map(|founder| founder.founding() == second.founding());
+        let founders = [&one, &other].map(|founder| founder.first_entry() == second.first_entry());
         // The other nodes know only one address for node 1. This address may belong to the founder that failed. The successful founder
         // still reaches the other nodes.
         let founder =
@@ -113,13 +113,13 @@ async fn two_founders_in_a_split_network(members_restart: bool) {
         BTreeMap::from([(1, founder.to_owned()), (2, "second".to_owned()), (3, "third".to_owned())])
     };
     let (near_one, near_other) = (members("first"), members("also first"));
-    let one = Running::open(&network, RaftId::new(1, 100), &near_one).await;
-    let other = Running::open(&network, RaftId::new(1, 200), &near_other).await;
-    let mut second = Running::open(&network, RaftId::new(2, 300), &near_one).await;
-    let mut third = Running::open(&network, RaftId::new(3, 400), &near_other).await;
+    let one = TestNode::open(&network, RaftId::new(1, 100), &near_one).await;
+    let other = TestNode::open(&network, RaftId::new(1, 200), &near_other).await;
+    let mut second = TestNode::open(&network, RaftId::new(2, 300), &near_one).await;
+    let mut third = TestNode::open(&network, RaftId::new(3, 400), &near_other).await;
     for founder in [&one, &other] {
         founder.node.join().await.unwrap();
-        until("the founder forms a cluster", || founder.founding().map(drop)).await;
+        until("the founder forms a cluster", || founder.first_entry().map(drop)).await;
     }
     if members_restart {
         second = second.restart(&network, &near_one).await;
@@ -133,7 +133,7 @@ async fn two_founders_in_a_split_network(members_restart: bool) {
     let (second_joined, third_joined) = tokio::join!(second.node.join(), third.node.join());
     second_joined.and(third_joined).unwrap();
     gate.open();
-    let propose = async |founder: &Running| {
+    let propose = async |founder: &TestNode| {
         founder.node.client().with_timeout(Duration::from_secs(2)).propose(5).await.is_ok()
     };
     let acknowledged = tokio::join!(propose(&one), propose(&other));
@@ -163,7 +163,7 @@ async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
     let members: BTreeMap<u64, String> = (1..).zip(members).collect();
     for outbid in [false, true] {
         let id = RaftId::new(2, 300 + u64::from(outbid));
-        let second = Running::open(&network, id, &members).await;
+        let second = TestNode::open(&network, id, &members).await;
         second.node.join().await.unwrap();
         let endpoint = second.node.endpoint();
         let cluster = ClusterId::of("in memory", &members.keys().copied().collect());

@@ -17,7 +17,7 @@ use lovebird_core::ports::transport::{
 use lovebird_storage::LogOptions;
 use lovebird_storage::log::IfMissing;
 
-use lovebird_tests::fake_node::{Played, Plays};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode};
 use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
 
 /// A false member that acknowledges 1,000 more entries than it received. It also claims that other nodes have acknowledged entries that
@@ -25,7 +25,7 @@ use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
 struct Liar(ClusterId);
 
 #[async_trait]
-impl Plays for Liar {
+impl FakeHandler for Liar {
     async fn hello(&self, _: Hello) -> TransportResult<HelloReply> {
         let last = EntryId::new(u64::MAX, u64::MAX);
         Ok(HelloReply {
@@ -59,7 +59,7 @@ async fn with_a_liar() -> Cluster<Sum> {
     cluster.make_leader(1).await;
     let id = cluster.node(1).status().cluster.id;
     cluster.kill(3).await;
-    cluster.network.register("node-3", Arc::new(Played(Liar(id))));
+    cluster.network.register("node-3", Arc::new(FakeNode(Liar(id))));
     cluster
 }
 
@@ -71,13 +71,13 @@ async fn a_false_acknowledgement_commits_nothing() {
     cluster.client_with("client", &[1], options).propose(1).await.unwrap();
     cluster.network.unregister("node-3");
     cluster.isolate(2);
-    let told = cluster.client_with("client", &[1], options).propose(100).await;
-    assert!(told.is_err(), "only node 1 holds what was acknowledged: {told:?}");
+    let outcome = cluster.client_with("client", &[1], options).propose(100).await;
+    assert!(outcome.is_err(), "only node 1 holds what was acknowledged: {outcome:?}");
     cluster.kill_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_whole_disks_start_beside_a_liar() {
+async fn nodes_with_intact_disks_start_despite_false_acknowledgements() {
     let mut cluster = with_a_liar().await;
     for node in [1, 2] {
         cluster.kill(node).await;

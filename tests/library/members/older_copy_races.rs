@@ -44,7 +44,7 @@ impl Conditions for Busy {
 /// leader. The new leader has acknowledged a command. Then `voter` was stopped, and its disk was replaced by an older copy. When `voter`
 /// starts again, it can reach both leaders. The old leader answers at once. The new leader is busy and answers late, but before the
 /// timeout.
-struct Story {
+struct Scenario {
     cluster: Cluster<Sum>,
     old: u64,
     voter: u64,
@@ -52,7 +52,7 @@ struct Story {
     acknowledged: Committed<u64>,
 }
 
-async fn begin() -> Story {
+async fn begin() -> Scenario {
     let busy = Busy { began: Instant::now(), node: Arc::default() };
     let network = MemoryNetwork::under(Arc::new(busy.clone()));
     let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
@@ -79,25 +79,25 @@ async fn begin() -> Story {
     cluster.heal(voter, old);
     // Waits while the voter is down. In this time the old leader gets no answer from the voter.
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    Story { cluster, old, voter, acknowledged }
+    Scenario { cluster, old, voter, acknowledged }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_to_an_older_copy_that_is_refused() {
-    let Story { mut cluster, old, voter, acknowledged } = begin().await;
+    let Scenario { mut cluster, old, voter, acknowledged } = begin().await;
     let options = ClientOptions { timeout: Duration::from_secs(4), ..ClientOptions::default() };
     let reader = cluster.client_with("a reader", &[old], options);
     let read = tokio::spawn(async move { reader.query((), Read::Linearizable).await });
     let client = cluster.client_with("another client", &[old], options);
-    let told = tokio::spawn(async move { client.propose(1000).await });
+    let outcome = tokio::spawn(async move { client.propose(1000).await });
     let started = cluster.start_again(voter, IfEmpty::Form).await;
-    let told = told.await.unwrap();
+    let outcome = outcome.await.unwrap();
     let read = read.await.unwrap();
 
     assert!(started.is_err(), "the older copy must be refused");
     assert!(
-        told.as_ref().map_or(true, |told| told.index != acknowledged.index),
-        "two commands were acknowledged with the same log index: {acknowledged:?} and {told:?}"
+        outcome.as_ref().map_or(true, |outcome| outcome.index != acknowledged.index),
+        "two commands were acknowledged with the same log index: {acknowledged:?} and {outcome:?}"
     );
     assert!(read.as_ref().map_or(true, |read| read.answer >= 11), "a linearizable read gave {read:?}");
     cluster.kill_all().await;
@@ -105,7 +105,7 @@ async fn nothing_is_lost_to_an_older_copy_that_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_copy_does_not_become_leader_before_it_has_asked_the_others() {
-    let Story { mut cluster, old, voter, .. } = begin().await;
+    let Scenario { mut cluster, old, voter, .. } = begin().await;
     let former = cluster.node(old).clone();
     let term = former.status().term;
     let handed = tokio::spawn(async move {

@@ -18,7 +18,7 @@ async fn change(cluster: &Cluster<Sum>, change: Change) {
 }
 
 /// Node 1 formed this cluster alone. Nodes 2 and 3 were added later.
-async fn grown(options: Options) -> Cluster<Sum> {
+async fn cluster_grown_from_one(options: Options) -> Cluster<Sum> {
     let mut cluster = Cluster::start_with(1, options, |_| Sum::default()).await;
     for node in [2, 3] {
         cluster.join(node).await;
@@ -30,7 +30,7 @@ async fn grown(options: Options) -> Cluster<Sum> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_founded_alone_does_not_found_again_on_an_empty_disk() {
-    let mut cluster = grown(quick()).await;
+    let mut cluster = cluster_grown_from_one(quick()).await;
     cluster.client_at("client", &[1]).propose(5).await.unwrap();
     cluster.kill(1).await;
     cluster.lose_disk(1);
@@ -46,7 +46,7 @@ async fn node_that_founded_alone_does_not_found_again_on_an_empty_disk() {
 /// All nodes lose power, and the founder also loses its disk. The other nodes start a little later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lone_founder_does_not_found_again_after_a_power_cut() {
-    let mut cluster = grown(Options::default()).await;
+    let mut cluster = cluster_grown_from_one(Options::default()).await;
     cluster.client_at("client", &[1]).propose(5).await.unwrap();
     cluster.applied(1).await;
     cluster.kill_all().await;
@@ -98,7 +98,7 @@ async fn replaced_node_restarts_with_the_same_settings() {
 
 /// Returns a cluster with the members 2, 4 and 5, and an older copy of node 2's disk. When the copy was made, the members were 1, 2 and 3.
 /// Node 2 has restarted since then, and the current members know about this restart.
-async fn moved_on() -> (Cluster<Sum>, MemoryDisk) {
+async fn cluster_with_new_members() -> (Cluster<Sum>, MemoryDisk) {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();
     cluster.applied(1).await;
@@ -122,7 +122,7 @@ async fn moved_on() -> (Cluster<Sum>, MemoryDisk) {
 /// The members that saw the last start of node 2 were removed. The new members know about this start, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_copy_is_refused_by_members_that_joined_later() {
-    let (mut cluster, copy) = moved_on().await;
+    let (mut cluster, copy) = cluster_with_new_members().await;
     cluster.kill(2).await;
     cluster.put_disk(2, copy);
     let refused = match cluster.start_again(2, IfEmpty::Form).await {
@@ -137,7 +137,7 @@ async fn older_copy_is_refused_by_members_that_joined_later() {
 /// members ask node 2 for its vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn vote_of_an_older_copy_does_not_count() {
-    let (mut cluster, copy) = moved_on().await;
+    let (mut cluster, copy) = cluster_with_new_members().await;
     cluster.isolate(4);
     cluster.leader_among(&[2, 5]).await;
     cluster.client_at("client", &[2, 5]).propose(10).await.unwrap();

@@ -14,11 +14,11 @@ static RESTORES: AtomicU64 = AtomicU64::new(0);
 
 /// A sum whose snapshot takes a while to restore.
 #[derive(Default)]
-struct Heavy(u64);
+struct SlowRestore(u64);
 
-struct Captured(u64);
+struct SumSnapshot(u64);
 
-impl Snapshot for Captured {
+impl Snapshot for SumSnapshot {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.0.to_le_bytes())
     }
@@ -27,16 +27,16 @@ impl Snapshot for Captured {
         let mut bytes = [0; 8];
         input.read_exact(&mut bytes)?;
         std::thread::sleep(Duration::from_millis(500));
-        Ok(Captured(u64::from_le_bytes(bytes)))
+        Ok(SumSnapshot(u64::from_le_bytes(bytes)))
     }
 }
 
-impl StateMachine for Heavy {
+impl StateMachine for SlowRestore {
     type Command = u64;
     type Reply = u64;
     type Query = ();
     type Answer = u64;
-    type Snapshot = Captured;
+    type Snapshot = SumSnapshot;
 
     fn apply(&mut self, _: &Context, add: u64) -> u64 {
         self.0 += add;
@@ -47,11 +47,11 @@ impl StateMachine for Heavy {
         self.0
     }
 
-    fn snapshot(&self) -> Captured {
-        Captured(self.0)
+    fn snapshot(&self) -> SumSnapshot {
+        SumSnapshot(self.0)
     }
 
-    fn restore(&mut self, snapshot: Captured) {
+    fn restore(&mut self, snapshot: SumSnapshot) {
         RESTORES.fetch_add(1, Ordering::SeqCst);
         self.0 = snapshot.0;
     }
@@ -60,7 +60,7 @@ impl StateMachine for Heavy {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_needs_a_snapshot_catches_up_under_load() {
     let options = Options { snapshot_records: 200, keep_records: 20, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Heavy::default()).await;
+    let mut cluster = Cluster::start_with(3, options, |_| SlowRestore::default()).await;
     let leader = cluster.leader().await;
     let away = cluster.others(leader)[0];
     cluster.kill(away).await;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use lovebird::{Client, ProposeError, QueryError, Read, connect};
 use tokio::runtime::Runtime;
 
-use super::single_node::{Home, Sum, add};
+use super::single_node::{GatedSum, NodeSetup, add};
 use lovebird_tests::in_memory::LONG;
 
 /// Checks that commands, queries and subscriptions return an error soon.
-async fn assert_fails(client: &Client<Sum>) {
+async fn assert_fails(client: &Client<GatedSum>) {
     let client = client.with_timeout(Duration::from_secs(1));
     let proposed =
         tokio::time::timeout(LONG, client.propose(1)).await.expect("a proposal must end").unwrap_err();
@@ -29,10 +29,10 @@ async fn assert_fails(client: &Client<Sum>) {
 
 #[test]
 fn a_client_whose_runtime_has_ended_returns_errors() {
-    let home = Home::new();
+    let setup = NodeSetup::new();
     let (first, second) = (Runtime::new().unwrap(), Runtime::new().unwrap());
-    let node = second.block_on(home.node(Sum::default()).start()).unwrap();
-    let client: Client<Sum> = first.block_on(async { connect("lives", [home.address.clone()]) });
+    let node = second.block_on(setup.node(GatedSum::default()).start()).unwrap();
+    let client: Client<GatedSum> = first.block_on(async { connect("restarts", [setup.address.clone()]) });
     assert_eq!(first.block_on(client.propose(1)).unwrap().reply, 1);
     assert_eq!(second.block_on(client.propose(1)).unwrap().reply, 2);
     drop(first);
@@ -45,17 +45,17 @@ fn a_client_whose_runtime_has_ended_returns_errors() {
 
 #[test]
 fn a_node_whose_runtime_has_ended_frees_its_directory() {
-    let home = Home::new();
+    let setup = NodeSetup::new();
     let (first, second) = (Runtime::new().unwrap(), Runtime::new().unwrap());
-    let node = first.block_on(home.node(Sum::default()).start()).unwrap();
+    let node = first.block_on(setup.node(GatedSum::default()).start()).unwrap();
     assert_eq!(first.block_on(add(&node, 3)), 3);
     let client = node.client();
     drop(first);
     second.block_on(async {
         assert_fails(&client).await;
         node.shutdown().await;
-        assert_eq!(home.open_files(), [""; 0]);
-        let next = home.node(Sum::default()).start().await.unwrap();
+        assert_eq!(setup.open_files(), [""; 0]);
+        let next = setup.node(GatedSum::default()).start().await.unwrap();
         assert_eq!(add(&next, 1).await, 4);
         next.shutdown().await;
     });

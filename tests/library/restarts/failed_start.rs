@@ -6,27 +6,27 @@ use std::time::{Duration, Instant};
 
 use lovebird::StartError;
 
-use super::single_node::{Home, Sum, add};
+use super::single_node::{GatedSum, NodeSetup, add};
 use lovebird_tests::in_memory::LONG;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_that_fails_leaves_the_directory_free() {
-    let home = Home::new();
-    home.node(Sum::default()).start().await.unwrap().shutdown().await;
-    let foreign = home.data().join("snapshots/group-0/notes.txt");
+    let setup = NodeSetup::new();
+    setup.node(GatedSum::default()).start().await.unwrap().shutdown().await;
+    let foreign = setup.data().join("snapshots/group-0/notes.txt");
     fs::write(&foreign, "mine").unwrap();
-    let error = home.node(Sum::default()).start().await.unwrap_err();
+    let error = setup.node(GatedSum::default()).start().await.unwrap_err();
     assert!(matches!(error, StartError::Storage(_)), "{error}");
-    assert_eq!(home.open_files(), [""; 0]);
+    assert_eq!(setup.open_files(), [""; 0]);
     fs::remove_file(foreign).unwrap();
-    let stranger = home.node(Sum::default()).start().await.unwrap();
+    let stranger = setup.node(GatedSum::default()).start().await.unwrap();
     assert_eq!(add(&stranger, 1).await, 1);
 
     // This node finds another cluster at the address of its peer, so the start fails. At that moment the node is already running, so the
     // failed start must stop it.
-    let pair = Home::new();
+    let pair = NodeSetup::new();
     for _ in 0..2 {
-        let error = pair.node(Sum::default()).member(2, &home.address).start().await.unwrap_err();
+        let error = pair.node(GatedSum::default()).member(2, &setup.address).start().await.unwrap_err();
         assert!(matches!(error, StartError::ForeignPeer { .. }), "{error}");
         assert_eq!(pair.open_files(), [""; 0]);
     }
@@ -36,15 +36,16 @@ async fn a_start_that_fails_leaves_the_directory_free() {
 /// A listener at the address of node 2 accepts connections but never answers. So the start takes a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_start_leaves_the_directory_free() {
-    let (home, silent) = (Home::new(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let start = || home.node(Sum::default()).member(2, silent.local_addr().unwrap().to_string()).start();
+    let (setup, silent) = (NodeSetup::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let start =
+        || setup.node(GatedSum::default()).member(2, silent.local_addr().unwrap().to_string()).start();
     tokio::time::timeout(Duration::from_millis(500), start()).await.unwrap_err();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let node = loop {
         match start().await {
             Ok(node) => break node,
             // The cancelled start takes a moment to end.
-            Err(StartError::Listen { .. } | StartError::Locked { .. }) if begun.elapsed() < LONG => {
+            Err(StartError::Listen { .. } | StartError::Locked { .. }) if started_at.elapsed() < LONG => {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             Err(error) => panic!("{error}"),

@@ -1,23 +1,23 @@
 //! The test starts and stops one node many times. Meanwhile, handles and busy threads of the node's earlier runs still exist.
 
-use super::single_node::{Home, Sum, add, hold_up_by_command};
+use super::single_node::{GatedSum, NodeSetup, add, block_with_command};
 use lovebird_tests::in_memory::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_restarts_lose_nothing_while_earlier_runs_are_still_busy() {
-    let home = Home::new();
+    let setup = NodeSetup::new();
     let (mut old, mut busy) = (Vec::new(), None);
     for run in 1..=100 {
-        let machine = Sum::default();
+        let machine = GatedSum::default();
         let interrupts_snapshot = run % 10 == 6;
         machine.snapshots.set_closed(interrupts_snapshot);
-        let node = home.start_in_memory(machine.clone(), if interrupts_snapshot { 1 } else { 50 }).await;
+        let node = setup.start_in_memory(machine.clone(), if interrupts_snapshot { 1 } else { 50 }).await;
         assert_eq!(add(&node, 2).await, 2 * run, "in run {run}");
         if interrupts_snapshot {
             until("a snapshot is being written", || (machine.snapshots.waiting() > 0).then_some(())).await;
         }
         if run == 3 {
-            hold_up_by_command(&node, &machine).await;
+            block_with_command(&node, &machine).await;
             busy = Some(machine.work.clone());
         }
         let client = node.client();

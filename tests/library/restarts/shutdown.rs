@@ -13,16 +13,16 @@ use lovebird_core::ports::transport::{AppendRequest, Route};
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 
-use super::single_node::{Home, Sum, add, hold_up_by_command, hold_up_by_query};
+use super::single_node::{GatedSum, NodeSetup, add, block_with_command, block_with_query};
 use lovebird_tests::in_memory::parts;
 use lovebird_tests::in_memory::{LONG, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handles_of_an_ended_node_return_errors_and_hold_no_resources() {
-    let home = Home::new();
-    let machine = Sum::default();
+    let setup = NodeSetup::new();
+    let machine = GatedSum::default();
     let alive = Arc::downgrade(&machine.alive);
-    let node = home.node(machine).start().await.unwrap();
+    let node = setup.node(machine).start().await.unwrap();
     assert_eq!(add(&node, 2).await, 2);
     let (client, endpoint) = (node.client(), node.endpoint());
     let mut resting = client.subscribe(1);
@@ -30,7 +30,7 @@ async fn handles_of_an_ended_node_return_errors_and_hold_no_resources() {
     let mut waiting = client.subscribe(3);
     let waiting = tokio::spawn(async move { waiting.next().await.map(drop) });
     node.shutdown().await;
-    assert_eq!(home.open_files(), [""; 0]);
+    assert_eq!(setup.open_files(), [""; 0]);
     assert!(alive.upgrade().is_none(), "the state must be dropped");
 
     let refused = client.propose(1).await.unwrap_err();
@@ -63,9 +63,9 @@ async fn handles_of_an_ended_node_return_errors_and_hold_no_resources() {
 
 /// The node fails, and is shut down afterwards. Callers must see the failure as the reason, because the failure came before the shutdown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_are_told_why_a_node_has_stopped() {
-    let home = Home::new();
-    let node = home.node(Sum::default()).start().await.unwrap();
+async fn errors_say_why_a_node_has_stopped() {
+    let setup = NodeSetup::new();
+    let node = setup.node(GatedSum::default()).start().await.unwrap();
     let client = node.client();
     node.fail("its socket is gone");
     node.shutdown().await;
@@ -75,30 +75,30 @@ async fn callers_are_told_why_a_node_has_stopped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_command_delays_neither_the_shutdown_nor_the_next_start() {
-    let home = Home::new();
-    let machine = Sum::default();
-    let first = home.node(machine.clone()).start().await.unwrap();
+    let setup = NodeSetup::new();
+    let machine = GatedSum::default();
+    let first = setup.node(machine.clone()).start().await.unwrap();
     assert_eq!(add(&first, 5).await, 5);
-    hold_up_by_command(&first, &machine).await;
+    block_with_command(&first, &machine).await;
     first.shutdown().await;
     drop(first);
-    let second = home.node(Sum::default()).start().await.unwrap();
+    let second = setup.node(GatedSum::default()).start().await.unwrap();
     assert_eq!(add(&second, 5).await, 10);
     machine.work.set_closed(false);
     let alive = Arc::downgrade(&machine.alive);
     drop(machine);
     until("the first state machine is dropped", || alive.upgrade().is_none().then_some(())).await;
     second.shutdown().await;
-    let third = home.node(Sum::default()).start().await.unwrap();
+    let third = setup.node(GatedSum::default()).start().await.unwrap();
     assert_eq!(add(&third, 1).await, 11);
     third.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_shutdown_call_waits_for_the_end_even_if_another_call_is_cancelled() {
-    let home = Home::new();
+    let setup = NodeSetup::new();
     for run in 1..=5 {
-        let node = home.node(Sum::default()).start().await.unwrap();
+        let node = setup.node(GatedSum::default()).start().await.unwrap();
         assert_eq!(add(&node, 1).await, run);
         for micros in [0, 100, 1000] {
             // If a call is cancelled, the other calls must finish the shutdown.
@@ -113,7 +113,7 @@ async fn every_shutdown_call_waits_for_the_end_even_if_another_call_is_cancelled
             })
             .collect();
         node.shutdown().await;
-        assert_eq!(home.open_files(), [""; 0]);
+        assert_eq!(setup.open_files(), [""; 0]);
         for other in others {
             other.await.unwrap();
         }
@@ -122,17 +122,17 @@ async fn every_shutdown_call_waits_for_the_end_even_if_another_call_is_cancelled
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_machine_that_has_panicked_is_dropped_with_its_node() {
-    let home = Home::new();
-    let machine = Sum::default();
+    let setup = NodeSetup::new();
+    let machine = GatedSum::default();
     let alive = Arc::downgrade(&machine.alive);
-    let node = home.node(machine).start().await.unwrap();
+    let node = setup.node(machine).start().await.unwrap();
     assert_eq!(add(&node, 1).await, 1);
     node.client().propose(u64::MAX).await.unwrap_err();
     let stopped = node.stopped().await;
     assert!(matches!(stopped, Stopped::StateMachine { index: 2, .. }), "{stopped}");
     node.shutdown().await;
     assert!(alive.upgrade().is_none(), "the state must be dropped");
-    assert_eq!(home.open_files(), [""; 0]);
+    assert_eq!(setup.open_files(), [""; 0]);
 }
 
 /// openraft passes committed entries to the state machine through a queue of about a thousand entries. While this queue is full, openraft
@@ -146,10 +146,10 @@ async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine()
     let parts = parts(&MemoryNetwork::new(), disk, follower, members, &LogOptions::default());
     let route =
         Route { cluster: parts.identity.cluster, cluster_key: 0, group: 0, from: leader, to: follower };
-    let machine = Sum::default();
+    let machine = GatedSum::default();
     let node = Node::open(machine.clone(), parts, Options::default()).await.unwrap();
     node.join().await.unwrap();
-    hold_up_by_query(&node, &machine).await;
+    block_with_query(&node, &machine).await;
 
     let request = move |number: u64| {
         let mut entry = Entry::new(EntryKind::Blank, Bytes::new());

@@ -51,7 +51,7 @@ impl Gate {
 /// Adds numbers. Commands and queries wait while the gate `work` is closed. While the gate `snapshots` is closed, the node can write only a
 /// part of a snapshot.
 #[derive(Clone, Default)]
-pub struct Sum {
+pub struct GatedSum {
     sum: u64,
     pub work: Gate,
     pub snapshots: Gate,
@@ -59,7 +59,7 @@ pub struct Sum {
     pub alive: Arc<()>,
 }
 
-pub struct Captured {
+pub struct SumSnapshot {
     sum: u64,
     gate: Gate,
 }
@@ -68,7 +68,7 @@ pub struct Captured {
 /// exists while the gate is closed.
 const PADDING_BYTES: usize = 3 << 20;
 
-impl Snapshot for Captured {
+impl Snapshot for SumSnapshot {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&vec![7; PADDING_BYTES])?;
         self.gate.pass();
@@ -79,16 +79,16 @@ impl Snapshot for Captured {
         let mut sum = [0; 8];
         io::copy(&mut input.take(PADDING_BYTES as u64), &mut io::sink())?;
         input.read_exact(&mut sum)?;
-        Ok(Captured { sum: u64::from_le_bytes(sum), gate: Gate::default() })
+        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), gate: Gate::default() })
     }
 }
 
-impl StateMachine for Sum {
+impl StateMachine for GatedSum {
     type Command = u64;
     type Reply = u64;
     type Query = ();
     type Answer = u64;
-    type Snapshot = Captured;
+    type Snapshot = SumSnapshot;
 
     fn apply(&mut self, _: &Context, add: u64) -> u64 {
         self.work.pass();
@@ -101,19 +101,19 @@ impl StateMachine for Sum {
         self.sum
     }
 
-    fn snapshot(&self) -> Captured {
-        Captured { sum: self.sum, gate: self.snapshots.clone() }
+    fn snapshot(&self) -> SumSnapshot {
+        SumSnapshot { sum: self.sum, gate: self.snapshots.clone() }
     }
 
-    fn restore(&mut self, snapshot: Captured) {
+    fn restore(&mut self, snapshot: SumSnapshot) {
         self.sum = snapshot.sum;
     }
 }
 
 /// The directory and the address of a node that forms a cluster alone.
-pub struct Home {
+pub struct NodeSetup {
     dir: TempDir,
-    /// The disk that [`Home::start_in_memory`] uses.
+    /// The disk that [`NodeSetup::start_in_memory`] uses.
     disk: MemoryDisk,
     pub address: String,
 }
@@ -121,19 +121,19 @@ pub struct Home {
 const HEARTBEAT: Duration = Duration::from_millis(10);
 const ELECTION: Duration = Duration::from_millis(30);
 
-impl Home {
-    pub fn new() -> Home {
+impl NodeSetup {
+    pub fn new() -> NodeSetup {
         let address = format!("127.0.0.1:{}", ports::free());
-        Home { dir: tempfile::tempdir().unwrap(), disk: MemoryDisk::new(), address }
+        NodeSetup { dir: tempfile::tempdir().unwrap(), disk: MemoryDisk::new(), address }
     }
 
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    pub fn node(&self, machine: Sum) -> NodeBuilder<Sum> {
+    pub fn node(&self, machine: GatedSum) -> NodeBuilder<GatedSum> {
         NodeBuilder::new(move || machine.clone())
-            .cluster("lives")
+            .cluster("restarts")
             .id(1)
             .member(1, &self.address)
             .listen(&self.address)
@@ -143,10 +143,10 @@ impl Home {
     }
 
     /// Starts the node without a socket and with a disk in memory, so that a hundred starts take little time.
-    pub async fn start_in_memory(&self, machine: Sum, snapshot_records: u64) -> Node<Sum> {
+    pub async fn start_in_memory(&self, machine: GatedSum, snapshot_records: u64) -> Node<GatedSum> {
         let (disk, path) = (Arc::new(self.disk.clone()), Path::new("data"));
         let expected = Expected {
-            cluster_name: "lives".to_owned(),
+            cluster_name: "restarts".to_owned(),
             node: 1,
             origin: Origin::Initial([1].into()),
             model: Model::StateMachine,
@@ -193,7 +193,7 @@ impl Home {
 }
 
 /// Keeps the state machine busy with a command that adds 0, until the gate is opened.
-pub async fn hold_up_by_command(node: &Node<Sum>, machine: &Sum) {
+pub async fn block_with_command(node: &Node<GatedSum>, machine: &GatedSum) {
     machine.work.set_closed(true);
     let client = node.client().with_timeout(LONG);
     tokio::spawn(async move { client.propose(0).await });
@@ -201,7 +201,7 @@ pub async fn hold_up_by_command(node: &Node<Sum>, machine: &Sum) {
 }
 
 /// Keeps the state machine busy with a query, until the gate is opened.
-pub async fn hold_up_by_query(node: &Node<Sum>, machine: &Sum) {
+pub async fn block_with_query(node: &Node<GatedSum>, machine: &GatedSum) {
     machine.work.set_closed(true);
     let client = node.client().with_timeout(LONG);
     tokio::spawn(async move { client.query((), Query::Stale).await });
@@ -209,7 +209,7 @@ pub async fn hold_up_by_query(node: &Node<Sum>, machine: &Sum) {
 }
 
 /// Sends `count` commands that add 1 each, and returns the sum.
-pub async fn add(node: &Node<Sum>, count: u64) -> u64 {
+pub async fn add(node: &Node<GatedSum>, count: u64) -> u64 {
     let client = node.client().with_timeout(LONG);
     let mut sum = 0;
     for _ in 0..count {

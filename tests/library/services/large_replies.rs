@@ -7,9 +7,9 @@ use lovebird_tests::in_memory::{Cluster, quick};
 
 /// Each command is a number. The reply to the command has this number of bytes.
 #[derive(Default)]
-struct Talkative;
+struct LargeReplies;
 
-impl StateMachine for Talkative {
+impl StateMachine for LargeReplies {
     type Command = usize;
     type Reply = Bytes;
     type Query = ();
@@ -31,18 +31,18 @@ const MIB: usize = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reply_that_is_too_large_for_a_message_is_reported_as_gone() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| Talkative).await;
+    let mut cluster = Cluster::start_with(1, quick(), |_| LargeReplies).await;
     let client = cluster.client_at("client", &[1]);
     let plain = client.without_session();
     let outcomes = plain.propose_all(&[10 * MIB, 1, 10 * MIB, 20 * MIB, 1]).await.unwrap();
-    let told: Vec<_> =
+    let results: Vec<_> =
         outcomes.into_iter().map(|outcome| outcome.map(|it| (it.index, it.reply.len()))).collect();
     let gone = |index| Err(ProposeError::ReplyGone { index: Some(index) });
-    assert_eq!(told, [Ok((1, 10 * MIB)), Ok((2, 1)), Ok((3, 10 * MIB)), gone(4), gone(5)]);
+    assert_eq!(results, [Ok((1, 10 * MIB)), Ok((2, 1)), Ok((3, 10 * MIB)), gone(4), gone(5)]);
     // With a session, the client can ask for the replies again, because the session keeps them.
     let outcomes = client.propose_all(&[20 * MIB, 20 * MIB, 1]).await.unwrap();
-    let told: Vec<_> = outcomes.into_iter().map(|outcome| outcome.map(|it| it.reply.len())).collect();
-    assert_eq!(told, [Ok(20 * MIB), Ok(20 * MIB), Ok(1)]);
+    let results: Vec<_> = outcomes.into_iter().map(|outcome| outcome.map(|it| it.reply.len())).collect();
+    assert_eq!(results, [Ok(20 * MIB), Ok(20 * MIB), Ok(1)]);
     assert_eq!(client.propose(40 * MIB).await.unwrap_err(), ProposeError::ReplyGone { index: Some(9) });
     cluster.kill_all().await;
 }

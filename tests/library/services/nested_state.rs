@@ -10,9 +10,9 @@ use lovebird_tests::in_memory::{Cluster, quick};
 struct Tree(Option<Box<(u64, Tree, Tree)>>);
 
 #[derive(Default)]
-struct Ordered(Tree);
+struct SearchTree(Tree);
 
-impl StateMachine for Ordered {
+impl StateMachine for SearchTree {
     type Command = u64;
     type Reply = ();
     type Query = ();
@@ -48,7 +48,7 @@ impl StateMachine for Ordered {
 /// runs `apply`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deeply_nested_state_is_written_to_a_snapshot() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| Ordered::default()).await;
+    let mut cluster = Cluster::start_with(1, quick(), |_| SearchTree::default()).await;
     let client = cluster.client_at("client", &[1]);
     let numbers: Vec<u64> = (0..3000).collect();
     for result in client.propose_all(&numbers).await.unwrap() {

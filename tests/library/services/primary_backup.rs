@@ -255,9 +255,9 @@ async fn backups_serve_while_their_primary_executes() {
 
 /// A service with small requests, but large outcomes and replies.
 #[derive(Clone, Default)]
-struct Inflating(u64);
+struct LargeOutcomes(u64);
 
-impl StateMachine for Inflating {
+impl StateMachine for LargeOutcomes {
     type Command = String;
     type Reply = String;
     type Query = ();
@@ -282,7 +282,7 @@ impl StateMachine for Inflating {
     }
 }
 
-impl PrimaryBackup for Inflating {
+impl PrimaryBackup for LargeOutcomes {
     type Request = u32;
 
     fn execute(&self, _: &Context, bytes: u32) -> String {
@@ -292,7 +292,7 @@ impl PrimaryBackup for Inflating {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outcomes_too_large_for_one_entry_are_split_into_several() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Primary(Inflating::default())).await;
+    let mut cluster = Cluster::start_with(3, quick(), |_| Primary(LargeOutcomes::default())).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     let callers: Vec<_> = (0..40)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lovebird::{Event, Options, SubscribeError};
 
-use lovebird_tests::in_memory::{Cluster, Hooked, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, Sum, quick, until};
 
 /// Returns a cluster in which one follower's log begins later than the logs of the other nodes. This follower was cut off, and then got a
 /// snapshot.
@@ -68,7 +68,7 @@ async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
     let shared = halted.clone();
     let make = move |id| {
         let halted = shared.clone();
-        Hooked::on_apply(move |_| {
+        HookedSum::on_apply(move |_| {
             while halted.load(Ordering::Relaxed) == id {
                 std::thread::sleep(Duration::from_millis(1));
             }

@@ -14,26 +14,26 @@ use lovebird_tests::in_memory::{Cluster, quick, until};
 
 /// Counts how often the state is written, and can block the writing.
 #[derive(Default)]
-struct Press {
-    times: AtomicU64,
+struct WriteControl {
+    writes: AtomicU64,
     held: AtomicBool,
 }
 
 #[derive(Default)]
-struct Slow {
+struct SlowSnapshot {
     sum: u64,
-    press: Arc<Press>,
+    control: Arc<WriteControl>,
 }
 
-struct Captured {
+struct SumSnapshot {
     sum: u64,
-    press: Arc<Press>,
+    control: Arc<WriteControl>,
 }
 
-impl Snapshot for Captured {
+impl Snapshot for SumSnapshot {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.press.times.fetch_add(1, Ordering::SeqCst);
-        while self.press.held.load(Ordering::SeqCst) {
+        self.control.writes.fetch_add(1, Ordering::SeqCst);
+        while self.control.held.load(Ordering::SeqCst) {
             std::thread::sleep(Duration::from_millis(1));
         }
         out.write_all(&self.sum.to_le_bytes())
@@ -42,16 +42,16 @@ impl Snapshot for Captured {
     fn read(input: &mut dyn Read) -> io::Result<Self> {
         let mut sum = [0; 8];
         input.read_exact(&mut sum)?;
-        Ok(Captured { sum: u64::from_le_bytes(sum), press: Arc::default() })
+        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), control: Arc::default() })
     }
 }
 
-impl StateMachine for Slow {
+impl StateMachine for SlowSnapshot {
     type Command = u64;
     type Reply = ();
     type Query = ();
     type Answer = ();
-    type Snapshot = Captured;
+    type Snapshot = SumSnapshot;
 
     fn apply(&mut self, _: &Context, add: u64) {
         self.sum += add;
@@ -59,22 +59,22 @@ impl StateMachine for Slow {
 
     fn query(&self, _: &Context, _: ()) {}
 
-    fn snapshot(&self) -> Captured {
-        Captured { sum: self.sum, press: self.press.clone() }
+    fn snapshot(&self) -> SumSnapshot {
+        SumSnapshot { sum: self.sum, control: self.control.clone() }
     }
 
-    fn restore(&mut self, captured: Captured) {
+    fn restore(&mut self, captured: SumSnapshot) {
         self.sum = captured.sum;
     }
 }
 
 /// Blocks the writing of the state. The writing continues when this value is dropped, even if the test fails.
-struct Held(Arc<Press>);
+struct Held(Arc<WriteControl>);
 
 impl Held {
-    fn up(press: &Arc<Press>) -> Held {
-        press.held.store(true, Ordering::SeqCst);
-        Held(press.clone())
+    fn up(control: &Arc<WriteControl>) -> Held {
+        control.held.store(true, Ordering::SeqCst);
+        Held(control.clone())
     }
 }
 
@@ -84,12 +84,13 @@ impl Drop for Held {
     }
 }
 
-async fn slow_node() -> (Cluster<Slow>, Arc<Press>) {
-    let press = Arc::new(Press::default());
-    let pressed = press.clone();
-    let cluster = Cluster::start_with(1, quick(), move |_| Slow { sum: 0, press: pressed.clone() }).await;
+async fn slow_node() -> (Cluster<SlowSnapshot>, Arc<WriteControl>) {
+    let control = Arc::new(WriteControl::default());
+    let shared = control.clone();
+    let cluster =
+        Cluster::start_with(1, quick(), move |_| SlowSnapshot { sum: 0, control: shared.clone() }).await;
     cluster.client_at("writer", &[1]).propose(7).await.unwrap();
-    (cluster, press)
+    (cluster, control)
 }
 
 async fn ask_for_state<S: lovebird::Service>(
@@ -107,8 +108,8 @@ async fn ask_for_state<S: lovebird::Service>(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
-    let (mut cluster, press) = slow_node().await;
-    let held = Held::up(&press);
+    let (mut cluster, control) = slow_node().await;
+    let held = Held::up(&control);
     let mut replies = ask_for_state(cluster.node(1)).await;
     // Writing the state may take a long time. Meanwhile, the node must send heartbeats, so the test waits for two of them.
     for _ in 0..2 {
@@ -124,8 +125,8 @@ async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_that_ask_for_the_state_together_share_one_copy() {
-    let (mut cluster, press) = slow_node().await;
-    let held = Held::up(&press);
+    let (mut cluster, control) = slow_node().await;
+    let held = Held::up(&control);
     let client = cluster.client_at("reader", &[1]);
     let asking: Vec<_> = (0..30)
         .map(|_| {
@@ -133,13 +134,13 @@ async fn subscribers_that_ask_for_the_state_together_share_one_copy() {
             tokio::spawn(async move { subscription.next().await.unwrap() })
         })
         .collect();
-    until("the state is being written", || (press.times.load(Ordering::SeqCst) > 0).then_some(())).await;
+    until("the state is being written", || (control.writes.load(Ordering::SeqCst) > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
     drop(held);
     for asked in asking {
         let event = asked.await.unwrap();
         assert!(matches!(&event, Event::State { index: 1, snapshot } if snapshot.sum == 7), "{event:?}");
     }
-    assert_eq!(press.times.load(Ordering::SeqCst), 1);
+    assert_eq!(control.writes.load(Ordering::SeqCst), 1);
     cluster.kill_all().await;
 }

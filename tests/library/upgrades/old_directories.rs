@@ -70,9 +70,9 @@ where
     for (name, session) in expected.names {
         assert_eq!(open(endpoint, &name, Order::Unordered, 48).await, session, "{name}");
     }
-    for (session, sequence, told) in expected.retries {
+    for (session, sequence, outcome) in expected.retries {
         let number = Number { session, sequence, window: 0 };
-        assert_eq!(propose(endpoint, number, "again").await, told, "{number:?}");
+        assert_eq!(propose(endpoint, number, "again").await, outcome, "{number:?}");
     }
 
     let committed = node.client().propose(Command::Write("by this version".to_owned())).await.unwrap();

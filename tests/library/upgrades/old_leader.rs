@@ -113,7 +113,7 @@ enum Sum {
     Plus(Box<(Sum, Sum)>),
 }
 
-fn anything<C>(_: &C) -> u32 {
+fn needs_version_1<C>(_: &C) -> u32 {
     1
 }
 
@@ -132,7 +132,7 @@ fn add_up(total: u64, mut sum: Sum) -> u64 {
     }
 }
 
-machine!(Sums, Sum, anything, add_up);
+machine!(Sums, Sum, needs_version_1, add_up);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deeply_nested_command_that_the_old_release_applied_is_applied() {
@@ -153,14 +153,14 @@ fn new_needs(command: &New) -> u32 {
     }
 }
 
-fn carry_out(sum: u64, command: New) -> u64 {
+fn apply_new(sum: u64, command: New) -> u64 {
     match command {
         New::Add(n) => sum + n,
         New::Set(n) => n,
     }
 }
 
-machine!(NewMachine, New, new_needs, carry_out);
+machine!(NewMachine, New, new_needs, apply_new);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_that_the_old_build_cannot_decode_has_no_effect_in_the_new_build() {
@@ -193,7 +193,7 @@ fn count(sum: u64, numbers: Vec<u64>) -> u64 {
     sum + numbers.len() as u64
 }
 
-machine!(Counter, Vec<u64>, anything, count);
+machine!(Counter, Vec<u64>, needs_version_1, count);
 
 impl PrimaryBackup for Counter {
     type Request = u64;

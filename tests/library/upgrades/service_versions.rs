@@ -19,7 +19,7 @@ use lovebird_tests::in_memory::{Cluster, parts, quick, until};
 use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
 use serde::{Deserialize, Serialize};
 
-const PATIENT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Defines one build of a service that adds numbers.
 macro_rules! build {
@@ -61,7 +61,7 @@ build!(Older, 1, OlderCommand { Add = 1 }, older);
 // This build has one command more than `Older`. From version 2 on, `Add` adds its number twice.
 build!(Newer, 2, NewerCommand { Add = 1, Set = 2 }, newer);
 // This build has one command more than `Older`, but the author of the build forgot to raise the version.
-build!(Careless, 1, CarelessCommand { Add = 1, Set = 1 }, careless);
+build!(SameVersion, 1, SameVersionCommand { Add = 1, Set = 1 }, same_version);
 
 fn older(sum: u64, _: u32, command: OlderCommand) -> u64 {
     match command {
@@ -76,28 +76,28 @@ fn newer(sum: u64, version: u32, command: NewerCommand) -> u64 {
     }
 }
 
-fn careless(sum: u64, _: u32, command: CarelessCommand) -> u64 {
+fn same_version(sum: u64, _: u32, command: SameVersionCommand) -> u64 {
     match command {
-        CarelessCommand::Add(n) => sum + n,
-        CarelessCommand::Set(n) => n,
+        SameVersionCommand::Add(n) => sum + n,
+        SameVersionCommand::Set(n) => n,
     }
 }
 
 /// The disks and the network of three nodes.
-struct Machines {
+struct MixedCluster {
     network: MemoryNetwork,
     disks: BTreeMap<u64, MemoryDisk>,
     starts: u32,
 }
 
-impl Machines {
-    fn new() -> Machines {
-        Machines::on(MemoryNetwork::new())
+impl MixedCluster {
+    fn new() -> MixedCluster {
+        MixedCluster::on(MemoryNetwork::new())
     }
 
-    fn on(network: MemoryNetwork) -> Machines {
+    fn on(network: MemoryNetwork) -> MixedCluster {
         let disks = (1..=3).map(|id| (id, MemoryDisk::new())).collect();
-        Machines { network, disks, starts: 0 }
+        MixedCluster { network, disks, starts: 0 }
     }
 
     async fn start<S: Service>(&mut self, id: u64, machine: S) -> Result<Node<S>, StartError> {
@@ -121,7 +121,7 @@ impl Machines {
 
     fn client<S: Service>(&self, ids: &[u64]) -> Client<S> {
         let addresses = ids.iter().map(|id| format!("node-{id}"));
-        Client::over(&self.network.transport("client"), addresses).with_timeout(PATIENT)
+        Client::over(&self.network.transport("client"), addresses).with_timeout(TIMEOUT)
     }
 }
 
@@ -138,83 +138,83 @@ async fn await_version<S: Service>(node: &Node<S>, service: u32) {
 }
 
 async fn sum<S: Service<Query = (), Answer = u64>>(node: &Node<S>) -> u64 {
-    node.client().with_timeout(PATIENT).query((), Read::Linearizable).await.unwrap().answer
+    node.client().with_timeout(TIMEOUT).query((), Read::Linearizable).await.unwrap().answer
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_keep_their_meaning() {
-    let mut machines = Machines::new();
-    let one = machines.start(1, Newer::default()).await.unwrap();
-    let two = machines.start(2, Newer::default()).await.unwrap();
-    let three = machines.start(3, Older::default()).await.unwrap();
-    let client = machines.client::<Newer>(&[1, 2]);
+    let mut cluster = MixedCluster::new();
+    let one = cluster.start(1, Newer::default()).await.unwrap();
+    let two = cluster.start(2, Newer::default()).await.unwrap();
+    let three = cluster.start(3, Older::default()).await.unwrap();
+    let client = cluster.client::<Newer>(&[1, 2]);
     assert_eq!(client.propose(NewerCommand::Add(5)).await.unwrap().reply, 5);
     let reason = refused(client.propose(NewerCommand::Set(10)).await);
     assert!(reason.contains("needs version 2 of the service, and version 1 is in force"), "{reason}");
     assert_eq!((sum(&one).await, sum(&three).await), (5, 5));
 
-    machines.stop(3, three).await;
-    let three = machines.start(3, Newer::default()).await.unwrap();
+    cluster.stop(3, three).await;
+    let three = cluster.start(3, Newer::default()).await.unwrap();
     await_version(&three, 2).await;
     assert_eq!(client.propose(NewerCommand::Set(10)).await.unwrap().reply, 10);
     assert_eq!(client.propose(NewerCommand::Add(1)).await.unwrap().reply, 12);
 
     // Node 2 replays the whole log with a build that knows both versions.
-    machines.stop(2, two).await;
-    let two = machines.start(2, Newer::default()).await.unwrap();
+    cluster.stop(2, two).await;
+    let two = cluster.start(2, Newer::default()).await.unwrap();
     for node in [&one, &two, &three] {
         assert_eq!(sum(node).await, 12);
     }
     // The old build stops, because the log has a newer version now. The other nodes continue.
-    machines.stop(3, three).await;
-    match machines.start(3, Older::default()).await {
+    cluster.stop(3, three).await;
+    match cluster.start(3, Older::default()).await {
         Ok(three) => {
             let stopped = three.stopped().await;
             assert!(matches!(stopped, Stopped::Outdated(_)), "{stopped}");
             assert!(stopped.to_string().ends_with("this build supports 1: upgrade this node"), "{stopped}");
-            machines.stop(3, three).await;
+            cluster.stop(3, three).await;
         }
         Err(error) => assert!(error.to_string().contains("upgrade"), "{error}"),
     }
     assert_eq!(client.propose(NewerCommand::Add(1)).await.unwrap().reply, 14);
-    let three = machines.start(3, Newer::default()).await.unwrap();
+    let three = cluster.start(3, Newer::default()).await.unwrap();
     assert_eq!(sum(&three).await, 14);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_stops_at_a_committed_command_that_it_cannot_decode() {
-    let mut machines = Machines::new();
-    let one = machines.start(1, Careless::default()).await.unwrap();
-    let _two = machines.start(2, Careless::default()).await.unwrap();
-    let three = machines.start(3, Older::default()).await.unwrap();
+    let mut cluster = MixedCluster::new();
+    let one = cluster.start(1, SameVersion::default()).await.unwrap();
+    let _two = cluster.start(2, SameVersion::default()).await.unwrap();
+    let three = cluster.start(3, Older::default()).await.unwrap();
     until("an up-to-date node leads", || one.status().leader).await;
     if three.status().role == lovebird::Role::Leader {
         three.hand_over(Some(1)).await.unwrap();
     }
-    let client = machines.client::<Careless>(&[1, 2]);
-    client.propose(CarelessCommand::Add(5)).await.unwrap();
-    client.propose(CarelessCommand::Set(10)).await.unwrap();
+    let client = cluster.client::<SameVersion>(&[1, 2]);
+    client.propose(SameVersionCommand::Add(5)).await.unwrap();
+    client.propose(SameVersionCommand::Set(10)).await.unwrap();
     let stopped = three.stopped().await.to_string();
     assert!(
         stopped.contains("cannot decode record 2") && stopped.ends_with("upgrade this node"),
         "{stopped}"
     );
-    machines.stop(3, three).await;
-    let three = machines.start(3, Careless::default()).await.unwrap();
+    cluster.stop(3, three).await;
+    let three = cluster.start(3, SameVersion::default()).await.unwrap();
     assert_eq!(sum(&three).await, 10);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_an_older_build_cannot_be_added() {
-    let mut machines = Machines::new();
+    let mut cluster = MixedCluster::new();
     let mut newer = Vec::new();
     for id in 1..=3 {
-        newer.push(machines.start(id, Newer::default()).await.unwrap());
+        newer.push(cluster.start(id, Newer::default()).await.unwrap());
     }
     await_version(&newer[0], 2).await;
     let members = BTreeMap::from([(4, "node-4".to_owned())]);
     let mut parts = parts(
-        &machines.network,
+        &cluster.network,
         Arc::new(MemoryDisk::new()),
         RaftId::new(4, 4),
         members,
@@ -225,9 +225,9 @@ async fn a_node_with_an_older_build_cannot_be_added() {
         (status.cluster.id, status.cluster.initial_members);
     (parts.contacts, parts.if_empty) = (vec!["node-1".to_owned()], IfEmpty::Wait);
     let older = Node::open(Older::default(), parts, quick()).await.unwrap();
-    machines.network.register("node-4", older.endpoint());
+    cluster.network.register("node-4", older.endpoint());
     older.join().await.unwrap();
-    let operator = Operator::over(&machines.network.transport("operator"), ["node-1".to_owned()]);
+    let operator = Operator::over(&cluster.network.transport("operator"), ["node-1".to_owned()]);
     let add = Change::Add { node: 4, address: "node-4".to_owned(), standing: Standing::Voter };
     let error = operator.change(add, None, |_| ()).await.unwrap_err().to_string();
     assert!(error.contains("node 4 runs an older build") && error.contains("Upgrade it first"), "{error}");
@@ -255,20 +255,20 @@ impl Conditions for NoConsensus {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_was_refused_once_takes_effect_later() {
     let conditions = Arc::new(NoConsensus::default());
-    let mut machines = Machines::on(MemoryNetwork::under(conditions.clone()));
-    let one = machines.start(1, Newer::default()).await.unwrap();
-    let two = machines.start(2, Older::default()).await.unwrap();
-    let three = machines.start(3, Older::default()).await.unwrap();
+    let mut cluster = MixedCluster::on(MemoryNetwork::under(conditions.clone()));
+    let one = cluster.start(1, Newer::default()).await.unwrap();
+    let two = cluster.start(2, Older::default()).await.unwrap();
+    let three = cluster.start(3, Older::default()).await.unwrap();
     await_version(&one, 1).await;
     if one.status().role != lovebird::Role::Leader {
-        machines.client::<Newer>(&[1]).propose(NewerCommand::Add(1)).await.unwrap();
+        cluster.client::<Newer>(&[1]).propose(NewerCommand::Add(1)).await.unwrap();
         one.hand_over(Some(1)).await.unwrap();
     }
-    machines.stop(2, two).await;
-    machines.stop(3, three).await;
+    cluster.stop(2, two).await;
+    cluster.stop(3, three).await;
     conditions.0.store(true, Ordering::SeqCst);
-    let _two = machines.start(2, Newer::default()).await.unwrap();
-    let _three = machines.start(3, Newer::default()).await.unwrap();
+    let _two = cluster.start(2, Newer::default()).await.unwrap();
+    let _three = cluster.start(3, Newer::default()).await.unwrap();
     // Waits long enough for both nodes to tell the leader which versions they support.
     tokio::time::sleep(Duration::from_secs(1)).await;
     conditions.0.store(false, Ordering::SeqCst);

@@ -8,7 +8,7 @@ const SEARCH: Duration = Duration::from_secs(120);
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum OpKind {
     /// Adds 1.
     Add,
     /// Reads the value. The answer must be at least as recent as every command and every read that was answered before this read began.
@@ -21,16 +21,16 @@ pub enum What {
 #[derive(Clone, Debug)]
 pub struct Op {
     pub client: u32,
-    pub what: What,
+    pub kind: OpKind,
     pub variable: usize,
     /// Log index and value in the answer.
     pub index: u64,
     pub value: i64,
     /// The highest log index in any reply before this request began.
-    pub told: u64,
+    pub acknowledged_index: u64,
     /// Times of the first attempt and of the answer, in nanoseconds.
-    pub call: i64,
-    pub back: i64,
+    pub call_ns: i64,
+    pub return_ns: i64,
 }
 
 /// Each variable's value at each log index.
@@ -54,19 +54,25 @@ impl History {
 
     /// Compares an answer with the log. The log must have the same value at the answer's log index. This index must also be recent enough
     /// for the request.
-    pub fn agrees_with(&self, op: &Op) {
+    pub fn assert_matches(&self, op: &Op) {
         let value = self.0[op.index as usize][op.variable];
         assert_eq!(op.value, value, "wrong value at log index {}: {op:?}", op.index);
-        match op.what {
-            What::Add => {
+        match op.kind {
+            OpKind::Add => {
                 let before = self.0[op.index as usize - 1][op.variable];
                 assert_eq!(before + 1, value, "a different command is at log index {}: {op:?}", op.index);
-                assert!(op.index > op.told, "the command got an index from before it was sent: {op:?}");
+                assert!(
+                    op.index > op.acknowledged_index,
+                    "the command got an index from before it was sent: {op:?}"
+                );
             }
-            What::Linearizable => {
-                assert!(op.index >= op.told, "the read misses commands that were answered before: {op:?}")
+            OpKind::Linearizable => {
+                assert!(
+                    op.index >= op.acknowledged_index,
+                    "the read misses commands that were answered before: {op:?}"
+                )
             }
-            What::AtLeast(index) => {
+            OpKind::AtLeast(index) => {
                 assert!(op.index >= index, "the answer is older than the requested index: {op:?}")
             }
         }
@@ -94,14 +100,14 @@ impl Model for Counter {
 }
 
 fn operations(ops: &[Op], variable: usize) -> Vec<Operation<Counter>> {
-    let strong = |op: &&Op| op.variable == variable && !matches!(op.what, What::AtLeast(_));
+    let strong = |op: &&Op| op.variable == variable && !matches!(op.kind, OpKind::AtLeast(_));
     ops.iter()
         .filter(strong)
         .map(|op| Operation {
             client_id: Some(op.client),
-            call_time: op.call,
-            return_time: op.back,
-            op: (op.what == What::Add, op.value),
+            call_time: op.call_ns,
+            return_time: op.return_ns,
+            op: (op.kind == OpKind::Add, op.value),
             metadata: None,
         })
         .collect()
@@ -109,7 +115,7 @@ fn operations(ops: &[Op], variable: usize) -> Vec<Operation<Counter>> {
 
 /// Checks the commands and linearizable reads of each variable separately. A history is linearizable if the history of each object is
 /// linearizable (Herlihy and Wing 1990, section 3.2).
-pub fn is_linearizable(ops: &[Op]) {
+pub fn assert_linearizable(ops: &[Op]) {
     let variables = ops.iter().map(|op| op.variable).max().map_or(0, |last| last + 1);
     for variable in 0..variables {
         let mut history = operations(ops, variable);
@@ -131,28 +137,28 @@ pub fn is_linearizable(ops: &[Op]) {
 mod tests {
     use super::*;
 
-    fn op(client: u32, what: What, value: i64, call: i64, back: i64) -> Op {
-        Op { client, what, variable: 0, index: 0, value, told: 0, call, back }
+    fn op(client: u32, kind: OpKind, value: i64, call_ns: i64, return_ns: i64) -> Op {
+        Op { client, kind, variable: 0, index: 0, value, acknowledged_index: 0, call_ns, return_ns }
     }
 
     /// Both reads return the new value while the command is still in flight. After the first read, the second read must not return the old
-    /// value. An earlier version of `is_linearizable` wrongly allowed this.
+    /// value. An earlier version of `assert_linearizable` wrongly allowed this.
     #[test]
     fn a_read_that_lags_behind_another_read_is_found() {
-        is_linearizable(&[
-            op(1, What::Add, 1, 0, 90),
-            op(2, What::Linearizable, 1, 10, 20),
-            op(3, What::Linearizable, 1, 30, 40),
+        assert_linearizable(&[
+            op(1, OpKind::Add, 1, 0, 90),
+            op(2, OpKind::Linearizable, 1, 10, 20),
+            op(3, OpKind::Linearizable, 1, 30, 40),
         ]);
     }
 
     #[test]
     #[should_panic(expected = "is not linearizable")]
     fn a_history_that_goes_back_is_found() {
-        is_linearizable(&[
-            op(1, What::Add, 1, 0, 5),
-            op(2, What::Linearizable, 1, 10, 20),
-            op(3, What::Linearizable, 0, 30, 40),
+        assert_linearizable(&[
+            op(1, OpKind::Add, 1, 0, 5),
+            op(2, OpKind::Linearizable, 1, 10, 20),
+            op(3, OpKind::Linearizable, 0, 30, 40),
         ]);
     }
 }

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::service::{Arithmetic, Command, Operator};
-use history::{History, Op, What};
+use history::{History, Op, OpKind};
 use lovebird::{Client, ClientOptions, Primary, ProposeError, Service};
 use lovebird_tests::harness::{Cluster, Http, NoReply, Reply, until};
 
@@ -33,7 +33,7 @@ struct Shared {
     stop: AtomicBool,
     begin: Instant,
     /// The highest log index in any reply so far.
-    told: AtomicU64,
+    acknowledged_index: AtomicU64,
 }
 
 impl Shared {
@@ -43,24 +43,24 @@ impl Shared {
 }
 
 /// A small random number generator. Each client uses a different seed.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(0x1405_7B7E_F767_814F);
         (self.0 >> 33) % sides
     }
 }
 
 /// Asks one node after another until a node gives a definite answer.
-fn insist(nodes: &[Http], dice: &mut Dice, mut ask: impl FnMut(&Http) -> Option<(u64, i64)>) -> (u64, i64) {
-    let begun = Instant::now();
-    let mut at = dice.roll(nodes.len() as u64) as usize;
+fn retry(nodes: &[Http], rng: &mut Rng, mut ask: impl FnMut(&Http) -> Option<(u64, i64)>) -> (u64, i64) {
+    let started_at = Instant::now();
+    let mut at = rng.below(nodes.len() as u64) as usize;
     loop {
         if let Some(answer) = ask(&nodes[at]) {
             return answer;
         }
-        assert!(begun.elapsed() < Duration::from_secs(60), "no node has answered for a minute");
+        assert!(started_at.elapsed() < Duration::from_secs(60), "no node has answered for a minute");
         at = (at + 1) % nodes.len();
         thread::sleep(Duration::from_millis(5));
     }
@@ -79,42 +79,51 @@ fn definite(reply: Result<Reply, NoReply>) -> Option<(u64, i64)> {
 }
 
 fn keyed_client(number: u64, nodes: &[Http], shared: &Shared) -> Vec<Op> {
-    let mut dice = Dice(number + 1);
+    let mut rng = Rng(number + 1);
     let (mut ops, mut sent, mut seen) = (Vec::new(), 0, 0);
     while !shared.stop.load(Ordering::SeqCst) {
-        let variable = dice.roll(VARIABLES.len() as u64) as usize;
+        let variable = rng.below(VARIABLES.len() as u64) as usize;
         let name = VARIABLES[variable];
-        let told = shared.told.load(Ordering::SeqCst);
-        let call = shared.now();
-        let (what, (index, value)) = match dice.roll(8) {
+        let acknowledged_index = shared.acknowledged_index.load(Ordering::SeqCst);
+        let call_ns = shared.now();
+        let (kind, (index, value)) = match rng.below(8) {
             0 => {
                 let read = format!("/variables/{name}?read=linearizable&timeout_ms=2000");
-                (What::Linearizable, insist(nodes, &mut dice, |node| definite(node.get(&read))))
+                (OpKind::Linearizable, retry(nodes, &mut rng, |node| definite(node.get(&read))))
             }
             1 => {
                 let read = format!("/variables/{name}?read=lease&timeout_ms=2000");
-                (What::Linearizable, insist(nodes, &mut dice, |node| definite(node.get(&read))))
+                (OpKind::Linearizable, retry(nodes, &mut rng, |node| definite(node.get(&read))))
             }
             2 => {
                 let read = format!("/variables/{name}?at-least={seen}&timeout_ms=2000");
-                (What::AtLeast(seen), insist(nodes, &mut dice, |node| definite(node.get(&read))))
+                (OpKind::AtLeast(seen), retry(nodes, &mut rng, |node| definite(node.get(&read))))
             }
             3 => {
                 let read = format!("/variables/{name}?read=stale");
-                (What::AtLeast(0), insist(nodes, &mut dice, |node| definite(node.get(&read))))
+                (OpKind::AtLeast(0), retry(nodes, &mut rng, |node| definite(node.get(&read))))
             }
             _ => {
                 sent += 1;
                 let (key, statement) = (format!("client-{number}/{sent}"), format!("{name}+=1"));
                 let ask = |node: &Http| definite(node.keyed(&key, &statement, REQUEST));
-                (What::Add, insist(nodes, &mut dice, ask))
+                (OpKind::Add, retry(nodes, &mut rng, ask))
             }
         };
-        if what != What::AtLeast(0) {
+        if kind != OpKind::AtLeast(0) {
             seen = seen.max(index);
         }
-        shared.told.fetch_max(index, Ordering::SeqCst);
-        ops.push(Op { client: number as u32, what, variable, index, value, told, call, back: shared.now() });
+        shared.acknowledged_index.fetch_max(index, Ordering::SeqCst);
+        ops.push(Op {
+            client: number as u32,
+            kind,
+            variable,
+            index,
+            value,
+            acknowledged_index,
+            call_ns,
+            return_ns: shared.now(),
+        });
     }
     ops
 }
@@ -130,11 +139,11 @@ where
     let callers = (0..PIPELINED).map(|number| {
         let (client, shared) = (client.clone(), shared.clone());
         tokio::spawn(async move {
-            let (mut dice, mut ops) = (Dice(1000 + number), Vec::new());
+            let (mut rng, mut ops) = (Rng(1000 + number), Vec::new());
             while !shared.stop.load(Ordering::SeqCst) {
-                let variable = dice.roll(VARIABLES.len() as u64) as usize;
-                let told = shared.told.load(Ordering::SeqCst);
-                let call = shared.now();
+                let variable = rng.below(VARIABLES.len() as u64) as usize;
+                let acknowledged_index = shared.acknowledged_index.load(Ordering::SeqCst);
+                let call_ns = shared.now();
                 let name = VARIABLES[variable].to_owned();
                 let command = Command { name, operator: Operator::Add, operand: 1 };
                 let mut attempt = client.attempt(command).unwrap();
@@ -145,9 +154,18 @@ where
                     }
                 };
                 let (index, value) = (committed.index, committed.reply.unwrap());
-                shared.told.fetch_max(index, Ordering::SeqCst);
-                let (client, what) = (1000 + number as u32, What::Add);
-                ops.push(Op { client, what, variable, index, value, told, call, back: shared.now() });
+                shared.acknowledged_index.fetch_max(index, Ordering::SeqCst);
+                let (client, kind) = (1000 + number as u32, OpKind::Add);
+                ops.push(Op {
+                    client,
+                    kind,
+                    variable,
+                    index,
+                    value,
+                    acknowledged_index,
+                    call_ns,
+                    return_ns: shared.now(),
+                });
             }
             ops
         })
@@ -178,7 +196,7 @@ fn seconds() -> u64 {
     std::env::var("LOVEBIRD_KILL_SECONDS").ok().map_or(60, |text| text.parse().unwrap())
 }
 
-fn story<S>(mode: &str)
+fn scenario<S>(mode: &str)
 where
     S: Service<Proposal = Command, Reply = Result<i64, String>>,
 {
@@ -186,8 +204,11 @@ where
     let flags =
         ["--mode", mode, "--snapshot-records", "2000", "--keep-records", "10000000", "--election-ms", "250"];
     let mut cluster = Cluster::start(3, &flags);
-    let shared =
-        Arc::new(Shared { stop: AtomicBool::new(false), begin: Instant::now(), told: AtomicU64::new(0) });
+    let shared = Arc::new(Shared {
+        stop: AtomicBool::new(false),
+        begin: Instant::now(),
+        acknowledged_index: AtomicU64::new(0),
+    });
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.raft.clone()).collect();
     let keyed: Vec<_> = (0..KEYED)
         .map(|number| {
@@ -202,19 +223,19 @@ where
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         runtime.block_on(pipelined_client::<S>(addresses, of_library))
     });
-    let mut dice = Dice(42);
+    let mut rng = Rng(42);
     for second in 1..=seconds() {
         // Sleeps until a fixed time and not for a fixed duration, so that the test kills one node in every second.
         let next = shared.begin + Duration::from_secs(second);
         thread::sleep(next.saturating_duration_since(Instant::now()));
-        let id = dice.roll(3) + 1;
+        let id = rng.below(3) + 1;
         cluster.node(id).kill();
         cluster.node(id).start();
     }
     until("a command is acknowledged after the last kill", || {
-        let told = shared.told.load(Ordering::SeqCst);
+        let acknowledged_index = shared.acknowledged_index.load(Ordering::SeqCst);
         thread::sleep(Duration::from_millis(200));
-        (shared.told.load(Ordering::SeqCst) > told).then_some(())
+        (shared.acknowledged_index.load(Ordering::SeqCst) > acknowledged_index).then_some(())
     });
     shared.stop.store(true, Ordering::SeqCst);
     let mut ops = pipelined.join().unwrap();
@@ -224,12 +245,12 @@ where
     let variables: Vec<String> = VARIABLES.map(str::to_owned).to_vec();
     let (applied, values) = cluster.agree(&variables);
     let texts = read_log(&cluster, applied);
-    judge(&ops, &texts, &values);
+    check_answers(&ops, &texts, &values);
 }
 
 /// Checks all answers against the log and against each other.
-fn judge(ops: &[Op], texts: &[String], values: &[i64]) {
-    let adds: Vec<&Op> = ops.iter().filter(|op| op.what == What::Add).collect();
+fn check_answers(ops: &[Op], texts: &[String], values: &[i64]) {
+    let adds: Vec<&Op> = ops.iter().filter(|op| op.kind == OpKind::Add).collect();
     let indexes: BTreeSet<u64> = adds.iter().map(|op| op.index).collect();
     assert_eq!(indexes.len(), adds.len(), "two commands got the same log index");
     assert_eq!(texts.len(), adds.len(), "the log must hold exactly the acknowledged commands");
@@ -243,19 +264,19 @@ fn judge(ops: &[Op], texts: &[String], values: &[i64]) {
     }
     let history = History::replay(texts, &VARIABLES);
     for op in ops {
-        history.agrees_with(op);
+        history.assert_matches(op);
     }
-    history::is_linearizable(ops);
+    history::assert_linearizable(ops);
     let reads = ops.len() - adds.len();
     println!("measured: {} commands acknowledged, {reads} reads, all correct", adds.len());
 }
 
 #[test]
 fn commands_count_exactly_once_in_the_state_machine_model() {
-    story::<Arithmetic>("state-machine");
+    scenario::<Arithmetic>("state-machine");
 }
 
 #[test]
 fn commands_count_exactly_once_in_the_primary_backup_model() {
-    story::<Primary<Arithmetic>>("primary-backup");
+    scenario::<Primary<Arithmetic>>("primary-backup");
 }

@@ -25,7 +25,7 @@ fn assert_error(reply: &Reply, status: u16, names: &[&str]) {
 fn one_node_calculates_correctly() {
     let cluster = Cluster::start(1, &[]);
     let http = cluster.http(1);
-    let story = [
+    let scenario = [
         ("x+=5", 1, 5),
         ("x-=2", 2, 3),
         (" x *= 7 \n", 3, 21),
@@ -36,7 +36,7 @@ fn one_node_calculates_correctly() {
         ("y?", 6, i64::MIN),
         ("x ?", 6, -10),
     ];
-    for (statement, index, value) in story {
+    for (statement, index, value) in scenario {
         let reply = http.statement(statement).unwrap();
         assert_eq!(reply.ok(), (index, value), "{statement}");
         assert_eq!(members(&reply), ["index", "value"], "{statement}");
@@ -190,9 +190,9 @@ fn a_deadline_is_kept_and_its_default_is_five_seconds() {
     }
     let http = cluster.http(1);
     for (path, deadline) in [("/?timeout_ms=200", 200), ("/?timeout_ms=1000", 1000), ("/", 5000)] {
-        let (begun, deadline) = (Instant::now(), Duration::from_millis(deadline));
+        let (started_at, deadline) = (Instant::now(), Duration::from_millis(deadline));
         let reply = http.post(path, "x+=1").unwrap();
-        let taken = begun.elapsed();
+        let taken = started_at.elapsed();
         assert_error(&reply, 503, &["error", "outcome"]);
         assert!(taken < deadline + Duration::from_secs(1), "{path} took {taken:?}");
     }
@@ -206,7 +206,7 @@ fn sigterm_stops_a_busy_node_within_seconds() {
     // answer this request.
     let idle = TcpStream::connect(cluster.http(1).address()).unwrap();
     for id in [3, 2] {
-        assert_ends_well(&mut cluster, id);
+        assert_terminates_cleanly(&mut cluster, id);
     }
     let http = cluster.http(1).clone();
     let before = cluster.node(1).status().unwrap();
@@ -216,7 +216,7 @@ fn sigterm_stops_a_busy_node_within_seconds() {
             cluster.nodes[0].status().filter(|status| status.last > before.last || status.leader.is_none())
         });
     }
-    assert_ends_well(&mut cluster, 1);
+    assert_terminates_cleanly(&mut cluster, 1);
     // The node must not acknowledge the request. It must reply with an error or close the connection.
     if let Ok(reply) = waiting.join().unwrap() {
         assert_error(&reply, 503, &["error", "outcome"]);
@@ -225,10 +225,10 @@ fn sigterm_stops_a_busy_node_within_seconds() {
 }
 
 #[track_caller]
-fn assert_ends_well(cluster: &mut Cluster, id: u64) {
-    let begun = Instant::now();
+fn assert_terminates_cleanly(cluster: &mut Cluster, id: u64) {
+    let started_at = Instant::now();
     let status = cluster.node(id).terminate();
-    let taken = begun.elapsed();
+    let taken = started_at.elapsed();
     assert!(status.success(), "node {id} ended with {status}");
     assert!(taken < Duration::from_secs(4), "node {id} took {taken:?} to end");
     println!("measured: node {id} ended {} ms after SIGTERM", taken.as_millis());
@@ -239,7 +239,7 @@ fn a_quiet_node_prints_nothing() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.propose(1, "x+=5");
     cluster.node(3).kill();
-    cluster.insist(1, "x+=5");
+    cluster.propose_with_retries(1, "x+=5");
     for id in [1, 2] {
         assert!(cluster.node(id).terminate().success());
         assert_eq!(cluster.node(id).output(), "", "node {id}, without RUST_LOG");

@@ -11,7 +11,7 @@ use lovebird_tests::harness::{Http, ports, program, until};
 use tempfile::TempDir;
 
 /// A launcher and the addresses of its nodes.
-struct Launched {
+struct Launcher {
     launcher: Process,
     nodes: Vec<Http>,
     raft_port: u16,
@@ -26,7 +26,7 @@ struct Workspace {
 
 impl Workspace {
     fn new() -> Workspace {
-        let (http_port, raft_port) = (ports::free_run(3), ports::free_run(3));
+        let (http_port, raft_port) = (ports::free_range(3), ports::free_range(3));
         Workspace { directory: tempfile::tempdir().unwrap(), http_port, raft_port }
     }
 
@@ -50,20 +50,20 @@ impl Workspace {
     }
 
     /// Runs a launcher and waits until it has printed the addresses of its nodes.
-    fn launch(&self, flags: &[&str]) -> Launched {
+    fn launch(&self, flags: &[&str]) -> Launcher {
         let before = fs::read_to_string(self.directory.path().join("launcher.log")).unwrap_or_default().len();
         let mut launcher = self.run(flags);
         until("the launcher reports a leader", || {
-            let said = launcher.output();
-            assert!(launcher.ended().is_none(), "the launcher has ended; output: {said:?}");
-            said[before..].contains("curl -d 'x+=5'").then_some(())
+            let output = launcher.output();
+            assert!(launcher.ended().is_none(), "the launcher has ended; output: {output:?}");
+            output[before..].contains("curl -d 'x+=5'").then_some(())
         });
         let nodes = (0..3).map(|at| Http::new(format!("127.0.0.1:{}", self.http_port + at))).collect();
-        Launched { launcher, nodes, raft_port: self.raft_port }
+        Launcher { launcher, nodes, raft_port: self.raft_port }
     }
 }
 
-impl Launched {
+impl Launcher {
     fn value(&self, at: usize, statement: &str) -> i64 {
         self.nodes[at].statement_within(statement, Duration::from_secs(30)).unwrap().ok().1
     }
@@ -84,9 +84,9 @@ impl Launched {
 fn three_launched_nodes_keep_their_data_over_a_restart() {
     let workspace = Workspace::new();
     let mut launched = workspace.launch(&[]);
-    let said = launched.launcher.output();
+    let output = launched.launcher.output();
     for node in &launched.nodes {
-        assert!(said.contains(node.address()), "{} is not in {said:?}", node.address());
+        assert!(output.contains(node.address()), "{} is not in {output:?}", node.address());
     }
     assert_eq!(launched.value(0, "x+=5"), 5);
     assert_eq!(launched.value(1, "x?"), 5);
@@ -131,8 +131,8 @@ fn the_launcher_names_a_port_that_is_in_use() {
         let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let mut launcher = workspace.run(&[]);
         assert!(!launcher.wait().success());
-        let said = launcher.output();
-        assert!(said.contains(&port.to_string()) && said.contains(flag), "{said:?}");
+        let output = launcher.output();
+        assert!(output.contains(&port.to_string()) && output.contains(flag), "{output:?}");
     }
     assert!(!workspace.data().exists(), "no data may be written");
 }

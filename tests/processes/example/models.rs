@@ -29,7 +29,7 @@ fn log(cluster: &Cluster, id: u64, from: u64) -> Vec<(u64, String)> {
 }
 
 /// Sends a sequence of requests. Returns the answers and the text of the log's records.
-fn tell(mode: &str) -> (Vec<Reply>, Vec<String>) {
+fn run_statements(mode: &str) -> (Vec<Reply>, Vec<String>) {
     let cluster = start(mode);
     let statements =
         ["x+=5", "x*=4", "x/=0", "y-=3", "x+=9223372036854775807", "y/=2", "x?", "x-=20", "y*=-1"];
@@ -50,7 +50,7 @@ fn tell(mode: &str) -> (Vec<Reply>, Vec<String>) {
 
 #[test]
 fn both_models_give_the_same_answers_but_log_requests_or_outcomes() {
-    let [(answers, requests), (same, outcomes)] = MODES.map(tell);
+    let [(answers, requests), (same, outcomes)] = MODES.map(run_statements);
     assert_eq!(answers, same);
     assert_eq!(
         requests,
@@ -66,18 +66,21 @@ fn a_mode_that_differs_from_the_data_or_the_peers_is_an_error() {
         cluster.propose(1, "x+=5");
         cluster.node(3).kill();
         cluster.node(3).flags = ["--mode", other].map(str::to_owned).to_vec();
-        let said = cluster.node(3).refusal();
-        assert!(said.contains(mode) && said.contains(other) && said.contains("data directory"), "{said}");
+        let output = cluster.node(3).refusal();
+        assert!(
+            output.contains(mode) && output.contains(other) && output.contains("data directory"),
+            "{output}"
+        );
         // Node 3 starts again with the wrong mode, but with an empty directory. The other nodes know the right mode and must refuse node 3.
         let data = cluster.directory().join("elsewhere");
         cluster.node(3).data = data;
-        let said = cluster.node(3).refusal();
-        assert!(said.contains(&format!("runs the service in the {mode} model")), "{said}");
+        let output = cluster.node(3).refusal();
+        assert!(output.contains(&format!("runs the service in the {mode} model")), "{output}");
         // The failed starts have not changed the data of node 3.
         cluster.node(3).data = cluster.directory().join("3");
         cluster.node(3).flags = ["--mode", mode].map(str::to_owned).to_vec();
         cluster.node(3).start();
-        assert_eq!(cluster.insist(3, "x+=0").1, 5);
+        assert_eq!(cluster.propose_with_retries(3, "x+=0").1, 5);
     }
 }
 
@@ -222,7 +225,7 @@ fn a_subscriber_resumes_at_its_last_log_index() {
     cluster.node(2).kill();
     drop(events);
     let mut events = Events::open(cluster.http(3), 2, Some(7));
-    cluster.insist(1, "x+=1");
+    cluster.propose_with_retries(1, "x+=1");
     assert_eq!(events.take(1), [8]);
     for wrong in ["from=0", "limit=0", "limit=1000000", "from=x", "follow=perhaps"] {
         assert_eq!(cluster.http(1).get(&format!("/log?{wrong}")).unwrap().status, 400, "{wrong}");

@@ -14,20 +14,20 @@ use super::program;
 use super::wait::until;
 
 /// Each cluster holds this lock as long as the cluster exists. So only one cluster runs at a time.
-static TURN: Mutex<()> = Mutex::new(());
+static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
 /// Nodes 1 to n of one cluster.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     directory: TempDir,
-    _turn: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     /// Creates a cluster of `size` nodes without starting them. Each node gets `flags` in addition to its usual arguments.
     pub fn stopped(size: u64, flags: &[&str]) -> Cluster {
         // A failed test poisons this lock, but leaves no processes behind. So the next test can safely use the lock.
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let directory = tempfile::tempdir().unwrap();
         let rafts: Vec<(u64, String)> =
             (1..=size).map(|id| (id, format!("127.0.0.1:{}", ports::free()))).collect();
@@ -44,7 +44,7 @@ impl Cluster {
             process: None,
             output: directory.path().join(format!("node-{id}.log")),
         });
-        Cluster { nodes: nodes.collect(), directory, _turn: turn }
+        Cluster { nodes: nodes.collect(), directory, _guard: guard }
     }
 
     /// Starts a cluster of `size` nodes and waits until it has a leader.
@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// Returns a copy of node `id`, without starting the copy. The copy uses the same directory, but has its own ports.
-    pub fn twin_of(cluster: &Cluster, id: u64) -> Node {
+    pub fn duplicate_of(cluster: &Cluster, id: u64) -> Node {
         let node = &cluster.nodes[id as usize - 1];
         let raft = format!("127.0.0.1:{}", ports::free());
         let peers = node
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Gives every node a new address, and tells all nodes the new addresses. All nodes must be stopped.
-    pub fn move_everywhere(&mut self) {
+    pub fn change_all_addresses(&mut self) {
         let rafts: Vec<(u64, String)> =
             self.ids().into_iter().map(|id| (id, format!("127.0.0.1:{}", ports::free()))).collect();
         for (node, (_, raft)) in self.nodes.iter_mut().zip(&rafts) {
@@ -174,7 +174,7 @@ impl Cluster {
 
     /// Retries a command at node `id` until it is acknowledged. The command must be safe to execute twice.
     #[track_caller]
-    pub fn insist(&self, id: u64, statement: &str) -> (u64, i64) {
+    pub fn propose_with_retries(&self, id: u64, statement: &str) -> (u64, i64) {
         until(&format!("node {id} carries out {statement}"), || {
             let reply = self.http(id).statement_within(statement, Duration::from_secs(2)).ok()?;
             (reply.status != 503).then(|| reply.ok())

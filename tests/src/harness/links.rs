@@ -1,7 +1,7 @@
 //! Links between nodes that a test can cut in one direction.
 //!
 //! Each node connects to each peer through a small proxy. The node gets the proxy's address instead of the peer's address. While a link is
-//! cut, its proxy holds all bytes. When the link is mended, these bytes arrive. TCP does the same on a real network, because it sends lost
+//! cut, its proxy holds all bytes. When the link is healed, these bytes arrive. TCP does the same on a real network, because it sends lost
 //! packets again.
 
 use std::collections::BTreeMap;
@@ -42,15 +42,15 @@ impl Links {
         self.set(from, to, State::Held);
     }
 
-    /// Mends the link from `from` to `to`. The held bytes arrive first.
-    pub fn mend(&self, from: u64, to: u64) {
+    /// Heals the link from `from` to `to`. The held bytes arrive first.
+    pub fn heal(&self, from: u64, to: u64) {
         self.set(from, to, State::Open);
     }
 
-    /// Mends all links.
-    pub fn mend_all(&self) {
+    /// Heals all links.
+    pub fn heal_all(&self) {
         for (from, to) in self.proxies.keys() {
-            self.mend(*from, *to);
+            self.heal(*from, *to);
         }
     }
 

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use super::cluster::Cluster;
 use super::http::{Http, NoReply};
-use super::wait::{PATIENCE, until};
+use super::wait::{WAIT_TIMEOUT, until};
 
 /// Timeout of one request. The timeout is short, so that the client soon tries another node if the current node has lost contact with the
 /// leader.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client's pause after a failure. Without this pause, refused connections would cause a busy loop.
-const REST: Duration = Duration::from_millis(5);
+const BACKOFF: Duration = Duration::from_millis(5);
 
 /// All answers that one client got. Each of its commands adds 1 to the client's own variable.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct History {
 
 /// The histories of all clients of one or more loads.
 #[derive(Debug, Default)]
-pub struct Account(Vec<History>);
+pub struct Histories(Vec<History>);
 
 /// Number of loads so far. Each load uses this number in the names of its variables, so that no two loads share a variable.
 static LOADS: AtomicU64 = AtomicU64::new(0);
@@ -49,7 +49,7 @@ struct Shared {
     begin: Instant,
     acknowledged: AtomicU64,
     /// Start time of the newest request that was acknowledged, in nanoseconds since `begin`.
-    youngest: AtomicU64,
+    newest_start: AtomicU64,
     /// Time of the last acknowledgement, in nanoseconds since `begin`.
     last: AtomicU64,
     /// The longest time between two acknowledgements since the last call of `worst_gap`.
@@ -65,7 +65,7 @@ impl Load {
             stop: AtomicBool::new(false),
             begin: Instant::now(),
             acknowledged: AtomicU64::new(0),
-            youngest: AtomicU64::new(0),
+            newest_start: AtomicU64::new(0),
             last: AtomicU64::new(0),
             gap: AtomicU64::new(0),
             of_client: (0..clients).map(|_| AtomicU64::new(0)).collect(),
@@ -121,16 +121,16 @@ impl Load {
     pub fn resumed_after(&self, event: Instant) -> Duration {
         let event_nanos = event.duration_since(self.shared.begin).as_nanos() as u64;
         until("service resumes", || {
-            (self.shared.youngest.load(Ordering::SeqCst) > event_nanos).then(|| event.elapsed())
+            (self.shared.newest_start.load(Ordering::SeqCst) > event_nanos).then(|| event.elapsed())
         })
     }
 
     /// Ends the load and returns the histories of all clients.
-    pub fn stop(mut self) -> Account {
+    pub fn stop(mut self) -> Histories {
         self.shared.stop.store(true, Ordering::SeqCst);
         let histories =
             self.clients.drain(..).map(|client| client.join().expect("a client got an invalid answer"));
-        Account(histories.collect())
+        Histories(histories.collect())
     }
 
     /// Ends the load and checks all answers.
@@ -140,9 +140,9 @@ impl Load {
     }
 }
 
-impl Account {
+impl Histories {
     /// Adds the histories of another load.
-    pub fn add(&mut self, other: Account) {
+    pub fn add(&mut self, other: Histories) {
         self.0.extend(other.0);
     }
 
@@ -224,14 +224,14 @@ fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) ->
     let mut at = number % nodes.len();
     let mut last_success = Instant::now();
     while !shared.stop.load(Ordering::SeqCst) {
-        let begun = shared.begin.elapsed().as_nanos() as u64;
+        let started_at = shared.begin.elapsed().as_nanos() as u64;
         let reply = nodes[at].statement_within(&statement, TIMEOUT);
         match &reply {
             Ok(reply) if reply.status == 200 => {
                 let (index, value) = reply.ok();
                 history.acknowledged.push((index, value, history.unknown));
                 shared.acknowledged.fetch_add(1, Ordering::SeqCst);
-                shared.youngest.fetch_max(begun, Ordering::SeqCst);
+                shared.newest_start.fetch_max(started_at, Ordering::SeqCst);
                 shared.of_client[number].fetch_add(1, Ordering::SeqCst);
                 let now = shared.begin.elapsed().as_nanos() as u64;
                 let before = shared.last.fetch_max(now, Ordering::SeqCst);
@@ -252,11 +252,11 @@ fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) ->
             Err(NoReply::Broken(_)) => history.unknown += 1,
         }
         assert!(
-            last_success.elapsed() < 2 * PATIENCE,
+            last_success.elapsed() < 2 * WAIT_TIMEOUT,
             "{statement} has failed for too long; last answer: {reply:?}"
         );
         at = (at + 1) % nodes.len();
-        thread::sleep(REST);
+        thread::sleep(BACKOFF);
     }
     history
 }

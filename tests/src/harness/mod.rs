@@ -18,4 +18,4 @@ pub use cluster::Cluster;
 pub use http::{Freshness, Http, NoReply, Reply};
 pub use load::Load;
 pub use node::{Node, Role, Status};
-pub use wait::{PATIENCE, until};
+pub use wait::{WAIT_TIMEOUT, until};

@@ -168,9 +168,9 @@ impl Node {
         let before = self.output().len();
         self.start();
         let status = self.wait();
-        let said = self.output()[before..].to_owned();
-        assert!(!status.success(), "node {} should have failed, but succeeded; output: {said:?}", self.id);
-        said
+        let output = self.output()[before..].to_owned();
+        assert!(!status.success(), "node {} should have failed, but succeeded; output: {output:?}", self.id);
+        output
     }
 
     /// The node's status, or `None` if it does not answer.

@@ -12,11 +12,11 @@ static NEXT: AtomicU16 = AtomicU16::new(0);
 
 /// Returns a port on which nobody listens, and which this test binary has not used before.
 pub fn free() -> u16 {
-    free_run(1)
+    free_range(1)
 }
 
 /// Returns the first of `count` free ports in a row.
-pub fn free_run(count: u16) -> u16 {
+pub fn free_range(count: u16) -> u16 {
     // Test binaries that run at the same time start at different ports.
     let start = (std::process::id().wrapping_mul(97) % u32::from(COUNT)) as u16;
     for _ in 0..COUNT {

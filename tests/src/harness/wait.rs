@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Timeout for everything that must happen sooner or later. It is far longer than needed: only failing tests wait this long.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time between two checks of a condition.
 const INTERVAL: Duration = Duration::from_millis(5);
@@ -12,12 +12,12 @@ const INTERVAL: Duration = Duration::from_millis(5);
 /// Waits until `condition` returns a value, and returns this value.
 ///
 /// # Panics
-/// Panics if `condition` returns no value within [`PATIENCE`]. The panic message contains `what`.
+/// Panics if `condition` returns no value within [`WAIT_TIMEOUT`]. The panic message contains `what`.
 #[track_caller]
 pub fn until<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
-    match within(PATIENCE, condition) {
+    match within(WAIT_TIMEOUT, condition) {
         Some(value) => value,
-        None => panic!("timed out after {PATIENCE:?}, waiting until {what}"),
+        None => panic!("timed out after {WAIT_TIMEOUT:?}, waiting until {what}"),
     }
 }
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use lovebird_benchmark::{Chance, Latencies};
+use lovebird_benchmark::{Latencies, Rng};
 
 use super::period::Period;
-use super::ring_file::Ring;
+use super::ring_file::RingFile;
 use crate::system::Outcome;
 
 /// Size of an append: one page.
@@ -20,8 +20,9 @@ const FILE_BYTES: u64 = 16 << 20;
 /// Appends 4 KiB and syncs in a loop. Each of the `writers` has its own file below `dir`. Three writers act like the three nodes of a
 /// cluster that share one disk.
 pub(crate) fn appends(dir: &Path, writers: usize, time: Duration) -> Outcome<Latencies> {
-    let rings: Result<Vec<Ring>, io::Error> =
-        (0..writers).map(|writer| Ring::create(&dir.join(format!("appends-{writer}")), FILE_BYTES)).collect();
+    let rings: Result<Vec<RingFile>, io::Error> = (0..writers)
+        .map(|writer| RingFile::create(&dir.join(format!("appends-{writer}")), FILE_BYTES))
+        .collect();
     let rings = rings?;
     let period = Period::of(time);
     let mut all = Latencies::new();
@@ -35,9 +36,9 @@ pub(crate) fn appends(dir: &Path, writers: usize, time: Duration) -> Outcome<Lat
     })
 }
 
-fn write(mut ring: Ring, period: Period) -> io::Result<Latencies> {
+fn write(mut ring: RingFile, period: Period) -> io::Result<Latencies> {
     let mut bytes = vec![0; APPEND_BYTES];
-    Chance::new(0).fill(&mut bytes);
+    Rng::new(0).fill(&mut bytes);
     let mut latencies = Latencies::new();
     loop {
         let begun = Instant::now();

@@ -37,24 +37,24 @@ pub(super) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
 /// A codec that does no encoding: it sends the bytes of each message unchanged.
 #[derive(Clone, Copy, Debug)]
-struct Plain;
+struct RawCodec;
 
-impl Codec for Plain {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
-    type Encoder = Plain;
-    type Decoder = Plain;
+    type Encoder = RawCodec;
+    type Decoder = RawCodec;
 
-    fn encoder(&mut self) -> Plain {
-        Plain
+    fn encoder(&mut self) -> RawCodec {
+        RawCodec
     }
 
-    fn decoder(&mut self) -> Plain {
-        Plain
+    fn decoder(&mut self) -> RawCodec {
+        RawCodec
     }
 }
 
-impl Encoder for Plain {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -64,7 +64,7 @@ impl Encoder for Plain {
     }
 }
 
-impl Decoder for Plain {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -76,9 +76,9 @@ impl Decoder for Plain {
 /// The gRPC server. For a unary call, it sends the received message back. For a stream, it sends the messages that the function `A`
 /// returns.
 #[derive(Clone)]
-struct Answering<A>(A);
+struct Handler<A>(A);
 
-impl<A> UnaryService<Bytes> for Answering<A> {
+impl<A> UnaryService<Bytes> for Handler<A> {
     type Response = Bytes;
     type Future = Ready<Result<Response<Bytes>, Status>>;
 
@@ -87,7 +87,7 @@ impl<A> UnaryService<Bytes> for Answering<A> {
     }
 }
 
-impl<A: Fn(Streaming<Bytes>) -> Messages> StreamingService<Bytes> for Answering<A> {
+impl<A: Fn(Streaming<Bytes>) -> Messages> StreamingService<Bytes> for Handler<A> {
     type Response = Bytes;
     type ResponseStream = Messages;
     type Future = Ready<Result<Response<Messages>, Status>>;
@@ -97,7 +97,7 @@ impl<A: Fn(Streaming<Bytes>) -> Messages> StreamingService<Bytes> for Answering<
     }
 }
 
-impl<A> Service<http::Request<Body>> for Answering<A>
+impl<A> Service<http::Request<Body>> for Handler<A>
 where
     A: Fn(Streaming<Bytes>) -> Messages + Clone + Send + Sync + 'static,
 {
@@ -112,7 +112,7 @@ where
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let answering = self.clone();
         Box::pin(async move {
-            let mut serving = Serving::new(Plain).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let mut serving = Serving::new(RawCodec).max_decoding_message_size(MESSAGE_BYTES_MAX);
             Ok(match request.uri().path() {
                 UNARY => serving.unary(answering, request).await,
                 STREAM => serving.streaming(answering, request).await,
@@ -132,7 +132,7 @@ where
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX);
-    Ok(server.serve_with_incoming(Answering(answer), incoming).await?)
+    Ok(server.serve_with_incoming(Handler(answer), incoming).await?)
 }
 
 /// Connects to `port`, and retries until somebody listens there.
@@ -157,7 +157,7 @@ pub(super) async fn unary(channel: &Channel, message: Bytes) -> Outcome<Bytes> {
     let mut calling = Calling::new(channel.clone());
     calling.ready().await?;
     let path = PathAndQuery::from_static(UNARY);
-    Ok(calling.unary(Request::new(message), path, Plain).await?.into_inner())
+    Ok(calling.unary(Request::new(message), path, RawCodec).await?.into_inner())
 }
 
 /// Opens a stream and sends `messages` on it.
@@ -168,5 +168,5 @@ pub(super) async fn stream(
     let mut calling = Calling::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     calling.ready().await?;
     let path = PathAndQuery::from_static(STREAM);
-    Ok(calling.streaming(Request::new(messages), path, Plain).await?.into_inner())
+    Ok(calling.streaming(Request::new(messages), path, RawCodec).await?.into_inner())
 }

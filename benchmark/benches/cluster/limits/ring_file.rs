@@ -11,23 +11,23 @@ use std::path::Path;
 const PIECE_BYTES: usize = 16 << 10;
 
 /// All blocks are allocated before the first append. So a sync writes only the appended data, and no metadata of the file.
-pub(super) struct Ring {
+pub(super) struct RingFile {
     file: File,
     bytes: u64,
     at: u64,
 }
 
-impl Ring {
+impl RingFile {
     /// Creates the file with `bytes` bytes, a multiple of the piece size. Fills the file with zeros. If only the length were set, the file
     /// would have holes.
-    pub(super) fn create(path: &Path, bytes: u64) -> io::Result<Ring> {
+    pub(super) fn create(path: &Path, bytes: u64) -> io::Result<RingFile> {
         let file = File::create(path)?;
         file.set_len(bytes)?;
         for piece in 0..bytes / PIECE_BYTES as u64 {
             file.write_all_at(&[0; PIECE_BYTES], piece * PIECE_BYTES as u64)?;
         }
         file.sync_all()?;
-        Ok(Ring { file, bytes, at: 0 })
+        Ok(RingFile { file, bytes, at: 0 })
     }
 
     /// Writes `bytes` after the previous write. If `bytes` do not fit before the end of the file, writes them at the start of the file.

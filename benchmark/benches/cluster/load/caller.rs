@@ -4,9 +4,9 @@
 use std::sync::OnceLock;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use lovebird_benchmark::Chance;
+use lovebird_benchmark::Rng;
 
-use crate::system::{Client, Fresh, Outcome};
+use crate::system::{Client, Freshness, Outcome};
 
 /// The mix of reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -14,7 +14,7 @@ pub(crate) struct Mix {
     /// Reads per hundred calls.
     pub(crate) reads: u64,
     /// Freshness of the reads.
-    pub(crate) fresh: Fresh,
+    pub(crate) fresh: Freshness,
     /// Size of a value in bytes, at least 16.
     pub(crate) value_bytes: usize,
 }
@@ -22,11 +22,11 @@ pub(crate) struct Mix {
 impl Mix {
     /// Only writes.
     pub(crate) fn writes(value_bytes: usize) -> Mix {
-        Mix { reads: 0, fresh: Fresh::Linearizable, value_bytes }
+        Mix { reads: 0, fresh: Freshness::Linearizable, value_bytes }
     }
 
     /// Only reads.
-    pub(crate) fn reads(fresh: Fresh) -> Mix {
+    pub(crate) fn reads(fresh: Freshness) -> Mix {
         Mix { reads: 100, fresh, value_bytes: 100 }
     }
 }
@@ -50,7 +50,7 @@ impl Value {
         let start = (u64::from(key) * 131 + self.0 * 31) as usize % NOISE_BYTES;
         let noise = NOISE.get_or_init(|| {
             let mut noise = vec![0; NOISE_BYTES + VALUE_BYTES_MAX];
-            Chance::new(1).fill(&mut noise);
+            Rng::new(1).fill(&mut noise);
             noise
         });
         bytes.put_slice(&noise[start..start + length - 8]);
@@ -72,19 +72,19 @@ pub(super) struct Caller<C> {
     client: C,
     key: u32,
     mix: Mix,
-    chance: Chance,
+    rng: Rng,
     /// Number of the caller's last acknowledged write.
     acknowledged: Value,
 }
 
 impl<C: Client> Caller<C> {
     pub(super) fn new(client: C, key: u32, mix: Mix, acknowledged: Value) -> Self {
-        Caller { client, key, mix, chance: Chance::new(u64::from(key)), acknowledged }
+        Caller { client, key, mix, rng: Rng::new(u64::from(key)), acknowledged }
     }
 
     /// Reads or writes once. A read fails if it does not see the last acknowledged write.
     pub(super) async fn call(&mut self) -> Outcome<()> {
-        if self.chance.below(100) < self.mix.reads {
+        if self.rng.below(100) < self.mix.reads {
             self.read(self.mix.fresh).await
         } else {
             self.write().await
@@ -98,7 +98,7 @@ impl<C: Client> Caller<C> {
         Ok(())
     }
 
-    async fn read(&mut self, fresh: Fresh) -> Outcome<()> {
+    async fn read(&mut self, fresh: Freshness) -> Outcome<()> {
         let found = self.client.read(self.key, fresh).await?;
         let found = found.map_or(Ok(Value(0)), |bytes| Value::read(self.key, &bytes))?;
         if found.0 < self.acknowledged.0 {
@@ -112,7 +112,7 @@ impl<C: Client> Caller<C> {
 
     /// Checks that the last acknowledged write can be read, and returns it.
     pub(super) async fn check(mut self) -> Outcome<Value> {
-        self.read(Fresh::Linearizable).await?;
+        self.read(Freshness::Linearizable).await?;
         Ok(self.acknowledged)
     }
 }

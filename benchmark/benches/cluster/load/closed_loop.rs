@@ -20,7 +20,7 @@ const OVER: u8 = 2;
 
 /// Settings of a closed loop.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedLoop {
     pub(crate) callers: usize,
     pub(crate) mix: Mix,
     /// Time at the start that is not measured. In this time, connections are opened, clients find the leader, and code and caches warm up.
@@ -30,7 +30,7 @@ pub(crate) struct Closed {
 
 /// The result of a closed loop.
 #[derive(Clone, Debug)]
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     /// Calls per second.
     pub(crate) rate: f64,
     pub(crate) latencies: Latencies,
@@ -42,9 +42,9 @@ pub(crate) struct Measured {
     pub(crate) written_bytes: Option<u64>,
 }
 
-impl Measured {
+impl Measurement {
     /// Divides the amount `used` by the number of calls.
-    pub(crate) fn a_call(&self, used: f64) -> f64 {
+    pub(crate) fn per_call(&self, used: f64) -> f64 {
         used / (self.latencies.count().max(1) as f64)
     }
 }
@@ -55,9 +55,9 @@ pub(crate) async fn closed<C: Client>(
     clients: &[C],
     processes: &[u32],
     dir: &Path,
-    load: Closed,
+    load: ClosedLoop,
     acknowledged: &mut Vec<Value>,
-) -> Outcome<Measured> {
+) -> Outcome<Measurement> {
     let phase = Arc::new(AtomicU8::new(WARMING_UP));
     let latencies: Arc<[Mutex<Latencies>; HISTOGRAMS]> = Arc::default();
     acknowledged.resize(acknowledged.len().max(load.callers), Value(0));
@@ -92,7 +92,7 @@ pub(crate) async fn closed<C: Client>(
         all.add(&some.lock().unwrap_or_else(PoisonError::into_inner));
     }
     let rate = all.count() as f64 / took.as_secs_f64();
-    Ok(Measured { rate, latencies: all, nodes, client, written_bytes })
+    Ok(Measurement { rate, latencies: all, nodes, client, written_bytes })
 }
 
 /// Calls until the time is over.

@@ -5,5 +5,5 @@ mod closed_loop;
 mod open_loop;
 
 pub(crate) use caller::{Mix, Value};
-pub(crate) use closed_loop::{Closed, Measured, closed};
-pub(crate) use open_loop::{Paced, paced};
+pub(crate) use closed_loop::{ClosedLoop, Measurement, closed};
+pub(crate) use open_loop::{OpenLoop, paced};

@@ -16,7 +16,7 @@ const LANES: u64 = 4_096;
 
 /// Settings of an open loop.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Paced {
+pub(crate) struct OpenLoop {
     /// Calls per second.
     pub(crate) rate: f64,
     pub(crate) mix: Mix,
@@ -28,7 +28,7 @@ pub(crate) struct Paced {
 /// acknowledged write of each key. The run updates these values.
 pub(crate) async fn paced<C: Client>(
     client: &C,
-    load: Paced,
+    load: OpenLoop,
     acknowledged: &mut Vec<Value>,
 ) -> Outcome<Latencies> {
     acknowledged.resize(acknowledged.len().max(LANES as usize), Value(0));
@@ -53,7 +53,7 @@ async fn call<C: Client>(
     mut caller: Caller<C>,
     lane: u64,
     begins: Instant,
-    load: Paced,
+    load: OpenLoop,
 ) -> Outcome<(Caller<C>, Vec<Duration>)> {
     let mut took = Vec::new();
     for turn in 0.. {

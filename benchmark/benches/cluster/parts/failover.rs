@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::load::Value;
 use crate::parts::Part;
 use crate::scale::Scale;
-use crate::system::{Client, Fresh, Outcome, Place, System};
+use crate::system::{Client, Freshness, Outcome, System, Target};
 use crate::systems::{Lovebird, Settings};
 
 /// Goal: after the kill, the longest gap between two acknowledged writes is at most this many election timeouts.
@@ -22,7 +22,7 @@ const GOAL: u32 = 2;
 const CALLERS: u32 = 64;
 
 /// The result of one kill.
-struct Killed {
+struct Failover {
     /// Time from the kill to the first acknowledgement of a write that began after the kill.
     flows_again: Duration,
     /// The longest time between two acknowledged writes.
@@ -43,7 +43,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         format!("the leader is killed under the writes of {CALLERS} callers, {} times", trials.len()),
         &["what", "median", "min", "max"],
     );
-    let spread = |of: fn(&Killed) -> Duration| {
+    let spread = |of: fn(&Failover) -> Duration| {
         Spread::of(&trials.iter().map(|trial| of(trial).as_secs_f64()).collect::<Vec<_>>())
     };
     let (flows, gap) = (spread(|trial| trial.flows_again), spread(|trial| trial.worst_gap));
@@ -78,7 +78,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
 }
 
 /// Times of the acknowledgements.
-struct Seen {
+struct AckTimes {
     begun: Instant,
     /// Time of the last acknowledgement, and the longest time between two acknowledgements.
     last_and_gap: Mutex<(Duration, Duration)>,
@@ -90,22 +90,22 @@ struct Seen {
     failed: AtomicU64,
 }
 
-impl Seen {
+impl AckTimes {
     fn acknowledged(&self, sent: Duration) {
         let now = self.begun.elapsed();
-        let mut seen = self.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.1 = seen.1.max(now - seen.0);
-        seen.0 = now;
+        let mut ack_times = self.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner);
+        ack_times.1 = ack_times.1.max(now - ack_times.0);
+        ack_times.0 = now;
         if sent.as_nanos() as u64 >= self.from.load(Ordering::SeqCst) {
             self.first_behind.fetch_min(now.as_nanos() as u64, Ordering::SeqCst);
         }
     }
 }
 
-async fn kill(dir: &Path, scale: &Scale) -> Outcome<Killed> {
+async fn kill(dir: &Path, scale: &Scale) -> Outcome<Failover> {
     let mut system = Lovebird::start(dir, Settings::default()).await?;
-    let client = system.connect(Place::Leader).await?;
-    let seen = Arc::new(Seen {
+    let client = system.connect(Target::Leader).await?;
+    let ack_times = Arc::new(AckTimes {
         begun: Instant::now(),
         last_and_gap: Mutex::default(),
         first_behind: AtomicU64::new(u64::MAX),
@@ -114,47 +114,47 @@ async fn kill(dir: &Path, scale: &Scale) -> Outcome<Killed> {
         failed: AtomicU64::new(0),
     });
     let callers: Vec<_> =
-        (0..CALLERS).map(|key| tokio::spawn(write(client.clone(), key, seen.clone()))).collect();
+        (0..CALLERS).map(|key| tokio::spawn(write(client.clone(), key, ack_times.clone()))).collect();
     tokio::time::sleep(scale.slice).await;
     let leader = system.leader().await.ok_or("no node of ours leads")?;
     // Forgets all gaps before the kill. For example, there was a gap while the clients connected.
-    seen.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner).1 = Duration::ZERO;
+    ack_times.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner).1 = Duration::ZERO;
     system.kill(leader)?;
-    let killed = seen.begun.elapsed();
-    seen.from.store(killed.as_nanos() as u64, Ordering::SeqCst);
+    let killed = ack_times.begun.elapsed();
+    ack_times.from.store(killed.as_nanos() as u64, Ordering::SeqCst);
     tokio::time::sleep(scale.slice + Duration::from_secs(3)).await;
-    seen.over.store(true, Ordering::SeqCst);
+    ack_times.over.store(true, Ordering::SeqCst);
     for caller in callers {
         let (key, last) = caller.await??;
-        let found = client.read(key, Fresh::Linearizable).await?.ok_or("a value is lost")?;
+        let found = client.read(key, Freshness::Linearizable).await?.ok_or("a value is lost")?;
         if Value::read(key, &found)?.0 < last {
             return Err(format!("write {last} of key {key} was acknowledged and is lost").into());
         }
     }
-    let first = seen.first_behind.load(Ordering::SeqCst);
+    let first = ack_times.first_behind.load(Ordering::SeqCst);
     if first == u64::MAX {
         return Err("writes did not flow again after the leader was killed".into());
     }
-    Ok(Killed {
+    Ok(Failover {
         flows_again: Duration::from_nanos(first) - killed,
-        worst_gap: seen.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner).1,
-        failed: seen.failed.load(Ordering::SeqCst),
+        worst_gap: ack_times.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner).1,
+        failed: ack_times.failed.load(Ordering::SeqCst),
     })
 }
 
 /// Writes until the test is over. Returns the key and the last acknowledged write.
-async fn write<C: Client>(client: C, key: u32, seen: Arc<Seen>) -> Outcome<(u32, u64)> {
+async fn write<C: Client>(client: C, key: u32, ack_times: Arc<AckTimes>) -> Outcome<(u32, u64)> {
     let (mut last, mut next) = (0, 0);
-    while !seen.over.load(Ordering::SeqCst) {
+    while !ack_times.over.load(Ordering::SeqCst) {
         next += 1;
-        let sent = seen.begun.elapsed();
+        let sent = ack_times.begun.elapsed();
         match client.write(key, Value(next).bytes(key, 100)).await {
             Ok(()) => {
                 last = next;
-                seen.acknowledged(sent);
+                ack_times.acknowledged(sent);
             }
             Err(_) => {
-                seen.failed.fetch_add(1, Ordering::SeqCst);
+                ack_times.failed.fetch_add(1, Ordering::SeqCst);
             }
         }
     }

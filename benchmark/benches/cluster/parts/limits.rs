@@ -24,12 +24,12 @@ pub(crate) struct Limits {
 }
 
 /// The rows of the table, and the same values as JSON.
-struct Found {
+struct Results {
     table: Table,
     figures: Vec<Value>,
 }
 
-impl Found {
+impl Results {
     fn add(&mut self, what: &str, rate: f64, latencies: &Latencies, cpu: Option<[Duration; 2]>) {
         let latency = |percent| duration(latencies.percentile(percent));
         let used = cpu.map_or_else(|| ["".to_owned(), "".to_owned()], |cpu| cpu.map(duration));
@@ -49,7 +49,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<(Part, Limits)
     let time = scale.slice;
     let columns = ["what", "a second", "p50", "p99", "CPU: server", "client"];
     let table = Table::new("limits: what the machine allows", &columns);
-    let mut found = Found { table, figures: Vec::new() };
+    let mut results = Results { table, figures: Vec::new() };
     let mut sync_beside = Duration::ZERO;
     for writers in [1, 3] {
         eprintln!("limits: {writers} writers");
@@ -60,7 +60,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<(Part, Limits)
             1 => "append of 4 KiB and fdatasync".to_owned(),
             _ => format!("the same by {writers} at once"),
         };
-        found.add(&what, rate, &latencies, None);
+        results.add(&what, rate, &latencies, None);
         sync_beside = latencies.percentile(50.0);
     }
     eprintln!("limits: sockets and gRPC");
@@ -72,29 +72,29 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<(Part, Limits)
         Ok((echo, trips))
     })
     .await??;
-    found.add("TCP echo", trips.count() as f64 / time.as_secs_f64(), &trips, None);
+    results.add("TCP echo", trips.count() as f64 / time.as_secs_f64(), &trips, None);
     for callers in CALLERS {
         let calls = unary(&echo, callers, time).await?;
         let cpu = Some([calls.server_cpu, calls.client_cpu]);
-        found.add(&format!("gRPC unary echo, {callers} callers"), calls.rate, &calls.latencies, cpu);
+        results.add(&format!("gRPC unary echo, {callers} callers"), calls.rate, &calls.latencies, cpu);
     }
     for callers in CALLERS {
         let calls = streamed(&echo, callers, time).await?;
         let cpu = Some([calls.server_cpu, calls.client_cpu]);
         let what = format!("gRPC stream echo, {callers} messages under way");
-        found.add(&what, calls.rate, &calls.latencies, cpu);
+        results.add(&what, calls.rate, &calls.latencies, cpu);
     }
     drop(echo);
     for &callers in &scale.consensus_callers {
         eprintln!("limits: consensus in memory, {callers} callers");
         let committed = consensus(callers, time).await?;
         let what = format!("openraft in memory, {callers} empty commands under way");
-        found.add(&what, committed.rate, &committed.latencies, None);
+        results.add(&what, committed.rate, &committed.latencies, None);
     }
-    found.table.note(
+    results.table.note(
         "CPU is of one call. openraft: three nodes in one process, no disk, no network, an entry a command.",
     );
-    let figures = Value::Array(found.figures);
-    let part = Part { name: "limits", tables: vec![found.table], goals: Vec::new(), figures };
+    let figures = Value::Array(results.figures);
+    let part = Part { name: "limits", tables: vec![results.table], goals: Vec::new(), figures };
     Ok((part, Limits { sync_beside, round_trip: trips.percentile(50.0) }))
 }

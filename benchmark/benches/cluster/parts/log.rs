@@ -23,7 +23,7 @@ use crate::systems::{Lovebird, Settings};
 const BATCH: u64 = 1_000;
 
 /// Number of the producer's batches in flight.
-const UNDER_WAY: usize = 8;
+const IN_FLIGHT: usize = 8;
 
 /// Goals for the producer and for each reader, in records per second.
 const APPEND_GOAL: f64 = 1_000_000.0;
@@ -49,7 +49,7 @@ async fn append(client: &Client, first: u64, records: u64) -> Outcome<f64> {
     let begun = Instant::now();
     let mut under_way: JoinSet<Outcome<()>> = JoinSet::new();
     for batch in batches {
-        if under_way.len() >= UNDER_WAY
+        if under_way.len() >= IN_FLIGHT
             && let Some(done) = under_way.join_next().await
         {
             done??;
@@ -131,7 +131,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         });
     }
     table.note(format!(
-        "The producer has {UNDER_WAY} batches under way, each one entry of the log, synced by two of three."
+        "The producer has {IN_FLIGHT} batches under way, each one entry of the log, synced by two of three."
     ));
     let figures = json!({ "append": Spread::of(&appended).median, "read": Spread::of(&read).median });
     Ok(Part { name: "log", tables: vec![table], goals, figures })

@@ -10,12 +10,12 @@ use lovebird_benchmark::{Goal, Latencies, Table, duration, grouped, mebibytes};
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use crate::load::{Closed, Mix, Value};
+use crate::load::{ClosedLoop, Mix, Value};
 use crate::parts::Part;
 use crate::process::Usage;
 use crate::scale::Scale;
 use crate::service::Put;
-use crate::subject::{Clients, Running, Subject};
+use crate::subject::{Clients, RunningSystem, Subject};
 use crate::system::{Outcome, System};
 use crate::systems::{Lovebird, Settings};
 
@@ -30,7 +30,7 @@ const REFUSED_MAX: Duration = Duration::from_millis(50);
 
 /// The outcomes of all calls.
 #[derive(Default)]
-struct Seen {
+struct CallStats {
     offered: AtomicU64,
     acknowledged: AtomicU64,
     unknown: AtomicU64,
@@ -46,12 +46,12 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         clients.push(system.client().await?.without_session().with_timeout(Duration::from_secs(2)));
     }
     let processes = system.processes();
-    let subject = Running::new(system, dir);
+    let subject = RunningSystem::new(system, dir);
     let (warm_up, time) = (scale.warm_up, scale.slice);
-    let peak = Closed { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
+    let peak = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
     let peak = subject.closed(Clients::Shared, peak).await?.rate;
     let before = Usage::of(&processes)?.resident_bytes;
-    let seen = Arc::new(Seen::default());
+    let stats = Arc::new(CallStats::default());
     let begun = Instant::now();
     let mut largest = before;
     let mut ticks = tokio::time::interval(Duration::from_millis(1));
@@ -59,23 +59,23 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     while begun.elapsed() < time * 2 {
         ticks.tick().await;
         let due = (begun.elapsed().as_secs_f64() * peak * TIMES) as u64;
-        while seen.offered.load(Ordering::Relaxed) < due {
-            let number = seen.offered.fetch_add(1, Ordering::Relaxed);
+        while stats.offered.load(Ordering::Relaxed) < due {
+            let number = stats.offered.fetch_add(1, Ordering::Relaxed);
             let client = clients[number as usize % CLIENTS].clone();
-            let seen = seen.clone();
+            let stats = stats.clone();
             calls.push(tokio::spawn(async move {
                 let begun = Instant::now();
                 let value = Value(number).bytes(1, 100);
                 match client.propose(Put { key: 1, value }).await {
                     Ok(_) => {
-                        seen.acknowledged.fetch_add(1, Ordering::Relaxed);
-                        seen.answered.lock().await.record(begun.elapsed());
+                        stats.acknowledged.fetch_add(1, Ordering::Relaxed);
+                        stats.answered.lock().await.record(begun.elapsed());
                     }
                     Err(ProposeError::NotCommitted { .. }) => {
-                        seen.refused.lock().await.record(begun.elapsed())
+                        stats.refused.lock().await.record(begun.elapsed())
                     }
                     Err(_) => {
-                        seen.unknown.fetch_add(1, Ordering::Relaxed);
+                        stats.unknown.fetch_add(1, Ordering::Relaxed);
                     }
                 }
             }));
@@ -87,15 +87,15 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         call.await?;
     }
     // After the overload, the cluster must reach its earlier rate again.
-    let after = Closed { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
+    let after = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
     let after = subject.closed(Clients::Shared, after).await?.rate;
-    Ok(report(&seen, took, [peak, after], [before, largest]).await)
+    Ok(report(&stats, took, [peak, after], [before, largest]).await)
 }
 
-async fn report(seen: &Seen, took: f64, [peak, after]: [f64; 2], [before, largest]: [u64; 2]) -> Part {
+async fn report(stats: &CallStats, took: f64, [peak, after]: [f64; 2], [before, largest]: [u64; 2]) -> Part {
     let count = |of: &AtomicU64| of.load(Ordering::Relaxed) as f64;
-    let (offered, acknowledged) = (count(&seen.offered), count(&seen.acknowledged));
-    let (refused, answered) = (seen.refused.lock().await.clone(), seen.answered.lock().await.clone());
+    let (offered, acknowledged) = (count(&stats.offered), count(&stats.acknowledged));
+    let (refused, answered) = (stats.refused.lock().await.clone(), stats.answered.lock().await.clone());
     let title = format!("overload: {} clients offer {TIMES} times the peak of {}/s", CLIENTS, grouped(peak));
     let mut table = Table::new(title, &["what", "a second", "share", "p50", "p99"]);
     let mut row = |what: &str, number: f64, latencies: Option<&Latencies>| {
@@ -107,7 +107,7 @@ async fn report(seen: &Seen, took: f64, [peak, after]: [f64; 2], [before, larges
     row("offered", offered, None);
     row("acknowledged", acknowledged, Some(&answered));
     row("refused, certainly not committed", refused.count() as f64, Some(&refused));
-    row("outcome unknown", count(&seen.unknown), None);
+    row("outcome unknown", count(&stats.unknown), None);
     table.note(format!(
         "All three nodes together held {} before and at most {} meanwhile; behind it the peak was {}/s again.",
         mebibytes(before as f64),
@@ -127,7 +127,7 @@ async fn report(seen: &Seen, took: f64, [peak, after]: [f64; 2], [before, larges
         "offered": offered / took,
         "acknowledged": acknowledged / took,
         "refused": refused.count() as f64 / took,
-        "unknown": count(&seen.unknown) / took,
+        "unknown": count(&stats.unknown) / took,
         "refused_p50_s": p50.as_secs_f64(),
         "refused_p99_s": refused.percentile(99.0).as_secs_f64(),
         "acknowledged_p99_s": answered.percentile(99.0).as_secs_f64(),

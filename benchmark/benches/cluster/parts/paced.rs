@@ -3,7 +3,7 @@
 use lovebird_benchmark::{Latencies, Spread, Table, duration, grouped};
 use serde_json::{Value, json};
 
-use crate::load::{Closed, Mix, Paced};
+use crate::load::{ClosedLoop, Mix, OpenLoop};
 use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
@@ -26,10 +26,10 @@ pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Out
         let (warm_up, time) = (scale.warm_up, scale.slice);
         for round in 0..scale.rounds {
             eprintln!("at a fixed pace, round {}: {name}", round + 1);
-            let peak = Closed { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
+            let peak = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
             let peak = subject.closed(Clients::Shared, peak).await?.rate;
             for (share, latencies) in SHARES.into_iter().zip(&mut latencies) {
-                let load = Paced { rate: share * peak, mix: Mix::writes(100), warm_up, time };
+                let load = OpenLoop { rate: share * peak, mix: Mix::writes(100), warm_up, time };
                 latencies.add(&subject.paced(load).await?);
             }
             peaks.push(peak);

@@ -9,13 +9,13 @@ use crate::load::Mix;
 use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
-use crate::system::{Fresh, Outcome};
+use crate::system::{Freshness, Outcome};
 
 /// Goal: our rate of linearizable reads is at least this many times etcd's rate.
 const GOAL_TO_ETCD: f64 = 20.0;
 
 /// One kind of read.
-struct Way {
+struct ReadKind {
     name: &'static str,
     title: &'static str,
     clients: Clients,
@@ -24,43 +24,43 @@ struct Way {
     beside: bool,
 }
 
-fn ways() -> Vec<Way> {
-    let way = |name, title, clients, mix, beside| Way { name, title, clients, mix, beside };
+fn kinds() -> Vec<ReadKind> {
+    let kind = |name, title, clients, mix, beside| ReadKind { name, title, clients, mix, beside };
     vec![
-        way(
+        kind(
             "linearizable",
             "linearizable, asked of the leader",
             Clients::Shared,
-            Mix::reads(Fresh::Linearizable),
+            Mix::reads(Freshness::Linearizable),
             true,
         ),
-        way(
+        kind(
             "linearizable_spread",
             "linearizable, spread over three nodes",
             Clients::Spread,
-            Mix::reads(Fresh::Linearizable),
+            Mix::reads(Freshness::Linearizable),
             true,
         ),
-        way("lease", "by lease, asked of the leader", Clients::Shared, Mix::reads(Fresh::Lease), false),
-        way(
+        kind("lease", "by lease, asked of the leader", Clients::Shared, Mix::reads(Freshness::Lease), false),
+        kind(
             "lease_spread",
             "by lease, spread over three nodes",
             Clients::Spread,
-            Mix::reads(Fresh::Lease),
+            Mix::reads(Freshness::Lease),
             false,
         ),
-        way(
+        kind(
             "own_writes_spread",
             "not from before the caller's own writes, spread over three nodes",
             Clients::Spread,
-            Mix::reads(Fresh::OwnWrites),
+            Mix::reads(Freshness::OwnWrites),
             false,
         ),
-        way(
+        kind(
             "mixed",
             "nine linearizable reads to a write, asked of the leader",
             Clients::Shared,
-            Mix { reads: 90, ..Mix::reads(Fresh::Linearizable) },
+            Mix { reads: 90, ..Mix::reads(Freshness::Linearizable) },
             true,
         ),
     ]
@@ -70,20 +70,20 @@ fn ways() -> Vec<Way> {
 pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Outcome<Part> {
     let (mut tables, mut all) = (Vec::new(), Map::new());
     let mut found: Vec<(&str, Vec<Row>)> = Vec::new();
-    for way in ways() {
-        let ours = |subject: &&dyn Subject| way.beside || subject.facts().is("lovebird");
+    for kind in kinds() {
+        let ours = |subject: &&dyn Subject| kind.beside || subject.facts().is("lovebird");
         let subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).filter(ours).collect();
-        let rows = rows(&subjects, way.clients, way.mix, &scale.read_callers, scale).await?;
-        tables.push(table(format!("reads: {}, {} rounds", way.title, scale.rounds), &rows));
-        all.insert(way.name.to_owned(), figures(&rows));
-        found.push((way.name, rows));
+        let rows = rows(&subjects, kind.clients, kind.mix, &scale.read_callers, scale).await?;
+        tables.push(table(format!("reads: {}, {} rounds", kind.title, scale.rounds), &rows));
+        all.insert(kind.name.to_owned(), figures(&rows));
+        found.push((kind.name, rows));
     }
     Ok(Part { name: "reads", tables, goals: goals(&found), figures: Value::Object(all) })
 }
 
 fn goals(found: &[(&str, Vec<Row>)]) -> Vec<Goal> {
-    let rate = |way: &str, system: &str| {
-        let (_, rows) = found.iter().find(|(name, _)| *name == way)?;
+    let rate = |kind: &str, system: &str| {
+        let (_, rows) = found.iter().find(|(name, _)| *name == kind)?;
         let row = rows.iter().find(|row| row.is_of(system) && row.callers == 256)?;
         Some(row.rate().median)
     };

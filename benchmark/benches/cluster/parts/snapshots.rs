@@ -7,10 +7,10 @@ use futures_util::future::try_join_all;
 use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped, times};
 use serde_json::json;
 
-use crate::load::{Closed, Mix};
+use crate::load::{ClosedLoop, Mix};
 use crate::parts::Part;
 use crate::scale::Scale;
-use crate::subject::{Clients, Running, Subject};
+use crate::subject::{Clients, RunningSystem, Subject};
 use crate::system::Outcome;
 use crate::systems::{Lovebird, Settings};
 
@@ -22,10 +22,10 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let settings = Settings { ballast_mib: scale.ballast_mib, snapshots_by_hand: true };
     let system = Lovebird::start(dir, settings).await?;
     let addresses = system.addresses().to_vec();
-    let subject = Running::new(system, dir);
+    let subject = RunningSystem::new(system, dir);
     let time = scale.slice * 2;
     let load =
-        Closed { callers: scale.snapshot_callers, mix: Mix::writes(100), warm_up: scale.warm_up, time };
+        ClosedLoop { callers: scale.snapshot_callers, mix: Mix::writes(100), warm_up: scale.warm_up, time };
     let (mut with, mut without) = ((Latencies::new(), Vec::new()), (Latencies::new(), Vec::new()));
     let mut took = Vec::new();
     for round in 0..scale.rounds {

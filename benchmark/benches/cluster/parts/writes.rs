@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::goals::at_least;
 use super::limits::Limits;
-use crate::load::{Closed, Mix};
+use crate::load::{ClosedLoop, Mix};
 use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
@@ -97,14 +97,14 @@ pub(crate) async fn rows(
             for turn in 0..subjects.len() {
                 let at = (round + turn) % subjects.len();
                 eprintln!("{callers} callers, round {}: {}", round + 1, of_these[at].system);
-                let load = Closed { callers, mix, warm_up: scale.warm_up, time: scale.slice };
+                let load = ClosedLoop { callers, mix, warm_up: scale.warm_up, time: scale.slice };
                 let measured = subjects[at].closed(clients, load).await?;
                 let row = &mut of_these[at];
                 row.rates.push(measured.rate);
                 row.latencies.add(&measured.latencies);
                 let cpu = [measured.nodes, measured.client].map(|usage| usage.cpu.as_secs_f64() * 1e6);
-                row.cpu.push(cpu.map(|used| measured.a_call(used)));
-                row.written_bytes.extend(measured.written_bytes.map(|bytes| measured.a_call(bytes as f64)));
+                row.cpu.push(cpu.map(|used| measured.per_call(used)));
+                row.written_bytes.extend(measured.written_bytes.map(|bytes| measured.per_call(bytes as f64)));
             }
         }
         rows.append(&mut of_these);

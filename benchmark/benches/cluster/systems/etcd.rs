@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::etcd_api::{Api, PutRequest, RangeRequest, StatusResponse};
 use super::nodes::{Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
-use crate::system::{Client, Facts, Fresh, Outcome, Place, System};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
 const PROGRAM: &str = "etcd";
 
@@ -93,7 +93,7 @@ impl System for Etcd {
         self.nodes.ids()
     }
 
-    async fn connect(&self, place: Place) -> Outcome<Handle> {
+    async fn connect(&self, place: Target) -> Outcome<Handle> {
         let place = place.among(self.addresses.len(), self.leader()).await?;
         Ok(Handle(bounded(Api::connect(&self.addresses[place])).await?))
     }
@@ -111,8 +111,8 @@ impl Client for Handle {
 
     /// A node applies a write before it acknowledges the write. So the node's own state contains every write that the node has
     /// acknowledged.
-    async fn read(&self, key: u32, fresh: Fresh) -> Outcome<Option<Bytes>> {
-        let request = RangeRequest { key: bytes(key), serializable: fresh == Fresh::OwnWrites };
+    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
+        let request = RangeRequest { key: bytes(key), serializable: fresh == Freshness::OwnWrites };
         let found = bounded(self.0.range(request)).await?;
         Ok(found.pairs.into_iter().next().map(|pair| pair.value))
     }

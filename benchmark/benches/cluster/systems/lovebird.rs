@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
-use crate::system::{Client, Facts, Fresh, Outcome, Place, System};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
 /// Timeout for forming a cluster.
 const START_MAX: Duration = Duration::from_secs(20);
@@ -94,7 +94,7 @@ impl Lovebird {
 
     /// Creates a client with its own connection to the leader.
     pub(crate) async fn client(&self) -> Outcome<lovebird::Client<Values>> {
-        Ok(self.connect(Place::Leader).await?.0)
+        Ok(self.connect(Target::Leader).await?.0)
     }
 
     /// Addresses of the nodes.
@@ -119,7 +119,7 @@ impl System for Lovebird {
         self.nodes.iter().map(Process::id).collect()
     }
 
-    async fn connect(&self, place: Place) -> Outcome<Handle> {
+    async fn connect(&self, place: Target) -> Outcome<Handle> {
         let leader = async { self.leader().await.ok_or_else(|| "no node of ours leads".into()) };
         let first = place.among(self.addresses.len(), leader).await?;
         // The client also gets the addresses of the other nodes, in case the first node dies.
@@ -139,11 +139,11 @@ impl Client for Handle {
         Ok(())
     }
 
-    async fn read(&self, key: u32, fresh: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
         let read = match fresh {
-            Fresh::Linearizable => Read::Linearizable,
-            Fresh::Lease => Read::Lease,
-            Fresh::OwnWrites => Read::AtLeast(self.0.seen()),
+            Freshness::Linearizable => Read::Linearizable,
+            Freshness::Lease => Read::Lease,
+            Freshness::OwnWrites => Read::AtLeast(self.0.seen()),
         };
         Ok(self.0.query(key, read).await?.answer)
     }
@@ -153,7 +153,7 @@ impl Client for Handle {
 pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
     let ballast = (0..options.ballast_mib).map(|piece| {
         let mut bytes = vec![0; 1 << 20];
-        lovebird_benchmark::Chance::new(piece as u64).fill(&mut bytes);
+        lovebird_benchmark::Rng::new(piece as u64).fill(&mut bytes);
         Bytes::from(bytes)
     });
     let ballast: Vec<Bytes> = ballast.collect();

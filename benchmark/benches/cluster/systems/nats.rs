@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::nodes::{CALL_MAX, Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
-use crate::system::{Client, Facts, Fresh, Outcome, Place, System};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
 const PROGRAM: &str = "nats-server";
 const STREAM: &str = "benchmark";
@@ -119,7 +119,7 @@ impl System for Nats {
         self.nodes.ids()
     }
 
-    async fn connect(&self, place: Place) -> Outcome<Handle> {
+    async fn connect(&self, place: Target) -> Outcome<Handle> {
         let place = place.among(self.addresses.len(), self.leader()).await?;
         let context = self.context(place).await?;
         let stream = context.get_stream_no_info(STREAM).await?;
@@ -152,12 +152,12 @@ impl Client for Handle {
     /// The leader answers from its applied state and does not check that it still leads. So such a read is linearizable only while there is
     /// no other leader.
     ///
-    /// With `Fresh::OwnWrites`, any server may answer, usually the connected server. If the answering server does not have the client's
+    /// With `Freshness::OwnWrites`, any server may answer, usually the connected server. If the answering server does not have the client's
     /// last write yet, it returns an older message. The client notices this from the message's lower position in the stream, and asks the
     /// leader.
-    async fn read(&self, key: u32, fresh: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
         let subject = subject(key);
-        if fresh == Fresh::OwnWrites {
+        if fresh == Freshness::OwnWrites {
             let known = self.0.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied();
             match self.0.stream.direct_get_last_for_subject(&subject).await {
                 Ok(found) if Some(found.sequence) >= known => return Ok(Some(found.payload)),

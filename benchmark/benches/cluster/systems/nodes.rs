@@ -11,20 +11,20 @@ use std::{env, fs};
 use bytes::Bytes;
 
 use crate::process::Process;
-use crate::system::{Client, Outcome, Place, System};
+use crate::system::{Client, Outcome, System, Target};
 
 /// Timeout for the start of a system.
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// Timeout for one attempt to use a system that is starting. Without a timeout, the attempt could wait for ever, because a request that is
 /// sent before the first election may never get an answer.
-const LOOK_MAX: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of a call. It is far longer than any call takes. If a call has no answer by then, the answer is lost.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(30);
 
 /// A key that no caller of the load uses.
-const KEY_OF_NOBODY: u32 = u32::MAX;
+const UNUSED_KEY: u32 = u32::MAX;
 
 /// Number of log lines in an error message.
 const LINES_MAX: usize = 5;
@@ -84,7 +84,7 @@ impl Nodes {
     fn check(&mut self) -> Outcome<()> {
         for node in &mut self.nodes {
             if let Err(error) = node.process.check() {
-                return Err(format!("{error}{}", node.said()).into());
+                return Err(format!("{error}{}", node.log_tail()).into());
             }
         }
         Ok(())
@@ -93,17 +93,17 @@ impl Nodes {
 
 impl Node {
     /// The last lines of the node's log, for an error message. The log itself is deleted at the end of the run.
-    fn said(&self) -> String {
+    fn log_tail(&self) -> String {
         // The output may contain bytes that are not UTF-8.
         let log = fs::read(&self.log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = log.lines().collect();
-        let mut said = format!("\n{} ends with:", self.log.display());
+        let mut log_tail = format!("\n{} ends with:", self.log.display());
         for line in &lines[lines.len().saturating_sub(LINES_MAX)..] {
             // Writing to a string cannot fail.
-            let _ = write!(said, "\n    {line}");
+            let _ = write!(log_tail, "\n    {line}");
         }
-        said
+        log_tail
     }
 }
 
@@ -112,26 +112,26 @@ pub(super) async fn until_it_serves<S: Start>(mut system: S) -> Outcome<S> {
     let begun = Instant::now();
     loop {
         system.nodes().check()?;
-        let error = match tokio::time::timeout(LOOK_MAX, look(&mut system)).await {
+        let error = match tokio::time::timeout(PROBE_TIMEOUT, probe(&mut system)).await {
             Ok(Ok(())) => return Ok(system),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {LOOK_MAX:?}"),
+            Err(_) => format!("no answer within {PROBE_TIMEOUT:?}"),
         };
         if begun.elapsed() > START_MAX {
-            let said: String = system.nodes().nodes.iter().map(Node::said).collect();
-            return Err(format!("{} does not serve: {error}{said}", system.facts().name).into());
+            let log_tail: String = system.nodes().nodes.iter().map(Node::log_tail).collect();
+            return Err(format!("{} does not serve: {error}{log_tail}", system.facts().name).into());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-async fn look<S: Start>(system: &mut S) -> Outcome<()> {
+async fn probe<S: Start>(system: &mut S) -> Outcome<()> {
     system.prepare().await?;
     for place in 0..system.processes().len() {
-        let client = system.connect(Place::Node(place)).await?;
-        client.write(KEY_OF_NOBODY, Bytes::from_static(b"it serves")).await?;
+        let client = system.connect(Target::Node(place)).await?;
+        client.write(UNUSED_KEY, Bytes::from_static(b"it serves")).await?;
     }
-    system.connect(Place::Leader).await?;
+    system.connect(Target::Leader).await?;
     Ok(())
 }
 

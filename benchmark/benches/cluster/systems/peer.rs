@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{etcd, nats, redis, zookeeper};
-use crate::subject::{Running, Subject};
+use crate::subject::{RunningSystem, Subject};
 use crate::system::Outcome;
 
 /// One of the other systems.
@@ -43,10 +43,10 @@ impl PeerKind {
     /// Starts the system below the empty directory `dir`, and waits until it serves.
     pub(crate) async fn start(self, dir: &Path) -> Outcome<Box<dyn Subject>> {
         Ok(match self {
-            PeerKind::Etcd => Box::new(Running::new(etcd::Etcd::start(dir).await?, dir)),
-            PeerKind::ZooKeeper => Box::new(Running::new(zookeeper::ZooKeeper::start(dir).await?, dir)),
-            PeerKind::Nats => Box::new(Running::new(nats::Nats::start(dir).await?, dir)),
-            PeerKind::Redis => Box::new(Running::new(redis::Redis::start(dir).await?, dir)),
+            PeerKind::Etcd => Box::new(RunningSystem::new(etcd::Etcd::start(dir).await?, dir)),
+            PeerKind::ZooKeeper => Box::new(RunningSystem::new(zookeeper::ZooKeeper::start(dir).await?, dir)),
+            PeerKind::Nats => Box::new(RunningSystem::new(nats::Nats::start(dir).await?, dir)),
+            PeerKind::Redis => Box::new(RunningSystem::new(redis::Redis::start(dir).await?, dir)),
         })
     }
 }

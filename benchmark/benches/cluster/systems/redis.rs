@@ -9,7 +9,7 @@ use redis::{AsyncConnectionConfig, Cmd};
 
 use super::nodes::{Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
-use crate::system::{Client, Facts, Fresh, Outcome, Place, System};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
 const PROGRAM: &str = "redis-server";
 
@@ -80,7 +80,7 @@ impl System for Redis {
         self.nodes.ids()
     }
 
-    async fn connect(&self, _: Place) -> Outcome<Handle> {
+    async fn connect(&self, _: Target) -> Outcome<Handle> {
         Ok(Handle(self.connection().await?))
     }
 }
@@ -96,7 +96,7 @@ impl Client for Handle {
     }
 
     /// There is only one copy, so every read sees the newest state.
-    async fn read(&self, key: u32, _: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
         let mut connection = self.0.clone();
         let found: Option<Vec<u8>> = bounded(Cmd::get(key).query_async(&mut connection)).await?;
         Ok(found.map(Bytes::from))

@@ -14,7 +14,7 @@ use zookeeper_client::{Acls, CreateMode, Error};
 
 use super::nodes::{Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
-use crate::system::{Client, Facts, Fresh, Outcome, Place, System};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
 /// Possible paths of the program's jar file. In Debian's package, the manifest of this file lists the program's dependencies.
 const JARS: [&str; 2] = ["/usr/share/java/zookeeper.jar", "/usr/share/zookeeper/zookeeper.jar"];
@@ -131,7 +131,7 @@ impl System for ZooKeeper {
         self.nodes.ids()
     }
 
-    async fn connect(&self, place: Place) -> Outcome<Handle> {
+    async fn connect(&self, place: Target) -> Outcome<Handle> {
         let place = place.among(self.addresses.len(), self.leader()).await?;
         let connector = zookeeper_client::Client::connector().with_session_timeout(SESSION_TIMEOUT);
         Ok(Handle(Arc::new(bounded(connector.connect(&self.addresses[place])).await?)))
@@ -162,13 +162,13 @@ impl Client for Handle {
     /// A session never goes back to an older state. For a fresher read, the client first asks the server to catch up with the leader
     /// (`sync`). The server answers the read only after it has caught up. ZooKeeper has no fresher read. But this read is not linearizable,
     /// because the leader does not check that it still leads (ZOOKEEPER-1675).
-    async fn read(&self, key: u32, fresh: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
         let path = path(key);
         let found = bounded(async {
             // Requests are sent in the order of these calls, not in the order of the `await`s.
             let synced = match fresh {
-                Fresh::Linearizable | Fresh::Lease => Some(self.0.sync(&path)),
-                Fresh::OwnWrites => None,
+                Freshness::Linearizable | Freshness::Lease => Some(self.0.sync(&path)),
+                Freshness::OwnWrites => None,
             };
             let found = self.0.get_data(&path);
             if let Some(synced) = synced {

@@ -8,32 +8,32 @@ use futures_util::future::select_all;
 use lovebird::{ProposeError, Read, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{Cluster, Hooked, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, quick, until};
 
 const ALL: [u64; 3] = [1, 2, 3];
 
 /// The command on which `apply` panics.
-const UNLUCKY: u64 = 13;
+const POISON: u64 = 13;
 /// The test sets the id of the node that panics. This special id stands for all nodes.
 const EVERYWHERE: u64 = 0;
 /// This special id stands for no node, as if somebody had repaired the state machine.
 const NOWHERE: u64 = u64::MAX;
 
-async fn start() -> (Cluster<Hooked>, Arc<AtomicU64>) {
+async fn start() -> (Cluster<HookedSum>, Arc<AtomicU64>) {
     let panics = Arc::new(AtomicU64::new(NOWHERE));
     let shared = panics.clone();
     let make = move |node| {
         let panics = shared.clone();
-        Hooked::on_apply(move |add| {
+        HookedSum::on_apply(move |add| {
             let panics = panics.load(Ordering::SeqCst);
-            assert!(add != UNLUCKY || (panics != EVERYWHERE && panics != node), "out of luck with {add}");
+            assert!(add != POISON || (panics != EVERYWHERE && panics != node), "out of luck with {add}");
         })
     };
     (Cluster::start_with(3, quick(), make).await, panics)
 }
 
 /// Waits until one of the nodes stops, and returns the reason.
-async fn first_reason(cluster: &Cluster<Hooked>) -> Stopped {
+async fn first_reason(cluster: &Cluster<HookedSum>) -> Stopped {
     select_all(ALL.map(|id| Box::pin(cluster.node(id).stopped()))).await.0
 }
 
@@ -43,11 +43,7 @@ async fn a_leader_steps_down_if_only_its_state_machine_panics() {
     let leader = cluster.leader().await;
     panics.store(leader, Ordering::SeqCst);
     let client = cluster.client_at("client", &ALL);
-    assert_eq!(
-        client.propose(UNLUCKY).await.unwrap().reply,
-        UNLUCKY,
-        "the other nodes must apply the command"
-    );
+    assert_eq!(client.propose(POISON).await.unwrap().reply, POISON, "the other nodes must apply the command");
     let reason = cluster.node(leader).stopped().await;
     let Stopped::StateMachine { index: 1, panic } = reason else { panic!("{reason:?}") };
     assert!(panic.contains("out of luck with 13"), "{panic}");
@@ -68,7 +64,7 @@ async fn a_cluster_that_stopped_on_a_record_continues_with_a_fixed_state_machine
         client.propose(1).await.unwrap();
     }
     panics.store(EVERYWHERE, Ordering::SeqCst);
-    let outcome = client.with_timeout(Duration::from_millis(500)).propose(UNLUCKY).await;
+    let outcome = client.with_timeout(Duration::from_millis(500)).propose(POISON).await;
     assert!(matches!(outcome, Err(ProposeError::Unknown { .. })), "{outcome:?}");
     let reason = first_reason(&cluster).await;
     assert!(reason.to_string().contains("record 6"), "{reason}");
@@ -88,7 +84,7 @@ async fn a_cluster_that_stopped_on_a_record_continues_with_a_fixed_state_machine
         cluster.restart(id).await;
     }
     let client = cluster.client_at("client of the fixed service", &ALL);
-    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 5 + UNLUCKY);
+    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 5 + POISON);
     assert_eq!(client.propose(1).await.unwrap().index, 7);
     cluster.kill_all().await;
 }

@@ -17,12 +17,12 @@ const APPLY: u64 = 26;
 
 /// Adds numbers and counts its panics.
 #[derive(Clone, Default)]
-struct Brittle {
+struct PanickingSum {
     sum: u64,
     panics: Arc<AtomicU64>,
 }
 
-impl Brittle {
+impl PanickingSum {
     fn panic_on(&self, unlucky: u64, number: u64) {
         if number == unlucky {
             self.panics.fetch_add(1, Ordering::SeqCst);
@@ -31,7 +31,7 @@ impl Brittle {
     }
 }
 
-impl StateMachine for Brittle {
+impl StateMachine for PanickingSum {
     type Command = u64;
     type Reply = u64;
     type Query = ();
@@ -57,7 +57,7 @@ impl StateMachine for Brittle {
     }
 }
 
-impl PrimaryBackup for Brittle {
+impl PrimaryBackup for PanickingSum {
     type Request = u64;
 
     fn execute(&self, _: &Context, add: u64) -> u64 {
@@ -70,7 +70,7 @@ impl PrimaryBackup for Brittle {
 async fn only_the_request_that_makes_the_primary_panic_is_refused() {
     let panics = Arc::new(AtomicU64::new(0));
     let counter = panics.clone();
-    let make = move |_| Primary(Brittle { sum: 0, panics: counter.clone() });
+    let make = move |_| Primary(PanickingSum { sum: 0, panics: counter.clone() });
     let mut cluster = Cluster::start_with(3, quick(), make).await;
     cluster.leader().await;
     for client in

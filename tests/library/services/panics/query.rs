@@ -8,7 +8,7 @@ use lovebird_tests::in_memory::{Cluster, quick};
 
 /// A state machine that adds numbers. Some queries make it panic.
 #[derive(Default)]
-struct Brittle(u64);
+struct PanickingSum(u64);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Question {
@@ -49,7 +49,7 @@ impl Serialize for Answer {
     }
 }
 
-impl StateMachine for Brittle {
+impl StateMachine for PanickingSum {
     type Command = u64;
     type Reply = u64;
     type Query = Question;
@@ -80,7 +80,7 @@ impl StateMachine for Brittle {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_that_panics_does_not_affect_other_queries() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| Brittle::default()).await;
+    let mut cluster = Cluster::start_with(1, quick(), |_| PanickingSum::default()).await;
     let client = cluster.client_at("client", &[1]);
     client.propose(7).await.unwrap();
     let questions = [

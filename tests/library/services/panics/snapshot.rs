@@ -24,12 +24,12 @@ struct Sum {
     panics: Shared,
 }
 
-struct Picture {
+struct SumSnapshot {
     sum: u64,
     panics: Shared,
 }
 
-impl Snapshot for Picture {
+impl Snapshot for SumSnapshot {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let panics = *self.panics.lock().unwrap();
         assert_ne!(panics, Panics::InWrite);
@@ -39,7 +39,7 @@ impl Snapshot for Picture {
     fn read(input: &mut dyn Read) -> io::Result<Self> {
         let mut sum = [0; 8];
         input.read_exact(&mut sum)?;
-        Ok(Picture { sum: u64::from_le_bytes(sum), panics: Arc::new(Mutex::new(Panics::Nowhere)) })
+        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), panics: Arc::new(Mutex::new(Panics::Nowhere)) })
     }
 }
 
@@ -48,7 +48,7 @@ impl StateMachine for Sum {
     type Reply = u64;
     type Query = ();
     type Answer = u64;
-    type Snapshot = Picture;
+    type Snapshot = SumSnapshot;
 
     fn apply(&mut self, _: &Context, add: u64) -> u64 {
         self.sum += add;
@@ -59,14 +59,14 @@ impl StateMachine for Sum {
         self.sum
     }
 
-    fn snapshot(&self) -> Picture {
+    fn snapshot(&self) -> SumSnapshot {
         let panics = *self.panics.lock().unwrap();
         assert_ne!(panics, Panics::InSnapshot);
-        Picture { sum: self.sum, panics: self.panics.clone() }
+        SumSnapshot { sum: self.sum, panics: self.panics.clone() }
     }
 
-    fn restore(&mut self, picture: Picture) {
-        self.sum = picture.sum;
+    fn restore(&mut self, snapshot: SumSnapshot) {
+        self.sum = snapshot.sum;
     }
 }
 

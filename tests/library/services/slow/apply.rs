@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use lovebird::Read;
 
-use lovebird_tests::in_memory::{Cluster, Hooked, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, quick, until};
 
 /// Duration of each `apply`.
 const APPLY: Duration = Duration::from_millis(2);
@@ -14,7 +14,7 @@ async fn a_stale_read_does_not_wait_until_a_whole_entry_is_applied() {
     const COMMANDS: u64 = 1000;
     let options = lovebird::Options { snapshot_records: 100, ..quick() };
     let mut cluster =
-        Cluster::start_with(1, options, |_| Hooked::on_apply(|_| std::thread::sleep(APPLY))).await;
+        Cluster::start_with(1, options, |_| HookedSum::on_apply(|_| std::thread::sleep(APPLY))).await;
     let reader = cluster.client_at("reader", &[1]).monotonic();
     let writer = cluster.client_at("writer", &[1]).without_session();
     writer.propose(1).await.unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lovebird::{Context, Primary, PrimaryBackup, Read, StateMachine};
 
-use lovebird_tests::in_memory::{Cluster, Hooked, quick};
+use lovebird_tests::in_memory::{Cluster, HookedSum, quick};
 
 /// Lets the blocked query return, even if the test fails. Otherwise the node could not end.
 struct Release(Arc<AtomicBool>);
@@ -23,7 +23,7 @@ async fn a_leader_that_is_blocked_by_a_query_steps_down() {
     let release = Release(released.clone());
     let make = move |_| {
         let released = released.clone();
-        Hooked::on_query(move || {
+        HookedSum::on_query(move || {
             while !released.load(Ordering::SeqCst) {
                 std::thread::sleep(Duration::from_millis(5));
             }
@@ -115,7 +115,7 @@ async fn abandoned_queries_do_not_pile_up() {
     let counter = asked.clone();
     let make = move |_| {
         let counter = counter.clone();
-        Hooked::on_query(move || {
+        HookedSum::on_query(move || {
             counter.fetch_add(1, Ordering::SeqCst);
             std::thread::sleep(Duration::from_millis(100));
         })

@@ -9,7 +9,7 @@ use lovebird_tests::in_memory::{Cluster, quick};
 
 /// Time that the service needs for each kind of work.
 #[derive(Clone, Copy, Default)]
-struct Takes {
+struct Delays {
     /// Time that the service needs to execute a request. A request to add 0 takes no time.
     request: Duration,
     clone: Duration,
@@ -17,25 +17,25 @@ struct Takes {
 }
 
 /// Adds numbers. A request to add 13 makes the service panic.
-struct Slow {
+struct SlowSum {
     sum: u64,
-    takes: Takes,
+    delays: Delays,
 }
 
-impl Drop for Slow {
+impl Drop for SlowSum {
     fn drop(&mut self) {
-        std::thread::sleep(self.takes.drop);
+        std::thread::sleep(self.delays.drop);
     }
 }
 
-impl Clone for Slow {
+impl Clone for SlowSum {
     fn clone(&self) -> Self {
-        std::thread::sleep(self.takes.clone);
-        Slow { sum: self.sum, takes: self.takes }
+        std::thread::sleep(self.delays.clone);
+        SlowSum { sum: self.sum, delays: self.delays }
     }
 }
 
-impl StateMachine for Slow {
+impl StateMachine for SlowSum {
     type Command = u64;
     type Reply = u64;
     type Query = ();
@@ -60,28 +60,28 @@ impl StateMachine for Slow {
     }
 }
 
-impl PrimaryBackup for Slow {
+impl PrimaryBackup for SlowSum {
     type Request = u64;
 
     fn execute(&self, _: &Context, add: u64) -> u64 {
         assert!(add != 13, "unlucky");
         if add > 0 {
-            std::thread::sleep(self.takes.request);
+            std::thread::sleep(self.delays.request);
         }
         add
     }
 }
 
 /// Three nodes. In this cluster, a leader steps down after 0.6 seconds without progress.
-async fn cluster(takes: Takes) -> Cluster<Primary<Slow>> {
-    let cluster = Cluster::start_with(3, quick(), move |_| Primary(Slow { sum: 0, takes })).await;
+async fn cluster(delays: Delays) -> Cluster<Primary<SlowSum>> {
+    let cluster = Cluster::start_with(3, quick(), move |_| Primary(SlowSum { sum: 0, delays })).await;
     cluster.client_at("the first client", &[1, 2, 3]).propose(0).await.unwrap();
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_primary_executes_many_short_requests_without_stepping_down() {
-    let mut cluster = cluster(Takes { request: Duration::from_millis(10), ..Takes::default() }).await;
+    let mut cluster = cluster(Delays { request: Duration::from_millis(10), ..Delays::default() }).await;
     let term = cluster.node(1).status().term;
     let client = cluster.client_at("client", &[1, 2, 3]);
     for committed in join_all((0..200).map(|_| client.propose(1))).await {
@@ -94,14 +94,14 @@ async fn one_primary_executes_many_short_requests_without_stepping_down() {
 /// A primary steps down if it makes no progress for too long. After that, it waits longer before it steps down again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_that_takes_longer_than_the_stall_timeout_is_executed() {
-    let mut cluster = cluster(Takes { request: Duration::from_millis(1500), ..Takes::default() }).await;
+    let mut cluster = cluster(Delays { request: Duration::from_millis(1500), ..Delays::default() }).await;
     assert_eq!(cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap().reply, 1);
     cluster.kill_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_that_is_slow_to_clone_still_gets_a_primary() {
-    let mut cluster = cluster(Takes { clone: Duration::from_secs(2), ..Takes::default() }).await;
+    let mut cluster = cluster(Delays { clone: Duration::from_secs(2), ..Delays::default() }).await;
     assert!(cluster.node(1).status().term <= 3, "one leader after another has stepped down");
     cluster.kill_all().await;
 }
@@ -109,7 +109,7 @@ async fn state_that_is_slow_to_clone_still_gets_a_primary() {
 /// All requests together need eight seconds of work, but each caller has a timeout of five seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_of_many_requests_are_answered_before_the_last_are_executed() {
-    let mut cluster = cluster(Takes { request: Duration::from_millis(10), ..Takes::default() }).await;
+    let mut cluster = cluster(Delays { request: Duration::from_millis(10), ..Delays::default() }).await;
     let client = cluster.client_with("client", &[1, 2, 3], ClientOptions::default());
     let outcomes = join_all((0..800).map(|_| client.propose(1))).await;
     let acknowledged = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
@@ -118,12 +118,12 @@ async fn first_of_many_requests_are_answered_before_the_last_are_executed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_takes_long_to_drop_holds_up_nobody() {
-    let mut cluster = cluster(Takes { drop: Duration::from_secs(3), ..Takes::default() }).await;
-    let begun = Instant::now();
+async fn a_copy_that_is_slow_to_drop_delays_no_request() {
+    let mut cluster = cluster(Delays { drop: Duration::from_secs(3), ..Delays::default() }).await;
+    let started_at = Instant::now();
     let refused = cluster.client_at("client", &[1, 2, 3]).propose(13).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NotCommitted { .. }), "{refused}");
     cluster.client_at("another", &[1, 2, 3]).propose(1).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(2), "it took {:?}", begun.elapsed());
+    assert!(started_at.elapsed() < Duration::from_secs(2), "it took {:?}", started_at.elapsed());
     cluster.kill_all().await;
 }

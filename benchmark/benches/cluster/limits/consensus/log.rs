@@ -14,17 +14,17 @@ use super::Types;
 
 /// Clones share the same log.
 #[derive(Clone, Default)]
-pub(super) struct Log(Arc<Mutex<Held>>);
+pub(super) struct Log(Arc<Mutex<LogData>>);
 
 #[derive(Default)]
-struct Held {
+struct LogData {
     vote: Option<VoteOf<Types>>,
     /// The entry with raft index `n` is at position `n`, because nothing is purged.
     entries: Vec<EntryOf<Types>>,
 }
 
 impl Log {
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn data(&self) -> MutexGuard<'_, LogData> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -34,8 +34,8 @@ impl RaftLogReader<Types> for Log {
     where
         B: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let held = self.held();
-        let length = held.entries.len();
+        let data = self.data();
+        let length = data.entries.len();
         let start = match range.start_bound() {
             Bound::Included(start) => *start as usize,
             Bound::Excluded(before) => *before as usize + 1,
@@ -46,11 +46,11 @@ impl RaftLogReader<Types> for Log {
             Bound::Excluded(end) => *end as usize,
             Bound::Unbounded => length,
         };
-        Ok(held.entries.get(start..end.min(length)).unwrap_or_default().to_vec())
+        Ok(data.entries.get(start..end.min(length)).unwrap_or_default().to_vec())
     }
 
     async fn read_vote(&mut self) -> Result<Option<VoteOf<Types>>, io::Error> {
-        Ok(self.held().vote)
+        Ok(self.data().vote)
     }
 }
 
@@ -58,7 +58,7 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let last_log_id = self.held().entries.last().map(RaftEntry::log_id);
+        let last_log_id = self.data().entries.last().map(RaftEntry::log_id);
         Ok(LogState { last_purged_log_id: None, last_log_id })
     }
 
@@ -67,7 +67,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> Result<(), io::Error> {
-        self.held().vote = Some(*vote);
+        self.data().vote = Some(*vote);
         Ok(())
     }
 
@@ -76,13 +76,13 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = EntryOf<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.held().entries.extend(entries);
+        self.data().entries.extend(entries);
         done.io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> Result<(), io::Error> {
-        self.held().entries.truncate(last.map_or(0, |last| last.index as usize + 1));
+        self.data().entries.truncate(last.map_or(0, |last| last.index as usize + 1));
         Ok(())
     }
 

@@ -30,7 +30,7 @@ use crate::system::Outcome;
 openraft::declare_raft_types!(
     /// The smallest set of types that openraft needs.
     pub(super) Types:
-        D = Nothing,
+        D = EmptyCommand,
         R = (),
         NodeId = u64,
         Node = (),
@@ -40,9 +40,9 @@ openraft::declare_raft_types!(
 
 /// An empty command.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Nothing;
+pub(super) struct EmptyCommand;
 
-impl fmt::Display for Nothing {
+impl fmt::Display for EmptyCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("nothing")
     }
@@ -55,7 +55,7 @@ type Nodes = Arc<OnceLock<Vec<Node>>>;
 
 /// The result of a measurement.
 #[derive(Clone, Debug)]
-pub(crate) struct Committed {
+pub(crate) struct CommitStats {
     /// Commands per second.
     pub(crate) rate: f64,
     /// Time from the proposal to the reply.
@@ -64,7 +64,7 @@ pub(crate) struct Committed {
 
 /// Starts a new cluster and lets it commit commands, with `outstanding` commands in flight. The commands stay in memory until the cluster
 /// ends.
-pub(crate) async fn consensus(outstanding: usize, time: Duration) -> Outcome<Committed> {
+pub(crate) async fn consensus(outstanding: usize, time: Duration) -> Outcome<CommitStats> {
     let nodes = start().await?;
     let leader = nodes.get().and_then(|nodes| nodes.first()).ok_or("there are no nodes")?.clone();
     let period = Period::of(time);
@@ -74,7 +74,7 @@ pub(crate) async fn consensus(outstanding: usize, time: Duration) -> Outcome<Com
         node.shutdown().await?;
     }
     let latencies = proposed?;
-    Ok(Committed { rate: latencies.count() as f64 / time.as_secs_f64(), latencies })
+    Ok(CommitStats { rate: latencies.count() as f64 / time.as_secs_f64(), latencies })
 }
 
 /// Starts three nodes and makes the first one the leader.
@@ -100,7 +100,7 @@ async fn start() -> Outcome<Nodes> {
     first.initialize(BTreeMap::from([(0, ()), (1, ()), (2, ())])).await?;
     let begun = Instant::now();
     // The new leader refuses writes until a majority has answered it.
-    while let Err(error) = first.client_write(Nothing).await {
+    while let Err(error) = first.client_write(EmptyCommand).await {
         if begun.elapsed() > START_MAX {
             return Err(error.into());
         }
@@ -111,14 +111,14 @@ async fn start() -> Outcome<Nodes> {
 
 /// Keeps `outstanding` commands in flight from a single task, like a caller that batches its proposals.
 async fn propose(leader: Node, outstanding: usize, period: Period) -> Outcome<Latencies> {
-    type Waiting = OneshotReceiverOf<Types, ClientWriteResult<Types>>;
-    let mut waiting: VecDeque<(Instant, Waiting)> = VecDeque::with_capacity(outstanding);
+    type ReplyReceiver = OneshotReceiverOf<Types, ClientWriteResult<Types>>;
+    let mut waiting: VecDeque<(Instant, ReplyReceiver)> = VecDeque::with_capacity(outstanding);
     let mut latencies = Latencies::new();
     loop {
         while waiting.len() < outstanding {
             let (responder, written) = ProgressResponder::complete_only();
             let begun = Instant::now();
-            leader.client_write_ff(Nothing, Some(responder)).await?;
+            leader.client_write_ff(EmptyCommand, Some(responder)).await?;
             waiting.push_back((begun, written));
         }
         let Some((_, oldest)) = waiting.front_mut() else { return Err("nothing is outstanding".into()) };

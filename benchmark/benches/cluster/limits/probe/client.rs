@@ -10,8 +10,8 @@ use futures_util::stream;
 use tonic::Streaming;
 
 use super::raw_grpc;
-use super::wire::{Gathering, NO_VALUE, READS, WRITES};
-use crate::system::{Client, Fresh, Outcome};
+use super::wire::{NO_VALUE, READS, SendBuffer, WRITES};
+use crate::system::{Client, Freshness, Outcome};
 
 /// The client. Clones share one stream. The stream stays open until the leader's process ends.
 #[derive(Clone, Debug)]
@@ -23,8 +23,8 @@ struct Shared(Mutex<State>);
 /// One lock protects all fields. A caller holds the lock while it copies a command. The stream takes the lock once for each message.
 #[derive(Debug, Default)]
 struct State {
-    writes: Gathering,
-    reads: Gathering,
+    writes: SendBuffer,
+    reads: SendBuffer,
     calls: Vec<Call>,
     /// Unused slots in `calls`.
     free: Vec<u32>,
@@ -35,7 +35,7 @@ struct State {
 /// A call in flight. An abandoned call would keep its slot for ever, but no load here abandons calls.
 #[derive(Debug)]
 enum Call {
-    Waiting(Waker),
+    ReplyReceiver(Waker),
     Answered(Option<Bytes>),
 }
 
@@ -76,7 +76,7 @@ impl Client for Handle {
     }
 
     /// The leader answers all reads, because its memory contains all acknowledged writes. No other node can replace this leader.
-    async fn read(&self, key: u32, _: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
         self.call(key, None).await
     }
 }
@@ -90,7 +90,7 @@ impl Shared {
 impl State {
     /// Adds a call to the next message. Returns the call's slot and the waker of the sending task. The caller must wake this task.
     fn begin(&mut self, key: u32, value: Option<&[u8]>, context: &Context<'_>) -> (u32, Option<Waker>) {
-        let call = Call::Waiting(context.waker().clone());
+        let call = Call::ReplyReceiver(context.waker().clone());
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.calls[slot as usize] = call;
@@ -101,11 +101,11 @@ impl State {
                 self.calls.len() as u32 - 1
             }
         };
-        let (kind, gathering) = match value {
+        let (kind, send_buffer) = match value {
             Some(_) => (WRITES, &mut self.writes),
             None => (READS, &mut self.reads),
         };
-        let bytes = &mut gathering.bytes;
+        let bytes = &mut send_buffer.bytes;
         if bytes.is_empty() {
             bytes.put_u8(kind);
         }
@@ -115,7 +115,7 @@ impl State {
             bytes.put_u32_le(value.len() as u32);
             bytes.put_slice(value);
         }
-        (slot, gathering.sender())
+        (slot, send_buffer.sender())
     }
 
     fn poll_reply(&mut self, slot: u32, context: &Context<'_>) -> Poll<Outcome<Option<Bytes>>> {
@@ -125,7 +125,7 @@ impl State {
                 self.free.push(slot);
                 Poll::Ready(Ok(value))
             }
-            Call::Waiting(waker) => {
+            Call::ReplyReceiver(waker) => {
                 if let Some(why) = &self.ended {
                     return Poll::Ready(Err(format!("the probe's stream ended: {why}").into()));
                 }
@@ -148,7 +148,7 @@ impl State {
         while let (Ok(slot), Ok(length)) = (replies.try_get_u32_le(), replies.try_get_u32_le()) {
             let value = (length != NO_VALUE).then(|| replies.split_to(length as usize));
             if let Some(call) = self.calls.get_mut(slot as usize)
-                && let Call::Waiting(waker) = mem::replace(call, Call::Answered(value))
+                && let Call::ReplyReceiver(waker) = mem::replace(call, Call::Answered(value))
             {
                 wakers.push(waker);
             }
@@ -172,7 +172,7 @@ async fn receive(shared: Arc<Shared>, mut replies: Streaming<Bytes>) {
     let mut state = shared.lock();
     state.ended = Some(ended);
     for call in &state.calls {
-        if let Call::Waiting(waker) = call {
+        if let Call::ReplyReceiver(waker) = call {
             waker.wake_by_ref();
         }
     }

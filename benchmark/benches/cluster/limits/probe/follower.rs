@@ -9,14 +9,14 @@ use futures_util::StreamExt;
 use tonic::Streaming;
 
 use super::wire::{Outbox, check};
-use super::{Failures, Ring, raw_grpc};
+use super::{Failures, RingFile, raw_grpc};
 use crate::system::Outcome;
 
 /// A batch, its end position in the log, and the outbox for its acknowledgement.
-type Checked = (Bytes, u64, Arc<Outbox>);
+type ValidBatch = (Bytes, u64, Arc<Outbox>);
 
 /// Serves one leader.
-pub(super) async fn follow(port: u16, ring: Ring, failures: Failures) -> Outcome<()> {
+pub(super) async fn follow(port: u16, ring: RingFile, failures: Failures) -> Outcome<()> {
     let (send, checked) = mpsc::channel();
     let failed = failures.clone();
     thread::Builder::new().name("log".to_owned()).spawn(move || {
@@ -35,7 +35,7 @@ pub(super) async fn follow(port: u16, ring: Ring, failures: Failures) -> Outcome
 async fn receive(
     mut batches: Streaming<Bytes>,
     outbox: Arc<Outbox>,
-    checked: mpsc::Sender<Checked>,
+    checked: mpsc::Sender<ValidBatch>,
     failures: Failures,
 ) {
     while let Ok(Some(batch)) = batches.message().await {
@@ -50,7 +50,7 @@ async fn receive(
 }
 
 /// Writes all waiting batches and syncs them together.
-fn write(mut ring: Ring, checked: &mpsc::Receiver<Checked>) -> io::Result<()> {
+fn write(mut ring: RingFile, checked: &mpsc::Receiver<ValidBatch>) -> io::Result<()> {
     while let Ok((batch, mut end, mut outbox)) = checked.recv() {
         ring.append(&batch)?;
         while let Ok(next) = checked.try_recv() {

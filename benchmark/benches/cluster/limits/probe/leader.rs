@@ -13,7 +13,7 @@ use tokio::sync::mpsc as tasks;
 use tonic::Streaming;
 
 use super::wire::{BATCH_HEADER, Outbox, READS, next_write, put_reply, seal};
-use super::{Failures, Ring, raw_grpc};
+use super::{Failures, RingFile, raw_grpc};
 use crate::system::Outcome;
 
 /// Size limit of a batch. When a batch has reached this size, the leader adds no further messages to it.
@@ -24,7 +24,7 @@ type Message = (Bytes, Arc<Outbox>);
 
 /// The leader's state.
 #[derive(Debug, Default)]
-struct Committing(Mutex<State>);
+struct LeaderState(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -36,19 +36,19 @@ struct State {
 }
 
 /// Runs the leader. It serves clients and sends their writes to `followers`.
-pub(super) async fn lead(port: u16, ring: Ring, followers: &[u16], failures: Failures) -> Outcome<()> {
-    let committing = Arc::new(Committing::default());
+pub(super) async fn lead(port: u16, ring: RingFile, followers: &[u16], failures: Failures) -> Outcome<()> {
+    let leader_state = Arc::new(LeaderState::default());
     let mut sending = Vec::new();
     for (place, follower) in followers.iter().enumerate() {
         let (send, mut batches) = tasks::unbounded_channel();
         let channel = raw_grpc::connect(*follower).await?;
         let acknowledged =
             raw_grpc::stream(&channel, poll_fn(move |context| batches.poll_recv(context))).await?;
-        tokio::spawn(count(committing.clone(), place + 1, acknowledged, failures.clone()));
+        tokio::spawn(count(leader_state.clone(), place + 1, acknowledged, failures.clone()));
         sending.push(send);
     }
     let (send, waiting) = mpsc::channel();
-    let log = Log { ring, followers: sending, committing: committing.clone() };
+    let log = Log { ring, followers: sending, leader_state: leader_state.clone() };
     thread::Builder::new().name("log".to_owned()).spawn(move || {
         let written = log.write(&waiting);
         // If nobody receives this message, the process is ending already, so the error does not matter.
@@ -56,7 +56,7 @@ pub(super) async fn lead(port: u16, ring: Ring, followers: &[u16], failures: Fai
     })?;
     raw_grpc::serve(port, move |messages| {
         let outbox = Arc::new(Outbox::default());
-        tokio::spawn(receive(messages, outbox.clone(), send.clone(), committing.clone()));
+        tokio::spawn(receive(messages, outbox.clone(), send.clone(), leader_state.clone()));
         outbox.messages().boxed()
     })
     .await
@@ -67,11 +67,11 @@ async fn receive(
     mut messages: Streaming<Bytes>,
     outbox: Arc<Outbox>,
     log: mpsc::Sender<Message>,
-    committing: Arc<Committing>,
+    leader_state: Arc<LeaderState>,
 ) {
     while let Ok(Some(mut message)) = messages.message().await {
         if message.try_get_u8() == Ok(READS) {
-            committing.read(&message, &outbox).into_iter().for_each(Waker::wake);
+            leader_state.read(&message, &outbox).into_iter().for_each(Waker::wake);
         } else if log.send((message, outbox.clone())).is_err() {
             return;
         }
@@ -79,12 +79,12 @@ async fn receive(
 }
 
 /// Receives a follower's acknowledgements. Stores the position up to which the follower has synced the log.
-async fn count(committing: Arc<Committing>, node: usize, mut ends: Streaming<Bytes>, failures: Failures) {
+async fn count(leader_state: Arc<LeaderState>, node: usize, mut ends: Streaming<Bytes>, failures: Failures) {
     let ended = loop {
         match ends.message().await {
             // One message may hold several positions. The last one is the highest.
             Ok(Some(message)) => match message.last_chunk() {
-                Some(end) => committing.synced(node, u64::from_le_bytes(*end)),
+                Some(end) => leader_state.synced(node, u64::from_le_bytes(*end)),
                 None => break "it acknowledged nothing".to_owned(),
             },
             Ok(None) => break "it closed the stream".to_owned(),
@@ -96,9 +96,9 @@ async fn count(committing: Arc<Committing>, node: usize, mut ends: Streaming<Byt
 
 /// State of the log thread.
 struct Log {
-    ring: Ring,
+    ring: RingFile,
     followers: Vec<tasks::UnboundedSender<Bytes>>,
-    committing: Arc<Committing>,
+    leader_state: Arc<LeaderState>,
 }
 
 impl Log {
@@ -121,20 +121,20 @@ impl Log {
             end += last_bytes as u64;
             seal(&mut batch, end);
             let batch = Bytes::from(batch);
-            self.committing.lock().waiting.push_back((end, messages));
+            self.leader_state.lock().waiting.push_back((end, messages));
             for follower in &self.followers {
                 // If the follower is lost, the task that receives its acknowledgements reports the loss. So the error does not matter here.
                 let _ = follower.send(batch.clone());
             }
             self.ring.append(&batch)?;
             self.ring.sync()?;
-            self.committing.synced(0, end);
+            self.leader_state.synced(0, end);
         }
         Ok(())
     }
 }
 
-impl Committing {
+impl LeaderState {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,9 +153,9 @@ impl Committing {
                 senders.extend(outbox.add(|replies| {
                     let mut writes = &writes[..];
                     while let Some((slot, key, value)) = next_write(&mut writes) {
-                        let held = values.entry(key).or_default();
-                        held.clear();
-                        held.extend_from_slice(value);
+                        let data = values.entry(key).or_default();
+                        data.clear();
+                        data.extend_from_slice(value);
                         put_reply(replies, slot, None);
                     }
                 }));

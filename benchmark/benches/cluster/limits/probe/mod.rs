@@ -23,9 +23,9 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::client::Handle;
 use super::raw_grpc;
-use super::ring_file::Ring;
+use super::ring_file::RingFile;
 use crate::process::{Process, free_ports};
-use crate::system::{Facts, Outcome, Place, System};
+use crate::system::{Facts, Outcome, System, Target};
 use crate::systems::until_input_ends;
 
 /// Size of the log file. A segment of Lovebird's log has the same size.
@@ -89,15 +89,15 @@ impl System for Probe {
         self.nodes.iter().map(Process::id).collect()
     }
 
-    /// Ignores the `Place` and always connects to the leader, because only the leader has the values.
-    async fn connect(&self, _: Place) -> Outcome<Handle> {
+    /// Ignores the `Target` and always connects to the leader, because only the leader has the values.
+    async fn connect(&self, _: Target) -> Outcome<Handle> {
         Handle::connect(self.leader).await
     }
 }
 
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: ProbeOptions) -> Outcome<()> {
-    let ring = Ring::create(&options.file, FILE_BYTES)?;
+    let ring = RingFile::create(&options.file, FILE_BYTES)?;
     let (failures, mut failed) = mpsc::unbounded_channel();
     let serve = async {
         if options.followers.is_empty() {

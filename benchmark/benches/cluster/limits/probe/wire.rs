@@ -50,13 +50,13 @@ pub(super) fn check(mut batch: &[u8]) -> Option<u64> {
 
 /// Collects bytes from many callers for the next message.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct SendBuffer {
     pub(super) bytes: Vec<u8>,
     sender: Option<Waker>,
     has_yielded: bool,
 }
 
-impl Gathering {
+impl SendBuffer {
     /// Returns the waker of the task that sends the messages. The caller must wake this task after it has added bytes.
     pub(super) fn sender(&mut self) -> Option<Waker> {
         self.sender.take()
@@ -81,19 +81,19 @@ impl Gathering {
 
 /// The replies on a stream. They go back to the process that opened the stream.
 #[derive(Debug, Default)]
-pub(super) struct Outbox(Mutex<Gathering>);
+pub(super) struct Outbox(Mutex<SendBuffer>);
 
 impl Outbox {
     /// Calls the function `add`, which appends bytes to the next message. Returns the waker of the task that sends the messages. The caller
     /// must wake this task afterwards.
     #[must_use]
     pub(super) fn add(&self, add: impl FnOnce(&mut Vec<u8>)) -> Option<Waker> {
-        let mut gathering = self.lock();
-        add(&mut gathering.bytes);
-        gathering.sender()
+        let mut send_buffer = self.lock();
+        add(&mut send_buffer.bytes);
+        send_buffer.sender()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Gathering> {
+    fn lock(&self) -> MutexGuard<'_, SendBuffer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
