@@ -34,6 +34,7 @@ mod rng;
 
 // Measurements.
 mod latencies;
+mod lock;
 mod machine;
 mod memory;
 mod spread;
@@ -45,6 +46,7 @@ mod table;
 
 pub use goal::{Goal, goals};
 pub use latencies::Latencies;
+pub use lock::lock;
 pub use machine::{cores, file_system, load};
 pub use memory::{peak_bytes, resident_bytes};
 pub use number::{duration, grouped, mebibytes, short, times};

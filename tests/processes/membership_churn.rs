@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lovebird::{Change, Operator, OperatorError, Standing};
+use lovebird_tests::harness::soak::{Rng, setting};
 use lovebird_tests::harness::{Cluster, Freshness, Http, Load, Status, until};
 
 const CLIENTS: usize = 4;
@@ -23,28 +24,6 @@ const NODES: u64 = 6;
 /// Minimum number of voters. With fewer voters, the cluster would lose its quorum during the events.
 const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name)
-        .ok()
-        .map(|text| text.parse().unwrap_or_else(|_| panic!("invalid {name} {text:?}: expected a number")))
-}
-
-/// The random number generator SplitMix64 (Steele, Lea, Flood, OOPSLA 2014). It is good enough to choose events.
-struct Rng(u64);
-
-impl Rng {
-    fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn choose<T: Copy>(&mut self, of: &[T]) -> Option<T> {
-        (!of.is_empty()).then(|| of[(self.next_u64() % of.len() as u64) as usize])
-    }
-}
 
 /// An event that the test can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

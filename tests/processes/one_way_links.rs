@@ -8,12 +8,14 @@ use lovebird_tests::harness::{Cluster, Load, Role, until};
 
 const ELECTION: Duration = Duration::from_millis(1000);
 
-fn start() -> (Cluster, Links) {
+fn start() -> (Cluster, Links, Load) {
     let mut cluster = Cluster::stopped(3, &["--election-ms", &ELECTION.as_millis().to_string()]);
     let links = Links::new(&mut cluster);
     cluster.start_all();
     cluster.leader();
-    (cluster, links)
+    let load = Load::start(&cluster, 6);
+    load.run(100);
+    (cluster, links, load)
 }
 
 /// Waits until one of the `candidates` is the leader, and each candidate has acknowledged a command. Then checks that the node `deposed`
@@ -35,9 +37,7 @@ fn assert_replaced(cluster: &Cluster, deposed: u64, candidates: &[u64]) {
 
 #[test]
 fn a_leader_that_can_send_but_not_receive_steps_down() {
-    let (cluster, links) = start();
-    let load = Load::start(&cluster, 6);
-    load.run(100);
+    let (cluster, links, load) = start();
     let leader = cluster.leader();
     let others = cluster.others(leader);
     for other in &others {
@@ -53,9 +53,7 @@ fn a_leader_that_can_send_but_not_receive_steps_down() {
 
 #[test]
 fn a_leader_that_can_receive_but_not_send_is_replaced() {
-    let (cluster, links) = start();
-    let load = Load::start(&cluster, 6);
-    load.run(100);
+    let (cluster, links, load) = start();
     let leader = cluster.leader();
     let others = cluster.others(leader);
     for other in &others {
@@ -71,9 +69,7 @@ fn a_leader_that_can_receive_but_not_send_is_replaced() {
 
 #[test]
 fn replication_resumes_after_a_followers_answers_were_lost() {
-    let (cluster, links) = start();
-    let load = Load::start(&cluster, 6);
-    load.run(100);
+    let (cluster, links, load) = start();
     let (leader, term) = cluster.leadership();
     let follower = cluster.others(leader)[0];
     links.cut(follower, leader);
@@ -91,9 +87,7 @@ fn replication_resumes_after_a_followers_answers_were_lost() {
 
 #[test]
 fn a_follower_that_receives_nothing_does_not_depose_the_leader() {
-    let (cluster, links) = start();
-    let load = Load::start(&cluster, 6);
-    load.run(100);
+    let (cluster, links, load) = start();
     let (leader, term) = cluster.leadership();
     let follower = cluster.others(leader)[0];
     for other in cluster.others(follower) {
@@ -113,9 +107,7 @@ fn a_follower_that_receives_nothing_does_not_depose_the_leader() {
 
 #[test]
 fn a_follower_that_was_cut_off_both_ways_catches_up() {
-    let (cluster, links) = start();
-    let load = Load::start(&cluster, 6);
-    load.run(100);
+    let (cluster, links, load) = start();
     let (leader, term) = cluster.leadership();
     let follower = cluster.others(leader)[1];
     for other in cluster.others(follower) {

@@ -1,8 +1,29 @@
 //! A test takes the place of a node: the test receives the messages to this node and chooses the answers.
 
 use async_trait::async_trait;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::*;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+/// Creates a channel whose receiving end is a stream.
+pub fn stream_channel<T: Send + 'static>() -> (UnboundedSender<T>, BoxStream<'static, T>) {
+    let (sender, mut receiver) = unbounded_channel();
+    (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
+}
+
+/// Creates an append request that contains only the sender's vote.
+pub fn empty_append(vote: Vote) -> AppendRequest {
+    AppendRequest {
+        vote,
+        previous: None,
+        entries: Vec::new(),
+        committed: None,
+        acknowledged: None,
+        held: None,
+        log_time_ns: 0,
+    }
+}
 
 /// The calls that a test can answer. The node refuses all other calls.
 #[async_trait]

@@ -15,7 +15,7 @@ use lovebird_transport::{GrpcTransport, serve};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-pub use crate::services::{Sum, until};
+pub use crate::in_memory::{Sum, until};
 
 /// A node and its log.
 pub struct Member<S> {

@@ -1,4 +1,4 @@
-//! A network that does not deliver some messages while a gate is closed.
+//! Networks in memory that delay or lose the messages that a test selects.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,35 +6,66 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use tokio::time::Instant;
 
-/// While the gate is closed, all messages for which `holds_back` returns true are lost, and their connections break.
-#[derive(Clone)]
-pub struct Gate {
-    is_open: Arc<AtomicBool>,
-    holds_back: fn(&Sending<'_>) -> bool,
+/// A fault that affects one message.
+#[derive(Clone, Copy)]
+pub enum Fault {
+    Delay(Duration),
+    Loss,
+    /// The message is lost, and its connection breaks.
+    Reset,
 }
 
-impl Gate {
-    /// Returns a closed gate and a network that uses it.
-    pub fn for_all(holds_back: fn(&Sending<'_>) -> bool) -> (Gate, MemoryNetwork) {
-        let gate = Gate { is_open: Arc::default(), holds_back };
-        (gate.clone(), MemoryNetwork::under(Arc::new(gate)))
-    }
-
-    pub fn open(&self) {
-        self.is_open.store(true, Ordering::Relaxed);
-    }
+/// Creates a network that calls `rule` for each message. A message without a fault arrives at once.
+pub fn faulty_network(rule: impl Fn(&Sending<'_>) -> Option<Fault> + Send + Sync + 'static) -> MemoryNetwork {
+    MemoryNetwork::under(Arc::new(Faults { start: Instant::now(), rule }))
 }
 
-impl Conditions for Gate {
+struct Faults<F> {
+    start: Instant,
+    rule: F,
+}
+
+impl<F: Fn(&Sending<'_>) -> Option<Fault> + Send + Sync + 'static> Conditions for Faults<F> {
     fn fate(&self, sending: &Sending<'_>) -> Fate {
-        match self.is_open.load(Ordering::Relaxed) || !(self.holds_back)(sending) {
-            true => Fate::Arrives { at: Duration::ZERO, again: None },
-            false => Fate::Reset,
+        match (self.rule)(sending) {
+            None => Fate::Arrives { at: Duration::ZERO, again: None },
+            Some(Fault::Delay(delay)) => Fate::Arrives { at: self.start.elapsed() + delay, again: None },
+            Some(Fault::Loss) => Fate::Lost,
+            Some(Fault::Reset) => Fate::Reset,
         }
     }
 
-    fn until(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::ready(()))
+    fn until(&self, time: Duration) -> BoxFuture<'static, ()> {
+        if time.is_zero() {
+            return Box::pin(std::future::ready(()));
+        }
+        Box::pin(tokio::time::sleep_until(self.start + time))
+    }
+}
+
+/// Drops selected messages while it is closed.
+pub struct Firewall {
+    is_closed: Arc<AtomicBool>,
+}
+
+impl Firewall {
+    /// Returns a closed firewall and its network. `fault` affects all messages for which `selects` returns true.
+    pub fn closed(fault: Fault, selects: fn(&Sending<'_>) -> bool) -> (Firewall, MemoryNetwork) {
+        let is_closed = Arc::new(AtomicBool::new(true));
+        let firewall = Firewall { is_closed: is_closed.clone() };
+        let network = faulty_network(move |sending| {
+            (is_closed.load(Ordering::SeqCst) && selects(sending)).then_some(fault)
+        });
+        (firewall, network)
+    }
+
+    pub fn open(&self) {
+        self.is_closed.store(false, Ordering::SeqCst);
+    }
+
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
     }
 }

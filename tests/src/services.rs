@@ -1,11 +1,9 @@
-//! Services and functions for tests whose nodes run in the test's own process. They work with simulated and with real networks.
+//! Services for tests whose nodes run in the test's own process.
 
-use std::time::Duration;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
 
-use lovebird::{Context, StateMachine};
-
-/// Timeout for everything in these tests. Nothing should take this long.
-pub const LONG: Duration = Duration::from_secs(60);
+use lovebird::{Context, PrimaryBackup, Snapshot, StateMachine};
 
 /// A state machine that adds numbers.
 #[derive(Default)]
@@ -65,22 +63,34 @@ impl StateMachine for List {
     }
 }
 
-/// A state machine that adds numbers. It calls a function of the test before each command or query.
+/// A call from the library to a [`HookedSum`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceCall {
+    Execute(u64),
+    Apply(u64),
+    Query,
+    Snapshot,
+    WriteSnapshot,
+    Clone,
+    Drop,
+}
+
+type Hook = Arc<dyn Fn(ServiceCall) + Send + Sync>;
+
+/// A service that adds numbers, in both models. Before each call it runs a hook of the test, which may count, block or panic.
 pub struct HookedSum {
     sum: u64,
-    before_apply: Box<dyn Fn(u64) + Send>,
-    before_query: Box<dyn Fn() + Send>,
+    hook: Hook,
 }
 
 impl HookedSum {
-    /// Calls `hook` with each number before it is added.
-    pub fn on_apply(hook: impl Fn(u64) + Send + 'static) -> Self {
-        HookedSum { sum: 0, before_apply: Box::new(hook), before_query: Box::new(|| ()) }
-    }
-
-    /// Calls `hook` before each query is answered.
-    pub fn on_query(hook: impl Fn() + Send + 'static) -> Self {
-        HookedSum { sum: 0, before_apply: Box::new(|_| ()), before_query: Box::new(hook) }
+    /// Returns a function that creates the service of each node. `hook` gets the node's id and the call.
+    pub fn factory(hook: impl Fn(u64, ServiceCall) + Send + Sync + 'static) -> impl Fn(u64) -> HookedSum {
+        let hook = Arc::new(hook);
+        move |node| {
+            let hook = hook.clone();
+            HookedSum { sum: 0, hook: Arc::new(move |call| hook(node, call)) }
+        }
     }
 }
 
@@ -89,37 +99,66 @@ impl StateMachine for HookedSum {
     type Reply = u64;
     type Query = ();
     type Answer = u64;
-    type Snapshot = u64;
+    type Snapshot = HookedSnapshot;
 
     fn apply(&mut self, _: &Context, add: u64) -> u64 {
-        (self.before_apply)(add);
+        (self.hook)(ServiceCall::Apply(add));
         self.sum += add;
         self.sum
     }
 
     fn query(&self, _: &Context, (): ()) -> u64 {
-        (self.before_query)();
+        (self.hook)(ServiceCall::Query);
         self.sum
     }
 
-    fn snapshot(&self) -> u64 {
-        self.sum
+    fn snapshot(&self) -> HookedSnapshot {
+        (self.hook)(ServiceCall::Snapshot);
+        HookedSnapshot { sum: self.sum, hook: self.hook.clone() }
     }
 
-    fn restore(&mut self, sum: u64) {
-        self.sum = sum;
+    fn restore(&mut self, snapshot: HookedSnapshot) {
+        self.sum = snapshot.sum;
     }
 }
 
-/// Waits until `condition` returns a value, and returns this value.
-pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let waiting = async {
-        loop {
-            if let Some(found) = condition() {
-                return found;
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    tokio::time::timeout(LONG, waiting).await.unwrap_or_else(|_| panic!("waited in vain until {what}"))
+impl PrimaryBackup for HookedSum {
+    type Request = u64;
+
+    fn execute(&self, _: &Context, add: u64) -> u64 {
+        (self.hook)(ServiceCall::Execute(add));
+        add
+    }
+}
+
+impl Clone for HookedSum {
+    fn clone(&self) -> Self {
+        (self.hook)(ServiceCall::Clone);
+        HookedSum { sum: self.sum, hook: self.hook.clone() }
+    }
+}
+
+impl Drop for HookedSum {
+    fn drop(&mut self) {
+        (self.hook)(ServiceCall::Drop);
+    }
+}
+
+/// The snapshot of a [`HookedSum`]: the sum in eight bytes, little-endian.
+pub struct HookedSnapshot {
+    sum: u64,
+    hook: Hook,
+}
+
+impl Snapshot for HookedSnapshot {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        (self.hook)(ServiceCall::WriteSnapshot);
+        out.write_all(&self.sum.to_le_bytes())
+    }
+
+    fn read(input: &mut dyn Read) -> io::Result<Self> {
+        let mut sum = [0; 8];
+        input.read_exact(&mut sum)?;
+        Ok(HookedSnapshot { sum: u64::from_le_bytes(sum), hook: Arc::new(|_| ()) })
+    }
 }

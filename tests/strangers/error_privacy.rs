@@ -14,7 +14,7 @@ use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::*;
 use lovebird_storage::disk::Fault;
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, Sum, quick};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, Sum, quick};
 
 fn one_command(command: u64) -> ProposeRequest {
     let mut batch = BytesMut::new();
@@ -75,10 +75,8 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| {
-        HookedSum::on_apply(|add| assert_ne!(add, 13, "the account of Alice"))
-    })
-    .await;
+    let make = HookedSum::factory(|_, call| assert_ne!(call, ServiceCall::Apply(13), "the account of Alice"));
+    let mut cluster = Cluster::start_with(1, quick(), make).await;
     cluster.leader_among(&[1]).await;
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));
     let requests = stream::iter([one_command(13)]).chain(stream::pending()).boxed();

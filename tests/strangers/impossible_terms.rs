@@ -13,7 +13,7 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::*;
 
-use lovebird_tests::fake_node::{FakeHandler, FakeNode};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode, empty_append};
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 
 /// A vote of a node that is not a member.
@@ -53,15 +53,7 @@ async fn message_with_an_absurd_term_is_refused() {
             let error = refused.unwrap_err();
             assert!(error.to_string().contains("is impossible"), "{error}");
         }
-        let append = AppendRequest {
-            vote,
-            previous: None,
-            entries: Vec::new(),
-            committed: None,
-            acknowledged: None,
-            held: None,
-            log_time_ns: 0,
-        };
+        let append = empty_append(vote);
         let mut replies = node.append(route, stream::iter([append]).boxed()).await.unwrap();
         assert!(replies.next().await.is_none());
     }

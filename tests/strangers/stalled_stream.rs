@@ -8,10 +8,11 @@ use futures_util::{StreamExt, stream};
 use lovebird::Node;
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
-use lovebird_core::ports::transport::{AppendRequest, Route, Transport};
+use lovebird_core::ports::transport::{Route, Transport};
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 
+use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::{LONG, Sum, parts, quick};
 
 /// Number of requests that the stranger sends. A node accepts fewer requests than this while nobody reads its replies.
@@ -31,15 +32,7 @@ async fn cluster_forms_while_a_stranger_reads_no_replies() {
     }
     nodes[1].join().await.unwrap();
     let (from, to) = (RaftId::new(3, 7), RaftId::new(2, 200));
-    let request = AppendRequest {
-        vote: Vote { term: 1, node: from, committed: true },
-        previous: None,
-        entries: Vec::new(),
-        committed: None,
-        acknowledged: None,
-        held: None,
-        log_time_ns: 0,
-    };
+    let request = empty_append(Vote { term: 1, node: from, committed: true });
     let cluster = ClusterId::of("in memory", &members.keys().copied().collect());
     let route = Route { cluster, cluster_key: 0, group: 0, from, to };
     let requests = stream::iter(vec![request; REQUESTS]).chain(stream::pending()).boxed();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use lovebird::{Attempt, Client, ClientOptions, Context, Key, ProposeError, StateMachine};
 use lovebird_core::format::codec::{Bincode, Codec};
@@ -14,7 +14,7 @@ use lovebird_core::format::record::{Record, records};
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::*;
 use lovebird_core::session::Opened;
-use lovebird_tests::fake_node::{FakeHandler, FakeNode};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode, stream_channel};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// A service that no node runs. The client needs only its types.
@@ -98,9 +98,9 @@ impl FakeHandler for Node {
         &self,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
-        let (replies, outgoing) = unbounded_channel();
+        let (replies, outgoing) = stream_channel();
         self.0.send(Stream { requests, replies }).unwrap();
-        Ok(stream::unfold(outgoing, async |mut outgoing| Some((outgoing.recv().await?, outgoing))).boxed())
+        Ok(outgoing)
     }
 }
 

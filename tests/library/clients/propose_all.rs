@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use lovebird::{Context, ProposeError, Read, StateMachine};
-use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
-
-const ALL: [u64; 3] = [1, 2, 3];
+use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_in_order() {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::BytesMut;
 use futures_util::future::{join_all, join3};
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use lovebird::{Answered, Client, ClientOptions, Context, QueryError, Read, StateMachine};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::query_batch::take_query;
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::*;
-use lovebird_tests::fake_node::{FakeHandler, FakeNode};
+use lovebird_tests::fake_node::{FakeHandler, FakeNode, stream_channel};
 use lovebird_tests::in_memory::{Cluster, Sum, quick};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -97,9 +97,9 @@ impl FakeHandler for Node {
         &self,
         requests: BoxStream<'static, QueryRequest>,
     ) -> TransportResult<Replies<QueryReply>> {
-        let (replies, outgoing) = unbounded_channel();
+        let (replies, outgoing) = stream_channel();
         self.1.send(Stream { node: self.0.clone(), requests, replies }).unwrap();
-        Ok(stream::unfold(outgoing, async |mut outgoing| Some((outgoing.recv().await?, outgoing))).boxed())
+        Ok(outgoing)
     }
 }
 

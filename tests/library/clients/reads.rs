@@ -3,28 +3,13 @@
 use std::time::Duration;
 
 use lovebird::{ClientOptions, Options, QueryError, Read};
-use lovebird_tests::in_memory::{Cluster, Sum, quick};
-
-const ALL: [u64; 3] = [1, 2, 3];
-
-async fn start(options: Options) -> Cluster<Sum> {
-    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
-    cluster.leader().await;
-    cluster
-}
-
-async fn add(cluster: &Cluster<Sum>, ids: &[u64], count: u64) {
-    let client = cluster.client_at("writer", ids);
-    for _ in 0..count {
-        client.propose(1).await.unwrap();
-    }
-}
+use lovebird_tests::in_memory::{ALL, Sum, increment, quick, three_nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strong_reads_see_all_acknowledged_commands_at_any_replica() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<Sum>(quick()).await;
     for round in 1..=20 {
-        add(&cluster, &ALL, 1).await;
+        increment(&cluster, &ALL, 1).await;
         for id in ALL {
             for read in [Read::Linearizable, Read::Lease, Read::AtLeast(round)] {
                 let answered = cluster.node(id).client().query((), read).await.unwrap();
@@ -37,13 +22,13 @@ async fn strong_reads_see_all_acknowledged_commands_at_any_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_cut_off_reports_its_applied_index_and_answers_only_stale_reads() {
-    let mut cluster = start(quick()).await;
-    add(&cluster, &ALL, 3).await;
+    let mut cluster = three_nodes::<Sum>(quick()).await;
+    increment(&cluster, &ALL, 3).await;
     cluster.applied(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     cluster.isolate(follower);
-    add(&cluster, &cluster.others(follower), 2).await;
+    increment(&cluster, &cluster.others(follower), 2).await;
     let client = cluster.node(follower).client().with_timeout(Duration::from_millis(300));
     for read in [Read::Linearizable, Read::AtLeast(4), Read::Lease] {
         let error = client.query((), read).await.unwrap_err();
@@ -63,12 +48,12 @@ async fn a_replica_that_is_cut_off_reports_its_applied_index_and_answers_only_st
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_cut_off_answers_no_lease_read_once_its_lease_is_over() {
-    let mut cluster = start(quick()).await;
-    add(&cluster, &ALL, 1).await;
+    let mut cluster = three_nodes::<Sum>(quick()).await;
+    increment(&cluster, &ALL, 1).await;
     let leader = cluster.leader().await;
     cluster.isolate(leader);
     cluster.leader_among(&cluster.others(leader)).await;
-    add(&cluster, &cluster.others(leader), 1).await;
+    increment(&cluster, &cluster.others(leader), 1).await;
     let client = cluster.node(leader).client().with_timeout(Duration::from_millis(300));
     client.query((), Read::Lease).await.unwrap_err();
     client.query((), Read::Linearizable).await.unwrap_err();
@@ -79,8 +64,8 @@ async fn a_leader_that_is_cut_off_answers_no_lease_read_once_its_lease_is_over()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_read_needs_no_messages() {
     let options = Options { election: Duration::from_secs(5), ..quick() };
-    let mut cluster = start(options).await;
-    add(&cluster, &ALL, 1).await;
+    let mut cluster = three_nodes::<Sum>(options).await;
+    increment(&cluster, &ALL, 1).await;
     let leader = cluster.leader().await;
     cluster.isolate(leader);
     let client = cluster.node(leader).client().with_timeout(Duration::from_secs(1));
@@ -92,15 +77,15 @@ async fn a_lease_read_needs_no_messages() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_monotonic_client_never_goes_back_even_with_stale_reads() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<Sum>(quick()).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
-    add(&cluster, &ALL, 1).await;
+    increment(&cluster, &ALL, 1).await;
     cluster.applied(1).await;
     cluster.isolate(follower);
     let options = ClientOptions { timeout: Duration::from_millis(500), ..ClientOptions::default() };
     let anywhere = cluster.client_with("reader", &[leader, follower], options).monotonic();
-    add(&cluster, &cluster.others(follower), 4).await;
+    increment(&cluster, &cluster.others(follower), 4).await;
     assert_eq!(anywhere.query((), Read::Linearizable).await.unwrap().index, 5);
     assert_eq!(anywhere.seen(), 5);
     // The monotonic client can now reach only the follower, which lags behind. So its next read must fail instead of returning an old

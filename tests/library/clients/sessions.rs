@@ -8,15 +8,7 @@ use futures_util::{StreamExt, stream};
 use lovebird::{ClientOptions, KEYS_KEPT, Key, Options, ProposeError, Read, SubscribeError};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
-use lovebird_tests::in_memory::{Cluster, List, quick, until};
-
-const ALL: [u64; 3] = [1, 2, 3];
-
-async fn start(options: Options) -> Cluster<List> {
-    let cluster = Cluster::start_with(3, options, |_| List::default()).await;
-    cluster.leader().await;
-    cluster
-}
+use lovebird_tests::in_memory::{ALL, Cluster, List, quick, restart_all, three_nodes, until};
 
 /// Reads the list at node `id`, with a linearizable read.
 async fn list(cluster: &Cluster<List>, id: u64) -> Vec<u64> {
@@ -30,7 +22,7 @@ fn key(name: &str, number: u64) -> Key {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_counts_once_if_the_leader_dies_between_append_and_replication() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
     client.propose(1).await.unwrap();
     let leader = cluster.leader().await;
@@ -54,7 +46,7 @@ async fn a_command_counts_once_if_the_leader_dies_between_append_and_replication
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_gets_the_first_reply_if_the_leader_dies_between_replication_and_reply() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
     client.propose(1).await.unwrap();
     let leader = cluster.leader().await;
@@ -82,7 +74,7 @@ async fn a_retry_gets_the_first_reply_if_the_leader_dies_between_replication_and
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_commands_in_flight_take_effect_once_and_in_order_though_all_nodes_restart() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
     let mut pending = Vec::new();
     for round in 0..3 {
@@ -105,10 +97,7 @@ async fn many_commands_in_flight_take_effect_once_and_in_order_though_all_nodes_
             at_client.await.unwrap();
         }
         pending.extend(attempts);
-        cluster.kill_all().await;
-        for id in ALL {
-            cluster.restart(id).await;
-        }
+        restart_all(&mut cluster).await;
     }
     let mut indexes = Vec::new();
     for attempt in pending {
@@ -126,7 +115,7 @@ async fn many_commands_in_flight_take_effect_once_and_in_order_though_all_nodes_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_that_no_leader_received_is_reported_as_not_committed() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let leader = cluster.leader().await;
     let survivor = cluster.others(leader)[0];
     for id in cluster.others(survivor) {
@@ -145,7 +134,7 @@ async fn a_command_that_no_leader_received_is_reported_as_not_committed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_attempt_can_find_out_an_unknown_outcome() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
     client.propose(1).await.unwrap();
     for id in ALL {
@@ -172,7 +161,7 @@ async fn the_same_attempt_can_find_out_an_unknown_outcome() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_and_a_restart() {
     let options = Options { snapshot_records: 50, keep_records: 1, ..quick() };
-    let mut cluster = start(options).await;
+    let mut cluster = three_nodes::<List>(options).await;
     let first = cluster.client_at("one", &[1]).propose_as(&key("alice", 1), 10).await.unwrap();
     let again = cluster.client_at("other", &[2]).propose_as(&key("alice", 1), 10).await.unwrap();
     assert_eq!(first, again);
@@ -192,10 +181,7 @@ async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_an
     .await;
     cluster.restart(3).await;
     cluster.applied(203).await;
-    cluster.kill_all().await;
-    for id in ALL {
-        cluster.restart(id).await;
-    }
+    restart_all(&mut cluster).await;
     for id in ALL {
         let again = cluster.client_at("third", &[id]).propose_as(&key("alice", 1), 10).await.unwrap();
         assert_eq!(first, again, "through node {id}");
@@ -212,7 +198,7 @@ async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_an
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
     client.propose_as(&key("alice", 1), 1).await.unwrap();
     let ahead = u64::from(KEYS_KEPT) + 2;
@@ -231,7 +217,7 @@ async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let options = ClientOptions {
         key_expiry: Duration::from_millis(400),
         timeout: Duration::from_secs(30),
@@ -250,10 +236,7 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     }
     let error = client.propose_as(&key("alice", 1), 1).await.unwrap_err();
     assert!(matches!(error, ProposeError::Expired { .. }), "{error}");
-    cluster.kill_all().await;
-    for id in ALL {
-        cluster.restart(id).await;
-    }
+    restart_all(&mut cluster).await;
     let error = client.propose_as(&key("alice", 1), 1).await.unwrap_err();
     assert!(matches!(error, ProposeError::Expired { .. }), "{error}");
     assert_eq!(list(&cluster, 2).await, [1, 2]);
@@ -262,7 +245,7 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_whose_session_expired_while_it_was_idle_does_not_notice() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let options = ClientOptions {
         session_expiry: Duration::from_millis(300),
         timeout: Duration::from_secs(30),
@@ -293,7 +276,7 @@ async fn send(cluster: &Cluster<List>, id: u64, records: &[(Number, u8)]) -> Out
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_each() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &ALL).propose(0).await.unwrap();
     // The client's session has used sequence number 1.
@@ -324,7 +307,7 @@ async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_eac
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL).without_session();
     assert_eq!(client.propose(1).await.unwrap().index, 1);
     for id in ALL {
@@ -343,7 +326,7 @@ async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let old = cluster.leader().await;
     cluster.node(old).client().without_session().propose(0).await.unwrap();
     cluster.isolate(old);
@@ -373,7 +356,7 @@ async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_with_a_key_is_never_reported_as_not_committed_without_a_leader() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &[1]);
     client.propose_as(&key("alice", 1), 1).await.unwrap();
     for id in [2, 3] {
@@ -393,7 +376,7 @@ async fn a_command_with_a_key_is_never_reported_as_not_committed_without_a_leade
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unanswered_command_without_a_session_does_not_block_a_session() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     let client = cluster.client_at("client", &[leader, others[0], others[1]]);
@@ -420,7 +403,7 @@ async fn an_unanswered_command_without_a_session_does_not_block_a_session() {
 /// request. So the client sends request 1 again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_that_was_lost_with_its_leader_is_executed_after_a_retry() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let old = cluster.leader().await;
     let client = cluster.node(old).client();
     client.propose_as(&key("alice", 2), 2).await.unwrap();
@@ -447,7 +430,7 @@ async fn command_that_was_lost_with_its_leader_is_executed_after_a_retry() {
 /// All disks are replaced, and a new cluster is formed. Clients and subscribers of the old cluster still exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_an_old_cluster_get_right_outcomes_from_a_new_cluster_with_empty_disks() {
-    let mut cluster = start(quick()).await;
+    let mut cluster = three_nodes::<List>(quick()).await;
     let former = cluster.client_at("former", &ALL);
     let mut subscription = former.subscribe(1);
     for number in 0..10 {

@@ -4,9 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use super::service::{Command, Leases, Reply};
 use lovebird::{Event, Read};
-use lovebird_tests::in_memory::{Cluster, quick};
-
-const ALL: [u64; 3] = [1, 2, 3];
+use lovebird_tests::in_memory::{ALL, Cluster, quick, restart_all};
 
 fn acquire(holder: &str, duration: Duration) -> Command {
     Command::Acquire { lease: "printer".to_owned(), holder: holder.to_owned(), duration }
@@ -64,10 +62,7 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
     );
     cluster.applied(60).await;
     // Restarts all nodes, so that they replay everything from their logs.
-    cluster.kill_all().await;
-    for id in ALL {
-        cluster.restart(id).await;
-    }
+    restart_all(&mut cluster).await;
     cluster.leader().await;
     let mut states = Vec::new();
     for id in ALL {

@@ -1,46 +1,26 @@
 //! Distant, slow and unreachable nodes.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use lovebird::{Options, Read};
 use lovebird_storage::disk::Call;
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, Sum, quick, until};
-
-/// A network with a fixed delay for every message between nodes.
-struct Far {
-    began: tokio::time::Instant,
-    way: Duration,
-}
-
-impl Conditions for Far {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        let is_between_nodes = sending.from.starts_with("node") && sending.to.starts_with("node");
-        let way = if is_between_nodes { self.way } else { Duration::ZERO };
-        Fate::Arrives { at: (self.began.elapsed() + way).max(sending.earliest), again: None }
-    }
-
-    fn until(&self, time: Duration) -> BoxFuture<'static, ()> {
-        tokio::time::sleep_until(self.began + time).boxed()
-    }
-}
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
+use lovebird_tests::network::{Fault, faulty_network};
 
 /// A read at a follower takes two round trips, which are 600 ms here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn distant_followers_answer_linearizable_reads() {
-    let far = Far { began: tokio::time::Instant::now(), way: Duration::from_millis(150) };
     let options = Options {
         heartbeat: Duration::from_millis(700),
         election: Duration::from_millis(1400),
         ..Options::default()
     };
-    let network = MemoryNetwork::under(Arc::new(far));
+    let network = faulty_network(|sending| {
+        let is_between_nodes = sending.from.starts_with("node") && sending.to.starts_with("node");
+        is_between_nodes.then_some(Fault::Delay(Duration::from_millis(150)))
+    });
     let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let leader = cluster.leader().await;
     cluster.node(leader).client().propose(1).await.unwrap();
@@ -51,28 +31,24 @@ async fn distant_followers_answer_linearizable_reads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_has_not_applied_the_log_is_not_made_leader() {
-    // While `gate` is true, node 1 applies no commands.
-    let gate = Arc::new(AtomicBool::new(false));
-    let is_shut = gate.clone();
-    let make = move |id| {
-        let is_shut = is_shut.clone();
-        HookedSum::on_apply(move |_| {
-            while id == 1 && is_shut.load(Ordering::SeqCst) {
-                thread::sleep(Duration::from_millis(1));
-            }
-        })
-    };
+    let gate = Gate::default();
+    let shared = gate.clone();
+    let make = HookedSum::factory(move |node, call| {
+        if node == 1 && matches!(call, ServiceCall::Apply(_)) {
+            shared.pass();
+        }
+    });
     let mut cluster = Cluster::start_with(3, quick(), make).await;
     cluster.make_leader(2).await;
     let client = cluster.client_at("client", &cluster.ids());
-    gate.store(true, Ordering::SeqCst);
+    let closed = gate.close();
     client.propose(1).await.unwrap();
     // Node 1 stores the entry but cannot apply it.
     until("node 1 has the record", || (cluster.node(1).status().last == 1).then_some(())).await;
     let refused = cluster.node(2).hand_over(Some(1)).await.unwrap_err();
     assert!(refused.contains("has not applied"), "{refused}");
     assert_eq!(cluster.node(2).hand_over(None).await, Ok(3));
-    gate.store(false, Ordering::SeqCst);
+    drop(closed);
     cluster.make_leader(1).await;
     cluster.kill_all().await;
 }

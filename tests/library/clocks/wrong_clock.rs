@@ -11,9 +11,9 @@ use lovebird_core::ports::runtime::unix_time;
 use lovebird_core::ports::transport::{AppendRequest, Route};
 
 use super::service::{Command, Leases, Reply};
-use lovebird_tests::in_memory::{Cluster, Sum, quick};
+use lovebird_tests::fake_node::empty_append;
+use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, restart_all};
 
-const ALL: [u64; 3] = [1, 2, 3];
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn hour_ahead() -> u64 {
@@ -61,10 +61,7 @@ async fn run_with_wrong_clock(clock: fn() -> u64) {
         let shown_ms = cluster.node(wrong).status().clock.unwrap().ahead_ms().unwrap().abs();
         assert!((shown_ms - off_ms).abs() < 10_000, "the wrong clock is shown as {shown_ms} ms off");
     }
-    cluster.kill_all().await;
-    for id in ALL {
-        cluster.restart(id).await;
-    }
+    restart_all(&mut cluster).await;
     leases_end_on_time(&client, "after all nodes had stopped").await;
     cluster.kill_all().await;
 }
@@ -104,13 +101,8 @@ async fn forge_log_time(as_leader: bool) {
     let sender = if as_leader { leader } else { other };
     let (from, to) = (RaftId::new(sender, sender), RaftId::new(follower, follower));
     let request = AppendRequest {
-        vote: Vote { term: status.term, node: from, committed: true },
-        previous: None,
-        entries: Vec::new(),
-        committed: None,
-        acknowledged: None,
-        held: None,
         log_time_ns: u64::MAX,
+        ..empty_append(Vote { term: status.term, node: from, committed: true })
     };
     let route = Route { cluster: status.cluster.id, cluster_key: 0, group: 0, from, to };
     let requests = stream::iter([request]).boxed();

@@ -13,14 +13,10 @@ use lovebird::{
 };
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, until};
 
 /// A short timeout for requests that must fail.
 const SHORT: Duration = Duration::from_millis(1500);
-
-fn operator(cluster: &Cluster<Sum>, ids: &[u64]) -> Operator {
-    Operator::over(&cluster.network.transport("operator"), ids.iter().map(|id| cluster.address(*id)))
-}
 
 fn add(cluster: &Cluster<Sum>, node: u64, standing: Standing) -> Change {
     Change::Add { node, address: cluster.address(node), standing }

@@ -10,7 +10,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{LogOptions, MemoryDisk};
 
 use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
-use lovebird_tests::network::Gate;
+use lovebird_tests::network::{Fault, Firewall};
 
 /// A new disk for a node, with its own address.
 struct NewDisk {
@@ -65,28 +65,29 @@ fn incarnations(cluster: &Cluster<Sum>, leader: u64, node: u64) -> Vec<u64> {
     members.iter().filter(|member| member.id == node).map(|member| member.incarnation).collect()
 }
 
-/// Returns three nodes, the id of the leader, and the id of another node. New disks receive no entries until the gate opens.
-async fn cluster() -> (Cluster<Sum>, Gate, u64, u64) {
-    let (gate, network) =
-        Gate::for_all(|sending| sending.to.starts_with("new") && sending.kind.starts_with("append"));
+/// Returns three nodes, the id of the leader, and the id of another node. New disks receive no entries until the firewall opens.
+async fn cluster() -> (Cluster<Sum>, Firewall, u64, u64) {
+    let (firewall, network) = Firewall::closed(Fault::Reset, |sending| {
+        sending.to.starts_with("new") && sending.kind.starts_with("append")
+    });
     let cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     // Before the first command of a new log, the leader writes a version entry. So write one command now.
     cluster.client_at("client", &[leader]).propose(5).await.unwrap();
     let replaced = cluster.others(leader)[0];
-    (cluster, gate, leader, replaced)
+    (cluster, firewall, leader, replaced)
 }
 
 /// In version 0.1, the old and the new process replaced each other again and again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_process_is_replaced_by_the_new_disk_and_does_not_rejoin() {
-    let (cluster, gate, leader, replaced) = cluster().await;
+    let (cluster, firewall, leader, replaced) = cluster().await;
     let new = NewDisk::of(replaced, 700);
     let half_way = new.begin(&cluster, leader).await;
     // Waits, so that the old process has enough time to notice the new process. The old process must not replace the new one.
     tokio::time::sleep(quick().election * 5).await;
     assert_eq!(cluster.node(leader).status().version, half_way, "the old process changed the membership");
-    gate.open();
+    firewall.open();
     let node = new.start(&cluster).await.unwrap();
     until("the new disk is the only member", || {
         (incarnations(&cluster, leader, replaced) == [700]).then_some(())
@@ -99,10 +100,10 @@ async fn old_process_is_replaced_by_the_new_disk_and_does_not_rejoin() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_later_of_two_new_disks_becomes_the_member_and_the_earlier_one_stops() {
-    let (cluster, gate, leader, replaced) = cluster().await;
+    let (cluster, firewall, leader, replaced) = cluster().await;
     let (earlier, later) = (NewDisk::of(replaced, 700), NewDisk::of(replaced, 600));
     earlier.begin(&cluster, leader).await;
-    gate.open();
+    firewall.open();
     let node = later.start(&cluster).await.unwrap();
     until("the later disk is the only member", || {
         (incarnations(&cluster, leader, replaced) == [600]).then_some(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use lovebird::Node;
 use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::identity::{ClusterId, RaftId};
@@ -15,8 +15,9 @@ use lovebird_core::ports::transport::{AppendRequest, Hello, Route};
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 
+use lovebird_tests::fake_node::{empty_append, stream_channel};
 use lovebird_tests::in_memory::{self, Cluster, Sum, until};
-use lovebird_tests::network::Gate;
+use lovebird_tests::network::{Fault, Firewall};
 
 struct TestNode {
     id: RaftId,
@@ -108,7 +109,7 @@ async fn at_most_one_of_two_founders_gets_the_other_nodes() {
 /// one other member. In version 0.1, both halves acknowledged commands.
 async fn two_founders_in_a_split_network(members_restart: bool) {
     // At first the network carries only `hello` messages. So each founder forms a cluster, but no other node follows it yet.
-    let (gate, network) = Gate::for_all(|sending| !sending.kind.starts_with("hello"));
+    let (firewall, network) = Firewall::closed(Fault::Reset, |sending| !sending.kind.starts_with("hello"));
     let members = |founder: &str| {
         BTreeMap::from([(1, founder.to_owned()), (2, "second".to_owned()), (3, "third".to_owned())])
     };
@@ -132,7 +133,7 @@ async fn two_founders_in_a_split_network(members_restart: bool) {
     // The members vote only after they have joined.
     let (second_joined, third_joined) = tokio::join!(second.node.join(), third.node.join());
     second_joined.and(third_joined).unwrap();
-    gate.open();
+    firewall.open();
     let propose = async |founder: &TestNode| {
         founder.node.client().with_timeout(Duration::from_secs(2)).propose(5).await.is_ok()
     };
@@ -173,9 +174,7 @@ async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
             reply.claim.map(|claim| (claim.number, claim.incarnation))
         };
         assert_eq!(claim(one, 1).await, Some((1, 100)));
-        let (sender, requests) = tokio::sync::mpsc::unbounded_channel();
-        let requests =
-            stream::unfold(requests, async |mut requests| Some((requests.recv().await?, requests))).boxed();
+        let (sender, requests) = stream_channel();
         let route = Route { cluster, cluster_key: 0, group: 0, from: one, to: id };
         let mut replies = endpoint.append(route, requests).await.unwrap();
         if outbid {
@@ -186,17 +185,7 @@ async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
         entry.header.term = 1;
         let vote = Vote { term: 1, node: one, committed: true };
         let entries = vec![entry];
-        sender
-            .send(AppendRequest {
-                vote,
-                previous: None,
-                entries,
-                committed: None,
-                acknowledged: None,
-                held: None,
-                log_time_ns: 0,
-            })
-            .unwrap();
+        sender.send(AppendRequest { entries, ..empty_append(vote) }).unwrap();
         drop(sender);
         let reply = replies.next().await;
         assert_eq!(second.log.state().last.is_some(), !outbid, "{reply:?}");

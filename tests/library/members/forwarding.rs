@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, Operator, Options, Read};
+use lovebird::{Change, Options, Read};
 
-use lovebird_tests::in_memory::{Cluster, Sum, quick};
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick};
 
 /// Election timeout. After the leader's death, this timeout leaves enough time to send requests before the next election.
 const ELECTION: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ async fn commands_are_not_forwarded_to_the_leaders_former_address() {
     cluster.move_to(1, "elsewhere");
     cluster.restart(1).await;
     let change = Change::Move { node: 1, address: "elsewhere".to_owned() };
-    let operator = Operator::over(&cluster.network.transport("operator"), [cluster.address(2)]);
+    let operator = operator(&cluster, &[2]);
     operator.change(change, None, |_| {}).await.unwrap();
     cluster.make_leader(1).await;
     let client = cluster.client_at("client", &[2]);
@@ -91,7 +91,7 @@ async fn a_membership_change_is_not_forwarded_to_another_cluster() {
     let removed = other.others(their_leader)[0];
     cluster.kill(leader).await;
     cluster.network.register(&cluster.address(leader), other.node(their_leader).endpoint());
-    let operator = Operator::over(&cluster.network.transport("operator"), [cluster.address(follower)]);
+    let operator = operator(&cluster, &[follower]);
     let done = operator.change(Change::Remove { node: removed }, None, |_| {}).await;
     let theirs = other.node(their_leader).status().members.len();
     assert_eq!(theirs, 4, "the other cluster has lost node {removed}: {done:?}");

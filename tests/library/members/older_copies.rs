@@ -13,23 +13,17 @@ use lovebird_core::ports::transport::{AppendRequest, Hello, Route, VoteRequest};
 use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::Space;
 
-use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
+use lovebird_tests::fake_node::empty_append;
+use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, until};
 
 /// Returns three nodes that have applied `writes` records. Also returns the ids of the leader and of one follower.
 async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
     let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
-    write(&cluster, leader, writes).await;
+    increment(&cluster, &[leader], writes).await;
     cluster.applied(writes).await;
     (cluster, leader, follower)
-}
-
-async fn write(cluster: &Cluster<Sum>, at: u64, writes: u64) {
-    let client = cluster.client_at("client", &[at]);
-    for _ in 0..writes {
-        client.propose(1).await.unwrap();
-    }
 }
 
 fn assert_refused(started: Result<(), StartError>, reason: &str) {
@@ -62,12 +56,12 @@ async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowl
     let options = Options { election: Duration::from_secs(3), ..quick() };
     let (mut cluster, leader, follower) = cluster(options, 2).await;
     let copy = cluster.disk(follower).copy();
-    write(&cluster, leader, 3).await;
+    increment(&cluster, &[leader], 3).await;
     cluster.applied(5).await;
     cluster.kill(follower).await;
     cluster.put_disk(follower, copy);
     assert_refused(cluster.start_again(follower, IfEmpty::Form).await, "which it held");
-    write(&cluster, leader, 1).await;
+    increment(&cluster, &[leader], 1).await;
 }
 
 /// A follower's acknowledgements say which entries are in the follower's log. A leader sends no acknowledgements, so it tells its followers
@@ -76,12 +70,12 @@ async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowl
 async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
     let (mut cluster, leader, _) = cluster(quick(), 2).await;
     let copy = cluster.disk(leader).copy();
-    write(&cluster, leader, 3).await;
+    increment(&cluster, &[leader], 3).await;
     cluster.applied(5).await;
     cluster.kill(leader).await;
     let others = cluster.others(leader);
     let next = cluster.leader_among(&others).await;
-    write(&cluster, next, 1).await;
+    increment(&cluster, &[next], 1).await;
     cluster.put_disk(leader, copy);
     assert_refused(cluster.start_again(leader, IfEmpty::Form).await, "which it held");
 }
@@ -114,7 +108,7 @@ async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
         if from_earlier_run {
             cluster.restart(follower).await;
         }
-        write(&cluster, leader, 3).await;
+        increment(&cluster, &[leader], 3).await;
         cluster.applied(5).await;
         cluster.kill(follower).await;
         cluster.put_disk(follower, copy);
@@ -123,7 +117,7 @@ async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
         cluster.rejoin(follower);
         let reason = cluster.node(follower).stopped().await;
         assert!(matches!(&reason, Stopped::Refused(text) if text.contains("older copy")), "{reason}");
-        write(&cluster, leader, 1).await;
+        increment(&cluster, &[leader], 1).await;
     }
 }
 
@@ -142,22 +136,14 @@ async fn forged_message_does_not_make_a_directory_look_like_an_older_copy() {
     assert!(!cluster.node(leader).endpoint().hello(forged).await.unwrap().remembers_run);
     let vote = Vote { term: cluster.node(leader).status().term, node: from, committed: true };
     let acknowledged = Some(EntryId::new(vote.term, u64::MAX));
-    let request = AppendRequest {
-        vote,
-        previous: None,
-        entries: Vec::new(),
-        committed: None,
-        acknowledged,
-        held: acknowledged,
-        log_time_ns: 0,
-    };
+    let request = AppendRequest { acknowledged, held: acknowledged, ..empty_append(vote) };
     let route = Route { cluster: id_of_cluster, cluster_key: 0, group: 0, from, to };
     let requests = stream::iter([request]).boxed();
     let mut replies = cluster.node(follower).endpoint().append(route, requests).await.unwrap();
     assert!(replies.next().await.is_none());
     cluster.kill(follower).await;
     cluster.restart(follower).await;
-    write(&cluster, leader, 1).await;
+    increment(&cluster, &[leader], 1).await;
     cluster.applied(3).await;
 }
 
@@ -167,7 +153,7 @@ async fn node_that_crashes_repeatedly_can_always_rejoin() {
     let (mut cluster, leader, follower) = cluster(quick(), 2).await;
     for _ in 0..5 {
         cluster.kill(follower).await;
-        write(&cluster, leader, 1).await;
+        increment(&cluster, &[leader], 1).await;
         cluster.restart(follower).await;
     }
     cluster.applied(7).await;
@@ -184,7 +170,7 @@ async fn outdated_leader() -> (Cluster<Sum>, u64, [u64; 2], MemoryDisk) {
     cluster.isolate(behind);
     // The disk of the first follower is full. The follower's log can still write to the current segment, but no file can grow.
     cluster.disk(witness).set_space(Space::Full);
-    write(&cluster, leader, 3).await;
+    increment(&cluster, &[leader], 3).await;
     until("the witness has applied all", || (cluster.node(witness).status().applied == 4).then_some(()))
         .await;
     cluster.kill(leader).await;

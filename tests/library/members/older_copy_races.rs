@@ -5,39 +5,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use lovebird::{Change, ClientOptions, Committed, Node, Operator, Options, Read, Standing};
+use lovebird::{Change, ClientOptions, Committed, Node, Options, Read, Standing};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::LogOptions;
 use lovebird_storage::log::IfMissing;
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::MemoryNetwork;
 use tokio::time::Instant;
 
-use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
-
-/// A network on which one node answers `hello` late, but before the caller's timeout.
-#[derive(Clone)]
-struct Busy {
-    began: Instant,
-    /// Id of the slow node; 0 for none.
-    node: Arc<AtomicU64>,
-}
+use lovebird_tests::in_memory::{Cluster, Sum, operator, parts, quick, until};
+use lovebird_tests::network::{Fault, faulty_network};
 
 /// Delay of the answer. A starting node waits up to one second for an answer, so this answer still arrives in time.
-const BUSY: Duration = Duration::from_millis(600);
+const HELLO_DELAY: Duration = Duration::from_millis(600);
 
-impl Conditions for Busy {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        let to = format!("node-{}", self.node.load(Ordering::Relaxed));
-        let is_slow = sending.kind == "hello" && sending.to == to;
-        let at = if is_slow { self.began.elapsed() + BUSY } else { Duration::ZERO };
-        Fate::Arrives { at, again: None }
-    }
-
-    fn until(&self, time: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep_until(self.began + time))
-    }
+/// Returns a network on which one node answers `hello` late. Also returns the id of this node, which the test sets; 0 means none.
+fn network_with_a_slow_node() -> (MemoryNetwork, Arc<AtomicU64>) {
+    let slow_node = Arc::new(AtomicU64::new(0));
+    let shared = slow_node.clone();
+    let network = faulty_network(move |sending| {
+        let address = format!("node-{}", shared.load(Ordering::Relaxed));
+        (sending.kind == "hello" && sending.to == address).then_some(Fault::Delay(HELLO_DELAY))
+    });
+    (network, slow_node)
 }
 
 /// The node `old` was cut off and still believes that it leads. The other nodes have elected a new leader, and `voter` has voted for this
@@ -53,8 +43,7 @@ struct Scenario {
 }
 
 async fn begin() -> Scenario {
-    let busy = Busy { began: Instant::now(), node: Arc::default() };
-    let network = MemoryNetwork::under(Arc::new(busy.clone()));
+    let (network, slow_node) = network_with_a_slow_node();
     let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
     let old = cluster.leader().await;
     let [voter, new] = cluster.others(old)[..] else { unreachable!() };
@@ -74,7 +63,7 @@ async fn begin() -> Scenario {
     // and answers late, but before the timeout.
     cluster.kill(voter).await;
     cluster.put_disk(voter, copy);
-    busy.node.store(new, Ordering::Relaxed);
+    slow_node.store(new, Ordering::Relaxed);
     cluster.heal(old, voter);
     cluster.heal(voter, old);
     // Waits while the voter is down. In this time the old leader gets no answer from the voter.
@@ -194,16 +183,14 @@ async fn replicas_stay_equal_if_an_older_copy_starts_just_before_the_node_that_c
 /// The disk of node 3 was copied while its log was still empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
-    let busy = Busy { began: Instant::now(), node: Arc::default() };
-    let network = MemoryNetwork::under(Arc::new(busy.clone()));
+    let (network, slow_node) = network_with_a_slow_node();
     let mut cluster = Cluster::start_on(network, 2, quick(), |_| Sum::default()).await;
     cluster.leader().await;
     // Starts node 3, copies its disk, and then adds it to the cluster.
     cluster.join(3).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     let copy = cluster.disk(3).copy();
-    let addresses = [1, 2].map(|id| cluster.address(id));
-    Operator::over(&cluster.network.transport("operator"), addresses)
+    operator(&cluster, &[1, 2])
         .change(Change::Add { node: 3, address: cluster.address(3), standing: Standing::Voter }, None, |_| {})
         .await
         .unwrap();
@@ -230,7 +217,7 @@ async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
     // but before the timeout.
     cluster.kill(3).await;
     cluster.put_disk(3, copy);
-    busy.node.store(new, Ordering::Relaxed);
+    slow_node.store(new, Ordering::Relaxed);
     cluster.heal(old, 3);
     cluster.heal(3, old);
     tokio::time::sleep(Duration::from_millis(1500)).await;

@@ -3,18 +3,14 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use lovebird::{Change, ClientOptions, NodeBuilder, Operator, Options, Read, Standing, Stopped};
+use lovebird::{Change, ClientOptions, NodeBuilder, Options, Read, Standing, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::MemoryDisk;
 
-use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, until};
 
 async fn change(cluster: &Cluster<Sum>, change: Change) {
-    let addresses = cluster.ids().into_iter().map(|id| cluster.address(id));
-    Operator::over(&cluster.network.transport("operator"), addresses)
-        .change(change, None, |_| {})
-        .await
-        .unwrap();
+    operator(cluster, &cluster.ids()).change(change, None, |_| {}).await.unwrap();
 }
 
 /// Node 1 formed this cluster alone. Nodes 2 and 3 were added later.

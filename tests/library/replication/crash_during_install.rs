@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird::{Context, Model, Node, Options, StateMachine};
+use lovebird::{Model, Node, Options, StateMachine};
 use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{ClusterId, Identity, Membership, RaftId};
@@ -15,35 +15,8 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::log_store::{LogStore, Vote};
 use lovebird_core::ports::snapshot_store::{SnapshotMeta, SnapshotStore};
 use lovebird_storage::{Log, LogOptions, MetadataFile, RealDisk, SnapshotDirectory, SnapshotOptions};
+use lovebird_tests::in_memory::Sum;
 use lovebird_transport::GrpcTransport;
-
-#[derive(Default)]
-struct Sum(u8);
-
-impl StateMachine for Sum {
-    type Command = u8;
-    type Reply = u8;
-    type Query = ();
-    type Answer = u8;
-    type Snapshot = u8;
-
-    fn apply(&mut self, _: &Context, add: u8) -> u8 {
-        self.0 += add;
-        self.0
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u8 {
-        self.0
-    }
-
-    fn snapshot(&self) -> u8 {
-        self.0
-    }
-
-    fn restore(&mut self, snapshot: u8) {
-        self.0 = snapshot;
-    }
-}
 
 fn open(dir: &Path) -> (Log, Arc<dyn LogStore>, Arc<dyn SnapshotStore>) {
     let disk = Arc::new(RealDisk);

@@ -6,124 +6,19 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::{Node, Options, ProposeError, Read, Stopped};
 use lovebird_core::format::identity::RaftId;
-use lovebird_storage::disk::DiskLock;
-use lovebird_storage::disk::Fault;
-use lovebird_storage::{Disk, DiskFile, LogOptions, MemoryDisk};
-use lovebird_tests::in_memory::{Sum, until};
+use lovebird_storage::disk::{Call, Fault};
+use lovebird_storage::{Disk, LogOptions, MemoryDisk};
+use lovebird_tests::in_memory::{Gate, Sum, until};
 use lovebird_transport::MemoryNetwork;
 
 /// During this time, the tests check that no acknowledgement comes. An acknowledgement that does not wait for the disk would come much
 /// sooner.
 const LONG_ENOUGH: Duration = Duration::from_millis(300);
-
-/// Holds back syncs while the gate is closed, and counts the waiting syncs.
-#[derive(Clone, Default)]
-struct Gate(Arc<(Mutex<State>, Condvar)>);
-
-#[derive(Default)]
-struct State {
-    closed: bool,
-    waiting: usize,
-}
-
-impl Gate {
-    fn set_closed(&self, closed: bool) {
-        self.0.0.lock().unwrap().closed = closed;
-        self.0.1.notify_all();
-    }
-
-    fn waiting(&self) -> usize {
-        self.0.0.lock().unwrap().waiting
-    }
-
-    fn pass(&self) {
-        let mut state = self.0.0.lock().unwrap();
-        state.waiting += 1;
-        while state.closed {
-            state = self.0.1.wait(state).unwrap();
-        }
-        state.waiting -= 1;
-    }
-}
-
-/// A disk in memory whose syncs wait at a gate.
-struct GatedDisk(MemoryDisk, Gate);
-
-struct GatedFile(Arc<dyn DiskFile>, Gate);
-
-impl Disk for GatedDisk {
-    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(GatedFile(self.0.create(path)?, self.1.clone())))
-    }
-
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(GatedFile(self.0.open(path)?, self.1.clone())))
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.0.exists(path)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.0.list(dir)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-
-    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.remove_dir(dir)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.create_dir(dir)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.sync_dir(dir)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<DiskLock> {
-        self.0.lock(path)
-    }
-}
-
-impl DiskFile for GatedFile {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_at(offset, bytes)
-    }
-
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(offset, buffer)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.1.pass();
-        self.0.sync_data()
-    }
-
-    fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.0.set_len(bytes)
-    }
-
-    fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.0.allocate(bytes)
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-}
 
 async fn start(network: &MemoryNetwork, id: u64, size: u64, disk: &MemoryDisk, gate: &Gate) -> Node<Sum> {
     start_with(network, id, size, disk, gate, &LogOptions::default()).await
@@ -137,7 +32,13 @@ async fn start_with(
     gate: &Gate,
     log_options: &LogOptions,
 ) -> Node<Sum> {
-    let disk = Arc::new(GatedDisk(disk.clone(), gate.clone()));
+    let gate = gate.clone();
+    disk.on_call(move |call| {
+        if matches!(call, Call::Sync(_)) {
+            gate.pass();
+        }
+    });
+    let disk = Arc::new(disk.clone());
     let members: BTreeMap<u64, String> = (1..=size).map(|id| (id, format!("node-{id}"))).collect();
     let parts = lovebird_tests::in_memory::parts(network, disk, RaftId::new(id, id), members, log_options);
     let node = Node::open(Sum::default(), parts, Options::default()).await.unwrap();
@@ -157,7 +58,7 @@ async fn the_reply_of_a_single_node_waits_for_its_disk() {
     tokio::select! {
         biased;
         early = &mut proposed => panic!("got {early:?} before the sync"),
-        () = until("a sync waits", || (gate.waiting() > 0).then_some(())) => {}
+        () = gate.until_blocking() => {}
     }
     // The node has written the entry, but the sync is held back. For some time no reply may come, and no reader may see the command.
     let early = tokio::time::timeout(LONG_ENOUGH, &mut proposed).await;

@@ -52,7 +52,7 @@ async fn assert_right_outcomes(node: &Node<List>, former: &Client<List>, address
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_an_import_old_clients_get_right_outcomes_and_old_subscribers_an_error() {
     let dir = tempfile::tempdir().unwrap();
-    let addresses = [format!("127.0.0.1:{}", ports::free())];
+    let addresses = [ports::free_address()];
     let node = start(&dir.path().join("data"), 1, &addresses).await;
     client(&addresses).propose(1).await.unwrap();
     let file = dir.path().join("backup.snapshot");
@@ -85,7 +85,7 @@ async fn after_an_import_old_clients_get_right_outcomes_and_old_subscribers_an_e
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_rescue_old_clients_get_right_outcomes() {
     let dir = tempfile::tempdir().unwrap();
-    let addresses: Vec<String> = (0..3).map(|_| format!("127.0.0.1:{}", ports::free())).collect();
+    let addresses: Vec<String> = (0..3).map(|_| ports::free_address()).collect();
     let [one, two, three] = ["1", "2", "3"].map(|id| dir.path().join(id));
     let (first, second, survivor) = futures_util::join!(
         start(&one, 1, &addresses),
@@ -125,7 +125,7 @@ fn copy(from: &Path, to: &Path) {
 async fn after_a_rescue_of_an_older_copy_old_clients_get_right_outcomes() {
     let dir = tempfile::tempdir().unwrap();
     let [data, left] = ["data", "copy"].map(|name| dir.path().join(name));
-    let addresses = [format!("127.0.0.1:{}", ports::free())];
+    let addresses = [ports::free_address()];
     let node = start(&data, 1, &addresses).await;
     client(&addresses).propose(1).await.unwrap();
     node.shutdown().await;

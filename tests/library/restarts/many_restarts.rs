@@ -1,7 +1,6 @@
 //! The test starts and stops one node many times. Meanwhile, handles and busy threads of the node's earlier runs still exist.
 
 use super::single_node::{GatedSum, NodeSetup, add, block_with_command};
-use lovebird_tests::in_memory::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_restarts_lose_nothing_while_earlier_runs_are_still_busy() {
@@ -14,7 +13,7 @@ async fn a_hundred_restarts_lose_nothing_while_earlier_runs_are_still_busy() {
         let node = setup.start_in_memory(machine.clone(), if interrupts_snapshot { 1 } else { 50 }).await;
         assert_eq!(add(&node, 2).await, 2 * run, "in run {run}");
         if interrupts_snapshot {
-            until("a snapshot is being written", || (machine.snapshots.waiting() > 0).then_some(())).await;
+            machine.snapshots.until_blocking().await;
         }
         if run == 3 {
             block_with_command(&node, &machine).await;

@@ -14,6 +14,7 @@ use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 
 use super::single_node::{GatedSum, NodeSetup, add, block_with_command, block_with_query};
+use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::parts;
 use lovebird_tests::in_memory::{LONG, until};
 
@@ -155,13 +156,10 @@ async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine()
         let mut entry = Entry::new(EntryKind::Blank, Bytes::new());
         (entry.header.term, entry.header.raft_index) = (1, number);
         AppendRequest {
-            vote: Vote { term: 1, node: leader, committed: true },
             previous: number.checked_sub(1).map(|number| EntryId::new(1, number)),
             committed: Some(entry.id()),
             entries: vec![entry],
-            acknowledged: None,
-            held: None,
-            log_time_ns: 0,
+            ..empty_append(Vote { term: 1, node: leader, committed: true })
         }
     };
     let requests = stream::iter((0..REQUESTS).map(request)).chain(stream::pending()).boxed();

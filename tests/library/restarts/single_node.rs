@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::{Context, Model, Node, NodeBuilder, Options, Read as Query, Snapshot, StateMachine};
@@ -16,37 +16,7 @@ use lovebird_transport::MemoryNetwork;
 use tempfile::TempDir;
 
 use lovebird_tests::harness::ports;
-use lovebird_tests::in_memory::{LONG, until};
-
-/// Blocks all callers while it is closed.
-#[derive(Clone, Default)]
-pub struct Gate(Arc<(Mutex<State>, Condvar)>);
-
-#[derive(Default)]
-struct State {
-    closed: bool,
-    waiting: usize,
-}
-
-impl Gate {
-    pub fn set_closed(&self, closed: bool) {
-        self.0.0.lock().unwrap().closed = closed;
-        self.0.1.notify_all();
-    }
-
-    pub fn waiting(&self) -> usize {
-        self.0.0.lock().unwrap().waiting
-    }
-
-    fn pass(&self) {
-        let mut state = self.0.0.lock().unwrap();
-        state.waiting += 1;
-        while state.closed {
-            state = self.0.1.wait(state).unwrap();
-        }
-        state.waiting -= 1;
-    }
-}
+use lovebird_tests::in_memory::{Gate, LONG};
 
 /// Adds numbers. Commands and queries wait while the gate `work` is closed. While the gate `snapshots` is closed, the node can write only a
 /// part of a snapshot.
@@ -123,7 +93,7 @@ const ELECTION: Duration = Duration::from_millis(30);
 
 impl NodeSetup {
     pub fn new() -> NodeSetup {
-        let address = format!("127.0.0.1:{}", ports::free());
+        let address = ports::free_address();
         NodeSetup { dir: tempfile::tempdir().unwrap(), disk: MemoryDisk::new(), address }
     }
 
@@ -197,7 +167,7 @@ pub async fn block_with_command(node: &Node<GatedSum>, machine: &GatedSum) {
     machine.work.set_closed(true);
     let client = node.client().with_timeout(LONG);
     tokio::spawn(async move { client.propose(0).await });
-    until("the state machine is busy", || (machine.work.waiting() > 0).then_some(())).await;
+    machine.work.until_blocking().await;
 }
 
 /// Keeps the state machine busy with a query, until the gate is opened.
@@ -205,7 +175,7 @@ pub async fn block_with_query(node: &Node<GatedSum>, machine: &GatedSum) {
     machine.work.set_closed(true);
     let client = node.client().with_timeout(LONG);
     tokio::spawn(async move { client.query((), Query::Stale).await });
-    until("the state machine is busy", || (machine.work.waiting() > 0).then_some(())).await;
+    machine.work.until_blocking().await;
 }
 
 /// Sends `count` commands that add 1 each, and returns the sum.

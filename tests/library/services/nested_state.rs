@@ -1,9 +1,9 @@
 //! Deeply nested states.
 
-use lovebird::{Context, Operator, StateMachine};
+use lovebird::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
 
-use lovebird_tests::in_memory::{Cluster, quick};
+use lovebird_tests::in_memory::{Cluster, operator, quick};
 
 /// An unbalanced search tree. Many services keep their state in such a tree.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ async fn a_deeply_nested_state_is_written_to_a_snapshot() {
     for result in client.propose_all(&numbers).await.unwrap() {
         result.unwrap();
     }
-    let operator = Operator::over(&cluster.network.transport("operator"), [cluster.address(1)]);
+    let operator = operator(&cluster, &[1]);
     operator.take_snapshot().await.unwrap();
     cluster.kill(1).await;
     cluster.restart(1).await;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
 
 use lovebird::{Context, Primary, PrimaryBackup, Read, StateMachine};
-use lovebird_tests::in_memory::{Cluster, quick, until};
+use lovebird_tests::in_memory::{Cluster, quick, restart_all, until};
 use serde::{Deserialize, Serialize};
 
 /// A primary's result for a request to add a number.
@@ -310,10 +310,7 @@ async fn outcomes_too_large_for_one_entry_are_split_into_several() {
     assert_eq!(client.propose(2).await.unwrap().index, 41);
     cluster.applied(41).await;
     // After a restart all nodes can read their logs again.
-    cluster.kill_all().await;
-    for id in cluster.ids() {
-        cluster.restart(id).await;
-    }
+    restart_all(&mut cluster).await;
     cluster.applied(41).await;
     cluster.kill_all().await;
 }

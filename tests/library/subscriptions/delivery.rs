@@ -3,22 +3,7 @@
 use std::time::Duration;
 
 use lovebird::{ClientOptions, Event, Options, SubscribeError};
-use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
-
-const ALL: [u64; 3] = [1, 2, 3];
-
-async fn start(options: Options) -> Cluster<Sum> {
-    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
-    cluster.leader().await;
-    cluster
-}
-
-async fn add(cluster: &Cluster<Sum>, ids: &[u64], count: u64) {
-    let client = cluster.client_at("writer", ids);
-    for _ in 0..count {
-        client.propose(1).await.unwrap();
-    }
-}
+use lovebird_tests::in_memory::{ALL, Sum, increment, quick, three_nodes, until};
 
 /// Returns the log indexes of the next `count` events and checks their contents. An event is a record or a whole state.
 async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) -> Vec<u64> {
@@ -40,8 +25,8 @@ async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
-    let mut cluster = start(quick()).await;
-    add(&cluster, &ALL, 5).await;
+    let mut cluster = three_nodes::<Sum>(quick()).await;
+    increment(&cluster, &ALL, 5).await;
     let reader = cluster.client_at("reader", &ALL);
     let mut subscription = reader.subscribe(3);
     assert_eq!(follow(&mut subscription, 3).await, [3, 4, 5]);
@@ -52,9 +37,9 @@ async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
         (subscription, indexes)
     });
     for id in ALL {
-        add(&cluster, &ALL, 50).await;
+        increment(&cluster, &ALL, 50).await;
         cluster.kill(id).await;
-        add(&cluster, &cluster.others(id), 50).await;
+        increment(&cluster, &cluster.others(id), 50).await;
         cluster.restart(id).await;
     }
     let (_, indexes) = following.await.unwrap();
@@ -64,8 +49,8 @@ async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_never_sees_uncommitted_records() {
-    let mut cluster = start(quick()).await;
-    add(&cluster, &ALL, 1).await;
+    let mut cluster = three_nodes::<Sum>(quick()).await;
+    increment(&cluster, &ALL, 1).await;
     let leader = cluster.leader().await;
     let mut at_leader = cluster.client_at("reader", &[leader]).subscribe(1);
     assert_eq!(follow(&mut at_leader, 1).await, [1]);
@@ -87,7 +72,7 @@ async fn a_subscriber_never_sees_uncommitted_records() {
     assert!(tokio::time::timeout(Duration::from_millis(200), at_leader.next()).await.is_err());
     cluster.isolate(leader);
     cluster.leader_among(&cluster.others(leader)).await;
-    add(&cluster, &cluster.others(leader), 3).await;
+    increment(&cluster, &cluster.others(leader), 3).await;
     cluster.rejoin(leader);
     assert_eq!(follow(&mut at_leader, 3).await, [2, 3, 4]);
     cluster.kill_all().await;
@@ -96,8 +81,8 @@ async fn a_subscriber_never_sees_uncommitted_records() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact_index() {
     let options = Options { snapshot_records: 40, keep_records: 10, ..quick() };
-    let mut cluster = start(options).await;
-    add(&cluster, &ALL, 200).await;
+    let mut cluster = three_nodes::<Sum>(options).await;
+    increment(&cluster, &ALL, 200).await;
     until("the log is purged", || (cluster.node(1).status().first > 50).then_some(())).await;
     let reader = cluster.client_at("reader", &[1]);
     let mut late = reader.subscribe(5);
@@ -107,7 +92,7 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
     let mut late = reader.subscribe(5).or_state();
     let Event::State { index, snapshot } = late.next().await.unwrap() else { panic!("expected a state") };
     assert_eq!(snapshot, index);
-    add(&cluster, &ALL, 300 - 200).await;
+    increment(&cluster, &ALL, 300 - 200).await;
     // The subscriber gets the state first, and then the records. If the subscriber is so slow that its next records are purged, it gets a
     // newer state instead. In both cases, no record may be missing from the sum.
     let mut sum = snapshot;
@@ -134,10 +119,10 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_that_does_not_read_blocks_nobody() {
     let options = Options { snapshot_records: 500, keep_records: 10, ..quick() };
-    let mut cluster = start(options).await;
+    let mut cluster = three_nodes::<Sum>(options).await;
     let reader = cluster.client_at("reader", &ALL);
     let mut idle = reader.subscribe(1).or_state();
-    add(&cluster, &ALL, 1).await;
+    increment(&cluster, &ALL, 1).await;
     assert_eq!(follow(&mut idle, 1).await, [1]);
     let writer = cluster.client_at("writer", &ALL);
     for _ in 0..8 {

@@ -1,12 +1,8 @@
 //! A subscriber gets the error "purged" only if no reachable node still has the requested record in its log.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
 use lovebird::{Event, Options, SubscribeError};
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
 
 /// Returns a cluster in which one follower's log begins later than the logs of the other nodes. This follower was cut off, and then got a
 /// snapshot.
@@ -63,21 +59,18 @@ async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
-    let halted = Arc::new(AtomicU64::new(0));
     let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
-    let shared = halted.clone();
-    let make = move |id| {
-        let halted = shared.clone();
-        HookedSum::on_apply(move |_| {
-            while halted.load(Ordering::Relaxed) == id {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        })
-    };
+    let (leader, other, lagging) = (1, 2, 3);
+    let gate = Gate::default();
+    let shared = gate.clone();
+    let make = HookedSum::factory(move |node, call| {
+        if node == lagging && matches!(call, ServiceCall::Apply(_)) {
+            shared.pass();
+        }
+    });
     let mut cluster = Cluster::start_with(3, options, make).await;
-    let leader = cluster.leader().await;
-    let (lagging, other) = (cluster.others(leader)[0], cluster.others(leader)[1]);
-    halted.store(lagging, Ordering::Relaxed);
+    cluster.make_leader(leader).await;
+    let closed = gate.close();
     let writer = cluster.client_at("writer", &[leader, other]);
     let first = |id| cluster.node(id).status().first;
     while first(leader) < 10 || first(other) < 10 {
@@ -86,6 +79,6 @@ async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
     let gone = cluster.client_at("reader", &[leader]).subscribe(5).next().await.unwrap_err();
     let lowest = first(leader).min(first(other));
     assert_eq!(gone, SubscribeError::Purged { next: 5, first: lowest });
-    halted.store(0, Ordering::Relaxed);
+    drop(closed);
     cluster.kill_all().await;
 }

@@ -1,101 +1,30 @@
 //! Subscribers that ask for the whole state first, and for records after that. If many subscribers ask for the state at the same time, they
 //! share one copy.
 
-use std::io::{self, Read, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use lovebird::{Context, Event, Node, Snapshot, StateMachine};
-use lovebird_core::ports::transport::{IfPurged, SubscribeReply, SubscribeRequest};
+use lovebird::Node;
+use lovebird_core::ports::transport::{IfPurged, Replies, SubscribeReply, SubscribeRequest};
 
-use lovebird_tests::in_memory::{Cluster, quick, until};
+use futures_util::future::join_all;
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, quick};
 
-/// Counts how often the state is written, and can block the writing.
-#[derive(Default)]
-struct WriteControl {
-    writes: AtomicU64,
-    held: AtomicBool,
-}
-
-#[derive(Default)]
-struct SlowSnapshot {
-    sum: u64,
-    control: Arc<WriteControl>,
-}
-
-struct SumSnapshot {
-    sum: u64,
-    control: Arc<WriteControl>,
-}
-
-impl Snapshot for SumSnapshot {
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.control.writes.fetch_add(1, Ordering::SeqCst);
-        while self.control.held.load(Ordering::SeqCst) {
-            std::thread::sleep(Duration::from_millis(1));
+/// Starts a node whose sum is 7. The node passes the gate whenever it writes its state.
+async fn start() -> (Cluster<HookedSum>, Gate) {
+    let gate = Gate::default();
+    let shared = gate.clone();
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::WriteSnapshot {
+            shared.pass();
         }
-        out.write_all(&self.sum.to_le_bytes())
-    }
-
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
-        let mut sum = [0; 8];
-        input.read_exact(&mut sum)?;
-        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), control: Arc::default() })
-    }
+    });
+    let cluster = Cluster::start_with(1, quick(), make).await;
+    cluster.client().propose(7).await.unwrap();
+    (cluster, gate)
 }
 
-impl StateMachine for SlowSnapshot {
-    type Command = u64;
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = SumSnapshot;
-
-    fn apply(&mut self, _: &Context, add: u64) {
-        self.sum += add;
-    }
-
-    fn query(&self, _: &Context, _: ()) {}
-
-    fn snapshot(&self) -> SumSnapshot {
-        SumSnapshot { sum: self.sum, control: self.control.clone() }
-    }
-
-    fn restore(&mut self, captured: SumSnapshot) {
-        self.sum = captured.sum;
-    }
-}
-
-/// Blocks the writing of the state. The writing continues when this value is dropped, even if the test fails.
-struct Held(Arc<WriteControl>);
-
-impl Held {
-    fn up(control: &Arc<WriteControl>) -> Held {
-        control.held.store(true, Ordering::SeqCst);
-        Held(control.clone())
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.0.held.store(false, Ordering::SeqCst);
-    }
-}
-
-async fn slow_node() -> (Cluster<SlowSnapshot>, Arc<WriteControl>) {
-    let control = Arc::new(WriteControl::default());
-    let shared = control.clone();
-    let cluster =
-        Cluster::start_with(1, quick(), move |_| SlowSnapshot { sum: 0, control: shared.clone() }).await;
-    cluster.client_at("writer", &[1]).propose(7).await.unwrap();
-    (cluster, control)
-}
-
-async fn ask_for_state<S: lovebird::Service>(
-    node: &Node<S>,
-) -> lovebird_core::ports::transport::Replies<SubscribeReply> {
+async fn ask_for_state(node: &Node<HookedSum>) -> Replies<SubscribeReply> {
     let request = SubscribeRequest {
         cluster: Default::default(),
         group: 0,
@@ -106,41 +35,40 @@ async fn ask_for_state<S: lovebird::Service>(
     node.endpoint().subscribe(request).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
-    let (mut cluster, control) = slow_node().await;
-    let held = Held::up(&control);
-    let mut replies = ask_for_state(cluster.node(1)).await;
-    // Writing the state may take a long time. Meanwhile, the node must send heartbeats, so the test waits for two of them.
-    for _ in 0..2 {
-        let sign = tokio::time::timeout(Duration::from_secs(4), replies.next()).await;
-        assert_eq!(sign.expect("the node sends no heartbeat"), Some(Ok(SubscribeReply::Idle)));
-    }
-    drop(held);
-    let state = replies.next().await.unwrap().unwrap();
+async fn expect_heartbeat(replies: &mut Replies<SubscribeReply>) {
+    let reply = tokio::time::timeout(Duration::from_secs(4), replies.next()).await;
+    assert_eq!(reply.expect("the node sends no heartbeat"), Some(Ok(SubscribeReply::Idle)));
+}
+
+async fn expect_state(replies: &mut Replies<SubscribeReply>) {
+    let mut others = replies.filter(|reply| std::future::ready(*reply != Ok(SubscribeReply::Idle)));
+    let state = tokio::time::timeout(LONG, others.next()).await.unwrap().unwrap().unwrap();
     let SubscribeReply::State { index: 1, bytes, .. } = state else { panic!("{state:?}") };
     assert_eq!(&bytes[..], 7_u64.to_le_bytes(), "the reply must hold the state without the sessions");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
+    let (mut cluster, gate) = start().await;
+    let closed = gate.close();
+    let mut replies = ask_for_state(cluster.node(1)).await;
+    for _ in 0..2 {
+        expect_heartbeat(&mut replies).await;
+    }
+    drop(closed);
+    expect_state(&mut replies).await;
     cluster.kill_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_that_ask_for_the_state_together_share_one_copy() {
-    let (mut cluster, control) = slow_node().await;
-    let held = Held::up(&control);
-    let client = cluster.client_at("reader", &[1]);
-    let asking: Vec<_> = (0..30)
-        .map(|_| {
-            let mut subscription = client.subscribe_with_state();
-            tokio::spawn(async move { subscription.next().await.unwrap() })
-        })
-        .collect();
-    until("the state is being written", || (control.writes.load(Ordering::SeqCst) > 0).then_some(())).await;
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    drop(held);
-    for asked in asking {
-        let event = asked.await.unwrap();
-        assert!(matches!(&event, Event::State { index: 1, snapshot } if snapshot.sum == 7), "{event:?}");
-    }
-    assert_eq!(control.writes.load(Ordering::SeqCst), 1);
+    let (mut cluster, gate) = start().await;
+    let closed = gate.close();
+    let mut subscribers = join_all((0..30).map(|_| ask_for_state(cluster.node(1)))).await;
+    // A heartbeat shows that the subscriber waits for the state.
+    join_all(subscribers.iter_mut().map(expect_heartbeat)).await;
+    drop(closed);
+    join_all(subscribers.into_iter().map(async |mut replies| expect_state(&mut replies).await)).await;
+    assert_eq!(gate.arrivals(), 1);
     cluster.kill_all().await;
 }

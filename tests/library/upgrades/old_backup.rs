@@ -21,7 +21,7 @@ use super::old_directories::{fixture, lines};
 async fn old_clients_get_right_outcomes_after_the_import_of_a_backup_from_0_1() {
     let (place, data, _) = fixture("0.1/state-machine");
     let backup = fs::read_dir(data.join("snapshots/group-0")).unwrap().next().unwrap().unwrap().path();
-    let address = format!("127.0.0.1:{}", ports::free());
+    let address = ports::free_address();
     let client =
         || -> Client<Ledger> { connect("fixtures", [address.clone()]).with_timeout(Duration::from_secs(30)) };
     let begin = async |name: &str, cluster: u64| -> Node<Ledger> {

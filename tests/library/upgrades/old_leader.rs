@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use lovebird::{Context, Node, Options, Primary, PrimaryBackup, Read, Service, StateMachine, Versions};
 use lovebird_core::format::codec::{Bincode, Codec};
@@ -18,10 +17,12 @@ use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{AppendRequest, Route};
 use lovebird_storage::{LogOptions, MemoryDisk};
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 
+use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::{Cluster, parts, quick, until};
+use lovebird_tests::network::{Fault, faulty_network};
 
 /// Defines a service with commands of type `$command`, which `$apply` executes.
 macro_rules! machine {
@@ -89,15 +90,7 @@ async fn replicated<S: Service<Query = (), Answer = u64>>(service: S, command: &
     (entries[2].header.codec, entries[2].header.record_count, entries[2].header.first_index) = (1, 1, 1);
     let vote = Vote { term: 1, node: leader, committed: true };
     let committed = Some(EntryId::new(1, 2));
-    let request = AppendRequest {
-        vote,
-        previous: None,
-        entries,
-        committed,
-        acknowledged: None,
-        held: None,
-        log_time_ns: 0,
-    };
+    let request = AppendRequest { entries, committed, ..empty_append(vote) };
     let requests = stream::iter([request]).chain(stream::pending()).boxed();
     let mut replies = node.endpoint().append(route, requests).await.unwrap();
     replies.next().await.unwrap().unwrap();
@@ -170,23 +163,12 @@ async fn a_command_that_the_old_build_cannot_decode_has_no_effect_in_the_new_bui
 
 /// A network that loses all `hello` messages after the first vote. So the members do not learn each other's versions, as in a cluster with
 /// a member of release 0.1.
-#[derive(Default)]
-struct NoVersions(AtomicBool);
-
-impl Conditions for NoVersions {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        if sending.kind.contains("vote") {
-            self.0.store(true, Ordering::SeqCst);
-        }
-        match sending.kind == "hello" && self.0.load(Ordering::SeqCst) {
-            true => Fate::Lost,
-            false => Fate::Arrives { at: Duration::ZERO, again: None },
-        }
-    }
-
-    fn until(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
-    }
+fn network_without_versions() -> MemoryNetwork {
+    let has_voted = AtomicBool::new(false);
+    faulty_network(move |sending| {
+        has_voted.fetch_or(sending.kind.contains("vote"), Ordering::SeqCst);
+        (sending.kind == "hello" && has_voted.load(Ordering::SeqCst)).then_some(Fault::Loss)
+    })
 }
 
 fn count(sum: u64, numbers: Vec<u64>) -> u64 {
@@ -206,7 +188,7 @@ impl PrimaryBackup for Counter {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_continues_from_the_same_state_as_its_backups() {
-    let network = MemoryNetwork::under(Arc::new(NoVersions::default()));
+    let network = network_without_versions();
     let cluster = Cluster::start_on(network, 3, quick(), |_| Primary(Counter::default())).await;
     let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(Duration::from_secs(20));
     assert_eq!(client.propose(5).await.unwrap().reply, 5);

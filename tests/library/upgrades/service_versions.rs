@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use lovebird::{
     Change, Client, Context, Node, Operator, ProposeError, Read, Service, Standing, StartError, StateMachine,
     Stopped, Versions,
@@ -16,7 +14,8 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_tests::in_memory::{Cluster, parts, quick, until};
-use lovebird_transport::{Conditions, Fate, MemoryNetwork, Sending};
+use lovebird_tests::network::{Fault, Firewall};
+use lovebird_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -233,29 +232,15 @@ async fn a_node_with_an_older_build_cannot_be_added() {
     assert!(error.contains("node 4 runs an older build") && error.contains("Upgrade it first"), "{error}");
 }
 
-/// While this flag is set, nodes can neither replicate nor vote. All other messages arrive.
-#[derive(Default)]
-struct NoConsensus(AtomicBool);
-
-impl Conditions for NoConsensus {
-    fn fate(&self, sending: &Sending<'_>) -> Fate {
-        let concerned = sending.kind.starts_with("append") || sending.kind.contains("vote");
-        match concerned && self.0.load(Ordering::SeqCst) {
-            true => Fate::Lost,
-            false => Fate::Arrives { at: Duration::ZERO, again: None },
-        }
-    }
-
-    fn until(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
-    }
-}
-
 /// A leader without a lease cannot write the version entry. If the leader continues to lead in the same term, it must try again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_was_refused_once_takes_effect_later() {
-    let conditions = Arc::new(NoConsensus::default());
-    let mut cluster = MixedCluster::on(MemoryNetwork::under(conditions.clone()));
+    // While the firewall is closed, nodes can neither replicate nor vote.
+    let (firewall, network) = Firewall::closed(Fault::Loss, |sending| {
+        sending.kind.starts_with("append") || sending.kind.contains("vote")
+    });
+    firewall.open();
+    let mut cluster = MixedCluster::on(network);
     let one = cluster.start(1, Newer::default()).await.unwrap();
     let two = cluster.start(2, Older::default()).await.unwrap();
     let three = cluster.start(3, Older::default()).await.unwrap();
@@ -266,12 +251,12 @@ async fn a_version_that_was_refused_once_takes_effect_later() {
     }
     cluster.stop(2, two).await;
     cluster.stop(3, three).await;
-    conditions.0.store(true, Ordering::SeqCst);
+    firewall.close();
     let _two = cluster.start(2, Newer::default()).await.unwrap();
     let _three = cluster.start(3, Newer::default()).await.unwrap();
     // Waits long enough for both nodes to tell the leader which versions they support.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    conditions.0.store(false, Ordering::SeqCst);
+    firewall.open();
     await_version(&one, 2).await;
 }
 

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use crate::service::{Arithmetic, Command, Operator};
 use history::{History, Op, OpKind};
 use lovebird::{Client, ClientOptions, Primary, ProposeError, Service};
+use lovebird_tests::harness::soak::{Rng, setting};
 use lovebird_tests::harness::{Cluster, Http, NoReply, Reply, until};
 
 /// Only two variables, so that the clients often use the same variable.
@@ -39,16 +40,6 @@ struct Shared {
 impl Shared {
     fn now(&self) -> i64 {
         self.begin.elapsed().as_nanos() as i64
-    }
-}
-
-/// A small random number generator. Each client uses a different seed.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(0x1405_7B7E_F767_814F);
-        (self.0 >> 33) % sides
     }
 }
 
@@ -192,10 +183,6 @@ fn read_log(cluster: &Cluster, last: u64) -> Vec<String> {
     texts
 }
 
-fn seconds() -> u64 {
-    std::env::var("LOVEBIRD_KILL_SECONDS").ok().map_or(60, |text| text.parse().unwrap())
-}
-
 fn scenario<S>(mode: &str)
 where
     S: Service<Proposal = Command, Reply = Result<i64, String>>,
@@ -224,7 +211,7 @@ where
         runtime.block_on(pipelined_client::<S>(addresses, of_library))
     });
     let mut rng = Rng(42);
-    for second in 1..=seconds() {
+    for second in 1..=setting("LOVEBIRD_KILL_SECONDS").unwrap_or(60) {
         // Sleeps until a fixed time and not for a fixed duration, so that the test kills one node in every second.
         let next = shared.begin + Duration::from_secs(second);
         thread::sleep(next.saturating_duration_since(Instant::now()));

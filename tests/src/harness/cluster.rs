@@ -29,11 +29,10 @@ impl Cluster {
         // A failed test poisons this lock, but leaves no processes behind. So the next test can safely use the lock.
         let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let directory = tempfile::tempdir().unwrap();
-        let rafts: Vec<(u64, String)> =
-            (1..=size).map(|id| (id, format!("127.0.0.1:{}", ports::free()))).collect();
+        let rafts: Vec<(u64, String)> = (1..=size).map(|id| (id, ports::free_address())).collect();
         let nodes = rafts.iter().map(|(id, raft)| Node {
             id: *id,
-            http: Http::new(format!("127.0.0.1:{}", ports::free())),
+            http: Http::new(ports::free_address()),
             raft: raft.clone(),
             data: directory.path().join(id.to_string()),
             peers: rafts.clone(),
@@ -58,14 +57,14 @@ impl Cluster {
     /// Returns a copy of node `id`, without starting the copy. The copy uses the same directory, but has its own ports.
     pub fn duplicate_of(cluster: &Cluster, id: u64) -> Node {
         let node = &cluster.nodes[id as usize - 1];
-        let raft = format!("127.0.0.1:{}", ports::free());
+        let raft = ports::free_address();
         let peers = node
             .peers
             .iter()
             .map(|(peer, address)| (*peer, if *peer == id { raft.clone() } else { address.clone() }));
         Node {
             id,
-            http: Http::new(format!("127.0.0.1:{}", ports::free())),
+            http: Http::new(ports::free_address()),
             peers: peers.collect(),
             joins: Vec::new(),
             raft,
@@ -83,8 +82,8 @@ impl Cluster {
         let id = self.nodes.len() as u64 + 1;
         self.nodes.push(Node {
             id,
-            http: Http::new(format!("127.0.0.1:{}", ports::free())),
-            raft: format!("127.0.0.1:{}", ports::free()),
+            http: Http::new(ports::free_address()),
+            raft: ports::free_address(),
             data: self.directory.path().join(id.to_string()),
             peers: Vec::new(),
             joins: self.nodes.iter().map(|node| node.raft.clone()).collect(),
@@ -100,7 +99,7 @@ impl Cluster {
     /// Gives every node a new address, and tells all nodes the new addresses. All nodes must be stopped.
     pub fn change_all_addresses(&mut self) {
         let rafts: Vec<(u64, String)> =
-            self.ids().into_iter().map(|id| (id, format!("127.0.0.1:{}", ports::free()))).collect();
+            self.ids().into_iter().map(|id| (id, ports::free_address())).collect();
         for (node, (_, raft)) in self.nodes.iter_mut().zip(&rafts) {
             node.raft = raft.clone();
             node.peers = rafts.clone();

@@ -12,6 +12,7 @@ pub mod node;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod soak;
 pub mod wait;
 
 pub use cluster::Cluster;

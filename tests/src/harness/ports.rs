@@ -15,6 +15,11 @@ pub fn free() -> u16 {
     free_range(1)
 }
 
+/// Returns a loopback address with a [`free`] port.
+pub fn free_address() -> String {
+    format!("127.0.0.1:{}", free())
+}
+
 /// Returns the first of `count` free ports in a row.
 pub fn free_range(count: u16) -> u16 {
     // Test binaries that run at the same time start at different ports.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use lovebird_benchmark::Latencies;
+use lovebird_benchmark::{Latencies, lock};
 
 use super::caller::{Caller, Mix, Value};
 use crate::process::{Usage, device_written_bytes};
@@ -89,7 +89,7 @@ pub(crate) async fn closed<C: Client>(
     }
     let mut all = Latencies::new();
     for some in &*latencies {
-        all.add(&some.lock().unwrap_or_else(PoisonError::into_inner));
+        all.add(&lock(some));
     }
     let rate = all.count() as f64 / took.as_secs_f64();
     Ok(Measurement { rate, latencies: all, nodes, client, written_bytes })
@@ -108,7 +108,7 @@ async fn call<C: Client>(
         let took = begun.elapsed();
         match phase.load(Ordering::Relaxed) {
             COUNTING => {
-                latencies[histogram].lock().unwrap_or_else(PoisonError::into_inner).record(took);
+                lock(&latencies[histogram]).record(took);
             }
             OVER => return Ok(caller),
             _ => {}

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lovebird::Options;
-use lovebird_benchmark::{Goal, Spread, Table, duration};
+use lovebird_benchmark::{Goal, Spread, Table, duration, lock};
 use serde_json::json;
 
 use crate::load::Value;
@@ -93,7 +93,7 @@ struct AckTimes {
 impl AckTimes {
     fn acknowledged(&self, sent: Duration) {
         let now = self.begun.elapsed();
-        let mut ack_times = self.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ack_times = lock(&self.last_and_gap);
         ack_times.1 = ack_times.1.max(now - ack_times.0);
         ack_times.0 = now;
         if sent.as_nanos() as u64 >= self.from.load(Ordering::SeqCst) {
@@ -118,7 +118,7 @@ async fn kill(dir: &Path, scale: &Scale) -> Outcome<Failover> {
     tokio::time::sleep(scale.slice).await;
     let leader = system.leader().await.ok_or("no node of ours leads")?;
     // Forgets all gaps before the kill. For example, there was a gap while the clients connected.
-    ack_times.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner).1 = Duration::ZERO;
+    lock(&ack_times.last_and_gap).1 = Duration::ZERO;
     system.kill(leader)?;
     let killed = ack_times.begun.elapsed();
     ack_times.from.store(killed.as_nanos() as u64, Ordering::SeqCst);
@@ -137,7 +137,7 @@ async fn kill(dir: &Path, scale: &Scale) -> Outcome<Failover> {
     }
     Ok(Failover {
         flows_again: Duration::from_nanos(first) - killed,
-        worst_gap: ack_times.last_and_gap.lock().unwrap_or_else(PoisonError::into_inner).1,
+        worst_gap: lock(&ack_times.last_and_gap).1,
         failed: ack_times.failed.load(Ordering::SeqCst),
     })
 }

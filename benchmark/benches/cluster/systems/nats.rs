@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::context::{Context, ContextBuilder};
@@ -11,6 +11,7 @@ use async_nats::jetstream::stream::{
     Config, DirectGetErrorKind, LastRawMessageErrorKind, StorageType, Stream,
 };
 use bytes::Bytes;
+use lovebird_benchmark::lock;
 
 use super::nodes::{CALL_MAX, Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
@@ -142,7 +143,7 @@ impl Client for Handle {
     /// No timeout is needed here, because the context already has a timeout for acknowledgements.
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
         let acknowledged = self.0.context.publish(subject(key), value).await?.await?;
-        let mut all = self.0.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0.acknowledged);
         // Acknowledgements may arrive in a different order than the writes.
         let last = all.entry(key).or_default();
         *last = acknowledged.sequence.max(*last);
@@ -158,7 +159,7 @@ impl Client for Handle {
     async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
         let subject = subject(key);
         if fresh == Freshness::OwnWrites {
-            let known = self.0.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied();
+            let known = lock(&self.0.acknowledged).get(&key).copied();
             match self.0.stream.direct_get_last_for_subject(&subject).await {
                 Ok(found) if Some(found.sequence) >= known => return Ok(Some(found.payload)),
                 Err(error) if error.kind() == DirectGetErrorKind::NotFound && known.is_none() => {

@@ -8,9 +8,7 @@ use futures_util::future::select_all;
 use lovebird::{ProposeError, Read, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, quick, until};
-
-const ALL: [u64; 3] = [1, 2, 3];
+use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, quick, until};
 
 /// The command on which `apply` panics.
 const POISON: u64 = 13;
@@ -22,13 +20,10 @@ const NOWHERE: u64 = u64::MAX;
 async fn start() -> (Cluster<HookedSum>, Arc<AtomicU64>) {
     let panics = Arc::new(AtomicU64::new(NOWHERE));
     let shared = panics.clone();
-    let make = move |node| {
-        let panics = shared.clone();
-        HookedSum::on_apply(move |add| {
-            let panics = panics.load(Ordering::SeqCst);
-            assert!(add != POISON || (panics != EVERYWHERE && panics != node), "out of luck with {add}");
-        })
-    };
+    let make = HookedSum::factory(move |node, call| {
+        let panics_here = [EVERYWHERE, node].contains(&shared.load(Ordering::SeqCst));
+        assert!(!(panics_here && call == ServiceCall::Apply(POISON)), "out of luck with {POISON}");
+    });
     (Cluster::start_with(3, quick(), make).await, panics)
 }
 

@@ -4,74 +4,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::join_all;
-use lovebird::{Context, Primary, PrimaryBackup, ProposeError, Read, StateMachine};
+use lovebird::{Primary, ProposeError, Read};
 
-use lovebird_tests::in_memory::{Cluster, quick};
-
-const ALL: [u64; 3] = [1, 2, 3];
+use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, restart_all, steady};
 
 /// The request on which `execute` panics.
 const EXECUTE: u64 = 13;
 /// For this request, `execute` returns a command on which `apply` panics.
 const APPLY: u64 = 26;
 
-/// Adds numbers and counts its panics.
-#[derive(Clone, Default)]
-struct PanickingSum {
-    sum: u64,
-    panics: Arc<AtomicU64>,
-}
-
-impl PanickingSum {
-    fn panic_on(&self, unlucky: u64, number: u64) {
-        if number == unlucky {
-            self.panics.fetch_add(1, Ordering::SeqCst);
-            panic!("out of luck with {number}");
-        }
-    }
-}
-
-impl StateMachine for PanickingSum {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = u64;
-
-    fn apply(&mut self, _: &Context, add: u64) -> u64 {
-        self.panic_on(APPLY, add);
-        self.sum += add;
-        self.sum
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.sum
-    }
-
-    fn snapshot(&self) -> u64 {
-        self.sum
-    }
-
-    fn restore(&mut self, sum: u64) {
-        self.sum = sum;
-    }
-}
-
-impl PrimaryBackup for PanickingSum {
-    type Request = u64;
-
-    fn execute(&self, _: &Context, add: u64) -> u64 {
-        self.panic_on(EXECUTE, add);
-        add
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_request_that_makes_the_primary_panic_is_refused() {
     let panics = Arc::new(AtomicU64::new(0));
     let counter = panics.clone();
-    let make = move |_| Primary(PanickingSum { sum: 0, panics: counter.clone() });
-    let mut cluster = Cluster::start_with(3, quick(), make).await;
+    let make = HookedSum::factory(move |_, call| {
+        if matches!(call, ServiceCall::Execute(EXECUTE) | ServiceCall::Apply(APPLY)) {
+            counter.fetch_add(1, Ordering::SeqCst);
+            panic!("the test fails {call:?}");
+        }
+    });
+    let mut cluster = Cluster::start_with(3, steady(), move |node| Primary(make(node))).await;
     cluster.leader().await;
     for client in
         [cluster.client_at("with a session", &ALL), cluster.client_at("without", &ALL).without_session()]
@@ -88,10 +40,7 @@ async fn only_the_request_that_makes_the_primary_panic_is_refused() {
     }
     assert_eq!(panics.load(Ordering::SeqCst), 4, "each such request must panic only once, on one node");
     cluster.applied(12).await;
-    cluster.kill_all().await;
-    for id in ALL {
-        cluster.restart(id).await;
-    }
+    restart_all(&mut cluster).await;
     let client = cluster.client_at("afterwards", &ALL);
     assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 12);
     assert_eq!(client.propose(1).await.unwrap().reply, 13);

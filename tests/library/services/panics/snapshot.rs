@@ -1,85 +1,25 @@
 //! If a snapshot fails, the node reports it, continues, and tries again later.
 
-use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use lovebird::{Context, Options, Read as Query, Snapshot, StateMachine};
+use lovebird::{Options, Read};
 use lovebird_storage::disk::Space;
 
-use lovebird_tests::in_memory::{Cluster, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, quick, until};
 
-/// The place where the state machine panics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Panics {
-    Nowhere,
-    InSnapshot,
-    InWrite,
-}
-
-type Shared = Arc<Mutex<Panics>>;
-
-/// Adds numbers.
-struct Sum {
-    sum: u64,
-    panics: Shared,
-}
-
-struct SumSnapshot {
-    sum: u64,
-    panics: Shared,
-}
-
-impl Snapshot for SumSnapshot {
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let panics = *self.panics.lock().unwrap();
-        assert_ne!(panics, Panics::InWrite);
-        out.write_all(&self.sum.to_le_bytes())
-    }
-
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
-        let mut sum = [0; 8];
-        input.read_exact(&mut sum)?;
-        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), panics: Arc::new(Mutex::new(Panics::Nowhere)) })
-    }
-}
-
-impl StateMachine for Sum {
-    type Command = u64;
-    type Reply = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = SumSnapshot;
-
-    fn apply(&mut self, _: &Context, add: u64) -> u64 {
-        self.sum += add;
-        self.sum
-    }
-
-    fn query(&self, _: &Context, (): ()) -> u64 {
-        self.sum
-    }
-
-    fn snapshot(&self) -> SumSnapshot {
-        let panics = *self.panics.lock().unwrap();
-        assert_ne!(panics, Panics::InSnapshot);
-        SumSnapshot { sum: self.sum, panics: self.panics.clone() }
-    }
-
-    fn restore(&mut self, snapshot: SumSnapshot) {
-        self.sum = snapshot.sum;
-    }
-}
-
-async fn start(panics: Panics) -> (Cluster<Sum>, Shared) {
-    let panics = Arc::new(Mutex::new(panics));
+/// Starts a node whose service panics in the call `panics_in`. Also returns a function that repairs the service.
+async fn start(panics_in: Option<ServiceCall>) -> (Cluster<HookedSum>, impl FnOnce()) {
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let shared = is_repaired.clone();
+    let make =
+        HookedSum::factory(move |_, call| assert!(Some(call) != panics_in || shared.load(Ordering::SeqCst)));
     let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
-    let shared = panics.clone();
-    let make = move |_| Sum { sum: 0, panics: shared.clone() };
-    (Cluster::start_with(1, options, make).await, panics)
+    (Cluster::start_with(1, options, make).await, move || is_repaired.store(true, Ordering::SeqCst))
 }
 
 /// Checks that the node works while snapshots fail, and that a later snapshot succeeds after `repair`.
-async fn assert_works_without_snapshots(mut cluster: Cluster<Sum>, repair: impl FnOnce()) {
+async fn assert_works_without_snapshots(mut cluster: Cluster<HookedSum>, repair: impl FnOnce()) {
     let client = cluster.client_at("client", &[1]);
     for sum in 1..=20 {
         assert_eq!(client.propose(1).await.unwrap().reply, sum);
@@ -102,25 +42,25 @@ async fn assert_works_without_snapshots(mut cluster: Cluster<Sum>, repair: impl 
     cluster.kill(1).await;
     cluster.restart(1).await;
     let client = cluster.client_at("client after the restart", &[1]);
-    assert_eq!(client.query((), Query::Linearizable).await.unwrap().answer, 21);
+    assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 21);
     cluster.kill_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_continues_if_capturing_its_state_panics() {
-    let (cluster, panics) = start(Panics::InSnapshot).await;
-    assert_works_without_snapshots(cluster, || *panics.lock().unwrap() = Panics::Nowhere).await;
+    let (cluster, repair) = start(Some(ServiceCall::Snapshot)).await;
+    assert_works_without_snapshots(cluster, repair).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_continues_if_writing_its_state_panics() {
-    let (cluster, panics) = start(Panics::InWrite).await;
-    assert_works_without_snapshots(cluster, || *panics.lock().unwrap() = Panics::Nowhere).await;
+    let (cluster, repair) = start(Some(ServiceCall::WriteSnapshot)).await;
+    assert_works_without_snapshots(cluster, repair).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_continues_if_there_is_no_space_for_a_snapshot() {
-    let (cluster, _) = start(Panics::Nowhere).await;
+    let (cluster, _) = start(None).await;
     let disk = cluster.disk(1).clone();
     // The disk is full, but the log can continue, because it has reserved its space already.
     disk.set_space(Space::Full);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use lovebird::Read;
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, quick, until};
 
 /// Duration of each `apply`.
 const APPLY: Duration = Duration::from_millis(2);
@@ -13,8 +13,12 @@ const APPLY: Duration = Duration::from_millis(2);
 async fn a_stale_read_does_not_wait_until_a_whole_entry_is_applied() {
     const COMMANDS: u64 = 1000;
     let options = lovebird::Options { snapshot_records: 100, ..quick() };
-    let mut cluster =
-        Cluster::start_with(1, options, |_| HookedSum::on_apply(|_| std::thread::sleep(APPLY))).await;
+    let make = HookedSum::factory(|_, call| {
+        if matches!(call, ServiceCall::Apply(_)) {
+            std::thread::sleep(APPLY);
+        }
+    });
+    let mut cluster = Cluster::start_with(1, options, make).await;
     let reader = cluster.client_at("reader", &[1]).monotonic();
     let writer = cluster.client_at("writer", &[1]).without_session();
     writer.propose(1).await.unwrap();

@@ -2,11 +2,12 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::stream;
+use lovebird_benchmark::lock;
 use tonic::Streaming;
 
 use super::raw_grpc;
@@ -83,7 +84,7 @@ impl Client for Handle {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::task::Waker;
 use std::thread;
 
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::poll_fn;
+use lovebird_benchmark::lock;
 use tokio::sync::mpsc as tasks;
 use tonic::Streaming;
 
@@ -136,7 +137,7 @@ impl Log {
 
 impl LeaderState {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Called when a node has synced the log up to the position `end`. Applies and acknowledges all writes that two of three nodes have

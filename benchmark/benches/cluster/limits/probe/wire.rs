@@ -5,12 +5,13 @@
 //! there is no value. A batch begins with a checksum (`u32`), which covers all later bytes of the batch. Then come the end position of the
 //! batch in the log (`u64`) and the writes. To acknowledge a batch, a follower sends the end position back.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::Stream;
 use futures_util::stream::poll_fn;
+use lovebird_benchmark::lock;
 
 pub(super) const WRITES: u8 = 1;
 pub(super) const READS: u8 = 2;
@@ -94,7 +95,7 @@ impl Outbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, SendBuffer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// The stream of messages to send.

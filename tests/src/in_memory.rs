@@ -1,0 +1,61 @@
+//! Nodes in the test's process, with network and disks in memory.
+
+use std::time::Duration;
+
+pub use lovebird::testing::{Cluster, parts, quick};
+use lovebird::{Operator, Options, Service};
+
+pub use crate::gate::{Gate, GateGuard};
+pub use crate::services::{HookedSnapshot, HookedSum, List, ServiceCall, Sum};
+
+/// Timeout for everything that must succeed. Only failing tests wait this long.
+pub const LONG: Duration = Duration::from_secs(60);
+
+/// The ids in a cluster of three nodes.
+pub const ALL: [u64; 3] = [1, 2, 3];
+
+/// Options for tests that need the leader to keep its lease. With [`quick`], a short pause on a busy machine causes an election.
+pub fn steady() -> Options {
+    Options { heartbeat: Duration::from_millis(100), election: Duration::from_secs(1), ..quick() }
+}
+
+/// Starts three nodes and waits until they have a leader.
+pub async fn three_nodes<S: Service + Default>(options: Options) -> Cluster<S> {
+    let cluster = Cluster::start_with(3, options, |_| S::default()).await;
+    cluster.leader().await;
+    cluster
+}
+
+/// Kills all running nodes, and then starts all nodes again.
+pub async fn restart_all<S: Service>(cluster: &mut Cluster<S>) {
+    cluster.kill_all().await;
+    for id in cluster.ids() {
+        cluster.restart(id).await;
+    }
+}
+
+/// Creates an operator that can reach the nodes `ids`.
+pub fn operator<S: Service>(cluster: &Cluster<S>, ids: &[u64]) -> Operator {
+    Operator::over(&cluster.network.transport("operator"), ids.iter().map(|id| cluster.address(*id)))
+}
+
+/// Sends `count` commands that add 1 to the nodes `ids`, one after another.
+pub async fn increment(cluster: &Cluster<Sum>, ids: &[u64], count: u64) {
+    let client = cluster.client_at("writer", ids);
+    for _ in 0..count {
+        client.propose(1).await.unwrap();
+    }
+}
+
+/// Waits until `condition` returns a value, and returns this value.
+pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let waiting = async {
+        loop {
+            if let Some(found) = condition() {
+                return found;
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(LONG, waiting).await.unwrap_or_else(|_| panic!("timed out, waiting until {what}"))
+}
