@@ -9,6 +9,7 @@
 use std::io::{self, Read, Write};
 
 use lovebird::{Context, Options, Read as Freshness, Snapshot, StateMachine};
+use lovebird_tests::in_memory::{LONG, steady};
 use lovebird_tests::in_process::{Cluster, until};
 
 const SNAPSHOT_BYTES: u64 = 200 << 20;
@@ -95,13 +96,13 @@ fn memory(line: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks() {
-    let options = Options { snapshot_records: 1000, keep_records: 10, ..Options::default() };
+    let options = Options { snapshot_records: 1000, keep_records: 10, ..steady() };
     let mut cluster = Cluster::<Large>::start(3, options).await;
     let leader = cluster.leader().await;
     let behind = leader % 3 + 1;
     cluster.stop(behind).await;
     let before = memory("VmRSS");
-    let client = cluster.node(leader).client();
+    let client = cluster.node(leader).client().with_timeout(LONG);
     let mut last = 0;
     while last < 1000 {
         let callers: Vec<_> = (0..100)

@@ -40,6 +40,7 @@ fn one_peer_that_remembers_is_enough_to_refuse_an_emptied_directory() {
     cluster.kill_all();
     fs::remove_dir_all(&cluster.node(3).data).unwrap();
     cluster.node(1).start();
+    until("node 1 answers", || cluster.nodes[0].status());
     let output = cluster.node(3).refusal();
     assert_contains(&output, &["node 3", "empty data directory"]);
 }

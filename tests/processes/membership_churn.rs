@@ -69,20 +69,41 @@ struct Scenario {
 
 impl Scenario {
     fn operator(&self) -> Operator {
-        let running = self.cluster.nodes.iter().filter(|node| node.process.is_some());
         let _within = self.runtime.enter();
-        lovebird::operate(running.map(|node| node.raft.clone()).collect::<Vec<_>>())
+        lovebird::operate(self.running())
     }
 
-    /// Requests a change and waits for the result. A refusal is a valid result.
-    fn change(&mut self, change: Change) {
-        let text = change.to_string();
-        let operator = self.operator();
-        match self.runtime.block_on(operator.change(change, None, |_| {})) {
-            Ok(_) => {}
-            Err(OperatorError::Refused(reason)) => self.refused.push(format!("{text}: {reason}")),
-            Err(error) => panic!("{text} has no result: {error}"),
+    /// Requests a change and waits for the result. Returns false if the change was refused, which is a valid result.
+    fn change(&mut self, change: Change) -> bool {
+        let result = self.runtime.block_on(self.operator().change(change.clone(), None, |_| {}));
+        self.record(&change, result.map(drop))
+    }
+
+    /// Records the result of a change. Returns false if the change was refused.
+    fn record(&mut self, change: &Change, result: Result<(), OperatorError>) -> bool {
+        match result {
+            Ok(()) => return true,
+            Err(OperatorError::Refused(reason)) => self.refused.push(format!("{change}: {reason}")),
+            Err(error) => panic!("{change} has no result: {error}"),
         }
+        if let Change::Add { node, .. } | Change::Replace { node, .. } = change {
+            // A node outside the cluster never follows the leader, so it may run only if it has become a learner.
+            self.cluster.node(*node).kill();
+            if !self.outsiders(&self.status()).contains(node) {
+                self.cluster.node(*node).start();
+            }
+        }
+        false
+    }
+
+    /// The addresses of all running nodes.
+    fn running(&self) -> Vec<String> {
+        self.cluster
+            .nodes
+            .iter()
+            .filter(|node| node.process.is_some())
+            .map(|node| node.raft.clone())
+            .collect()
     }
 
     /// Waits until all running nodes follow the same leader, and returns the status of this leader.
@@ -114,13 +135,7 @@ impl Scenario {
         if node.data.exists() {
             fs::remove_dir_all(&node.data).unwrap();
         }
-        let others: Vec<String> = self
-            .cluster
-            .nodes
-            .iter()
-            .filter(|node| node.process.is_some())
-            .map(|node| node.raft.clone())
-            .collect();
+        let others = self.running();
         let node = self.cluster.node(id);
         (node.peers, node.joins) = (Vec::new(), others);
         node.start();
@@ -138,8 +153,7 @@ impl Scenario {
     }
 
     fn remove(&mut self, id: u64) {
-        self.change(Change::Remove { node: id });
-        if self.status().members.iter().all(|(member, _)| *member != id) {
+        if self.change(Change::Remove { node: id }) {
             self.await_end(id);
         }
     }
@@ -171,8 +185,13 @@ impl Scenario {
             (Event::RemoveFollower, Some(gone), _) if many => self.remove(gone),
             (Event::RemoveLeader, ..) if many => self.remove(leader),
             (Event::LoseDisk, Some(lost), _) => {
+                self.cluster.node(lost).kill();
+                let running = self.running();
                 let node = self.cluster.node(lost);
-                node.kill();
+                // The nodes in the old arguments may all have left the cluster.
+                if !node.peers.iter().any(|(_, address)| running.contains(address)) {
+                    (node.peers, node.joins) = (Vec::new(), running);
+                }
                 fs::remove_dir_all(&node.data).unwrap();
                 node.flags.push("--replace".to_owned());
                 node.start();
@@ -185,8 +204,9 @@ impl Scenario {
             }
             (Event::ReplaceByAnother, Some(old), Some(new)) => {
                 self.start_new(new);
-                self.change(Change::Replace { old, node: new, address: self.address(new) });
-                self.await_end(old);
+                if self.change(Change::Replace { old, node: new, address: self.address(new) }) {
+                    self.await_end(old);
+                }
             }
             (Event::HandOver, Some(successor), _) => {
                 let operator = self.operator();
@@ -206,17 +226,13 @@ impl Scenario {
                 self.start_new(new);
                 let operator = self.operator();
                 let change = Change::Add { node: new, address: self.address(new), standing: Standing::Voter };
-                let asked = self.runtime.spawn(async move { operator.change(change, None, |_| {}).await });
+                let request = change.clone();
+                let asked = self.runtime.spawn(async move { operator.change(request, None, |_| {}).await });
                 thread::sleep(Duration::from_millis(self.rng.next_u64() % 100));
                 self.kill_and_start(leader, load);
                 // The operator's client retries until it finds the next leader.
-                match self.runtime.block_on(asked).unwrap() {
-                    Ok(_) => {}
-                    Err(OperatorError::Refused(reason)) => {
-                        self.refused.push(format!("add node {new}: {reason}"))
-                    }
-                    Err(error) => panic!("adding node {new} has no result: {error}"),
-                }
+                let result = self.runtime.block_on(asked).unwrap();
+                self.record(&change, result.map(drop));
             }
             _ => return false,
         }

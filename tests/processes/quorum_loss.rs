@@ -8,7 +8,7 @@ use lovebird_tests::harness::{Cluster, Freshness, Reply};
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// An answer may come this long after its deadline, because the machine may be busy.
-const SLACK: Duration = Duration::from_millis(1000);
+const SLACK: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_leader_without_followers_acknowledges_nothing() {

@@ -7,17 +7,21 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lovebird_tests::harness::node::LONG;
 use lovebird_tests::harness::{Cluster, Load, Role, program, until};
 
 const CLIENTS: usize = 4;
 
+/// A long election timeout, so that even on a busy machine a hand-over is clearly faster than an election.
+const ELECTION_MS: &str = "2000";
+
 /// Each client always has a command in flight. No client may see a failure.
 #[test]
 fn leadership_is_handed_over_under_load_without_a_failure() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start(3, &["--election-ms", ELECTION_MS]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let rafts: Vec<String> = cluster.nodes.iter().map(|node| node.raft.clone()).collect();
-    let load = Load::start(&cluster, CLIENTS);
+    let load = Load::with_timeout(&cluster, CLIENTS, LONG);
     load.run(100);
     load.worst_gap();
     let mut gaps = Vec::new();
@@ -40,14 +44,14 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
 #[test]
 fn a_rolling_restart_under_load_loses_nothing() {
     let older = std::env::var_os("LOVEBIRD_OLDER_PROGRAM").map(PathBuf::from);
-    let flags = ["--snapshot-records", "500", "--keep-records", "100"];
+    let flags = ["--snapshot-records", "500", "--keep-records", "100", "--election-ms", ELECTION_MS];
     let mut cluster = Cluster::stopped(3, &flags);
     for node in &mut cluster.nodes {
         node.program = older.clone().unwrap_or_else(program::arithmetic);
     }
     cluster.start_all();
     cluster.leader();
-    let load = Load::start(&cluster, CLIENTS);
+    let load = Load::with_timeout(&cluster, CLIENTS, LONG);
     load.run(600);
     // Restarts the followers first and the leader last, as an operator would. Then restarts all nodes again in the order of their ids.
     let leader = cluster.leader();
@@ -65,9 +69,12 @@ fn a_rolling_restart_under_load_loses_nothing() {
         let gap = load.worst_gap();
         let role = if led == id { "leader" } else { "follower" };
         println!("measured: worst gap between writes {} ms, by the restart of a {role}", gap.as_millis());
-        // An election takes at least 750 ms. A shorter gap shows that the leader has handed over its leadership.
+        // An election takes about three seconds or more. A shorter gap shows that the leader has handed over its leadership.
         if older.is_none() {
-            assert!(led != id || gap < Duration::from_millis(750), "the leader has not handed over: {gap:?}");
+            assert!(
+                led != id || gap < Duration::from_millis(2500),
+                "the leader has not handed over: {gap:?}"
+            );
         }
     }
     let histories = load.stop();

@@ -15,6 +15,7 @@ use lovebird_transport::{GrpcTransport, serve};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
+use crate::harness::ports;
 pub use crate::in_memory::{Sum, until};
 
 /// A node and its log.
@@ -37,7 +38,7 @@ impl<S: Service + Default> Cluster<S> {
     pub async fn start(size: u64, options: Options) -> Cluster<S> {
         let mut listeners = Vec::new();
         for _ in 0..size {
-            listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
+            listeners.push(TcpListener::bind(ports::free_address()).await.unwrap());
         }
         let addresses =
             (1..=size).zip(&listeners).map(|(id, l)| (id, l.local_addr().unwrap().to_string())).collect();

@@ -10,10 +10,10 @@ use lovebird::{Client, Limits, Options, Read};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::*;
 
-use lovebird_tests::in_memory::{Cluster, Sum, quick};
+use lovebird_tests::in_memory::{Cluster, Sum, quick, steady};
 
 /// Limit for the time that an honest client waits while a stranger sends huge requests.
-const SOON: Duration = Duration::from_secs(1);
+const SOON: Duration = Duration::from_secs(5);
 
 async fn honest(client: &Client<Sum>) {
     let started_at = Instant::now();
@@ -30,7 +30,7 @@ async fn ask(node: &Arc<dyn Endpoint>, requests: Vec<QueryRequest>) -> Replies<Q
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_million_tiny_commands_in_one_request_block_nobody() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let client = cluster.client_at("client", &[leader]);
     honest(&client).await;

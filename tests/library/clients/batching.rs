@@ -1,7 +1,7 @@
 //! Commands that arrive while a batch is in flight share the next entry. The bytes of an entry are the same on every node.
 
-use lovebird::Options;
 use lovebird_core::format::entry::{Entry, EntryKind, encode_entries};
+use lovebird_tests::in_memory::{LONG, steady};
 use lovebird_tests::in_process::{Cluster, Sum};
 
 const CALLERS: u64 = 256;
@@ -9,7 +9,7 @@ const COMMANDS: u64 = 20;
 
 /// Many tasks propose commands through the same client of node `id`. Each command adds 1, so its reply must be equal to its log index.
 async fn propose_from_many(cluster: &Cluster<Sum>, id: u64) {
-    let client = cluster.node(id).client();
+    let client = cluster.node(id).client().with_timeout(LONG);
     let callers = (0..CALLERS).map(|_| {
         let client = client.clone();
         tokio::spawn(async move {
@@ -36,7 +36,7 @@ fn entries(cluster: &Cluster<Sum>, id: u64) -> Vec<Entry> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_callers_share_entries_and_all_disks_hold_the_same_bytes() {
-    let mut cluster = Cluster::<Sum>::start(3, Options::default()).await;
+    let mut cluster = Cluster::<Sum>::start(3, steady()).await;
     let leader = cluster.leader().await;
     let follower = leader % 3 + 1;
     for id in [leader, follower] {
@@ -73,10 +73,10 @@ async fn many_callers_share_entries_and_all_disks_hold_the_same_bytes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_proposed_together_without_a_session_stay_in_one_entry_under_load() {
     const BATCH: u64 = 500;
-    let mut cluster = Cluster::<Sum>::start(3, Options::default()).await;
+    let mut cluster = Cluster::<Sum>::start(3, steady()).await;
     let leader = cluster.leader().await;
     for id in [leader, leader % 3 + 1] {
-        let plain = cluster.node(id).client().without_session();
+        let plain = cluster.node(id).client().with_timeout(LONG).without_session();
         let others = propose_from_many(&cluster, id);
         let at_once = async {
             let outcomes = plain.propose_all(&vec![1; BATCH as usize]).await.unwrap();

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use lovebird::{Context, ProposeError, Read, StateMachine};
-use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, until};
+use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, steady, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_in_order() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &ALL).with_timeout(Duration::from_secs(30));
     assert_eq!(client.propose_all(&[]).await.unwrap(), []);
@@ -19,8 +19,8 @@ async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_i
         cluster.cut(leader, other);
     }
     let numbers: Vec<u64> = (1..700).collect();
-    let proposing = tokio::spawn(async move { client.propose_all(&numbers).await });
     let last = cluster.node(leader).status().last;
+    let proposing = tokio::spawn(async move { client.propose_all(&numbers).await });
     until("the leader appends", || (cluster.node(leader).status().last > last).then_some(())).await;
     cluster.kill(leader).await;
     let outcomes = proposing.await.unwrap().unwrap();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{ClientOptions, Options, QueryError, Read};
-use lovebird_tests::in_memory::{ALL, Sum, increment, quick, three_nodes};
+use lovebird::{Options, QueryError, Read};
+use lovebird_tests::in_memory::{ALL, LONG, Sum, increment, quick, three_nodes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strong_reads_see_all_acknowledged_commands_at_any_replica() {
@@ -34,13 +34,11 @@ async fn a_replica_that_is_cut_off_reports_its_applied_index_and_answers_only_st
         let error = client.query((), read).await.unwrap_err();
         let QueryError::Unavailable { applied: Some(3), .. } = error else { panic!("{read:?}: {error:?}") };
     }
+    let client = client.with_timeout(LONG);
     assert_eq!(client.query((), Read::Stale).await.unwrap().index, 3);
     assert_eq!(client.query((), Read::AtLeast(3)).await.unwrap().index, 3);
     // A read that waits for a record is answered when the record arrives.
-    let waiting = tokio::spawn({
-        let client = client.with_timeout(Duration::from_secs(30));
-        async move { client.query((), Read::AtLeast(5)).await.unwrap() }
-    });
+    let waiting = tokio::spawn(async move { client.query((), Read::AtLeast(5)).await.unwrap() });
     cluster.rejoin(follower);
     assert_eq!(waiting.await.unwrap().answer, 5);
     cluster.kill_all().await;
@@ -83,8 +81,7 @@ async fn a_monotonic_client_never_goes_back_even_with_stale_reads() {
     increment(&cluster, &ALL, 1).await;
     cluster.applied(1).await;
     cluster.isolate(follower);
-    let options = ClientOptions { timeout: Duration::from_millis(500), ..ClientOptions::default() };
-    let anywhere = cluster.client_with("reader", &[leader, follower], options).monotonic();
+    let anywhere = cluster.client_at("reader", &[leader, follower]).monotonic();
     increment(&cluster, &cluster.others(follower), 4).await;
     assert_eq!(anywhere.query((), Read::Linearizable).await.unwrap().index, 5);
     assert_eq!(anywhere.seen(), 5);
@@ -92,11 +89,10 @@ async fn a_monotonic_client_never_goes_back_even_with_stale_reads() {
     // state.
     cluster.network.cut("reader", &cluster.address(leader));
     cluster.network.cut(&cluster.address(leader), "reader");
-    let behind = cluster.client_with("other reader", &[follower], options);
+    let behind = cluster.client_at("other reader", &[follower]);
     assert_eq!(behind.query((), Read::Stale).await.unwrap().index, 1);
-    anywhere.query((), Read::Stale).await.unwrap_err();
+    anywhere.with_timeout(Duration::from_millis(500)).query((), Read::Stale).await.unwrap_err();
     cluster.rejoin(follower);
-    let with_long_timeout = anywhere.with_timeout(Duration::from_secs(30));
-    assert_eq!(with_long_timeout.query((), Read::Stale).await.unwrap().index, 5);
+    assert_eq!(anywhere.query((), Read::Stale).await.unwrap().index, 5);
     cluster.kill_all().await;
 }

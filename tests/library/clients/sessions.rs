@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use lovebird::{ClientOptions, KEYS_KEPT, Key, Options, ProposeError, Read, SubscribeError};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
-use lovebird_tests::in_memory::{ALL, Cluster, List, quick, restart_all, three_nodes, until};
+use lovebird_tests::in_memory::{ALL, Cluster, List, quick, restart_all, steady, three_nodes, until};
 
 /// Reads the list at node `id`, with a linearizable read.
 async fn list(cluster: &Cluster<List>, id: u64) -> Vec<u64> {
@@ -22,7 +22,7 @@ fn key(name: &str, number: u64) -> Key {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_counts_once_if_the_leader_dies_between_append_and_replication() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
     let client = cluster.client_at("client", &ALL);
     client.propose(1).await.unwrap();
     let leader = cluster.leader().await;
@@ -219,7 +219,7 @@ async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
 async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let options = ClientOptions {
-        key_expiry: Duration::from_millis(400),
+        key_expiry: Duration::from_secs(1),
         timeout: Duration::from_secs(30),
         ..ClientOptions::default()
     };
@@ -227,7 +227,7 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     client.propose_as(&key("alice", 1), 1).await.unwrap();
     // Commands of other clients move log time forward.
     let other = cluster.client_at("other", &ALL);
-    tokio::time::sleep(Duration::from_millis(800)).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
     other.propose(2).await.unwrap();
     for from in ["client", "another"] {
         let client = cluster.client_with(from, &ALL, options);
@@ -276,7 +276,7 @@ async fn send(cluster: &Cluster<List>, id: u64, records: &[(Number, u8)]) -> Out
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_each() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &ALL).propose(0).await.unwrap();
     // The client's session has used sequence number 1.
@@ -307,7 +307,7 @@ async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_eac
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
     let client = cluster.client_at("client", &ALL).without_session();
     assert_eq!(client.propose(1).await.unwrap().index, 1);
     for id in ALL {
@@ -318,6 +318,7 @@ async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown
     for id in ALL {
         cluster.network.heal(&cluster.address(id), "client");
     }
+    cluster.applied(2).await;
     let other = cluster.client_at("other client", &ALL).without_session();
     assert_eq!(other.propose(3).await.unwrap().reply, 3);
     assert_eq!(list(&cluster, 1).await, [1, 2, 3]);
@@ -376,7 +377,7 @@ async fn a_command_with_a_key_is_never_reported_as_not_committed_without_a_leade
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unanswered_command_without_a_session_does_not_block_a_session() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     let client = cluster.client_at("client", &[leader, others[0], others[1]]);

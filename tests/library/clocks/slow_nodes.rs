@@ -38,7 +38,7 @@ async fn node_that_has_not_applied_the_log_is_not_made_leader() {
             shared.pass();
         }
     });
-    let mut cluster = Cluster::start_with(3, quick(), make).await;
+    let mut cluster = Cluster::start_with(3, Options::default(), make).await;
     cluster.make_leader(2).await;
     let client = cluster.client_at("client", &cluster.ids());
     let closed = gate.close();

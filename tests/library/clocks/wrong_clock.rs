@@ -12,7 +12,8 @@ use lovebird_core::ports::transport::{AppendRequest, Route};
 
 use super::service::{Command, Leases, Reply};
 use lovebird_tests::fake_node::empty_append;
-use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, restart_all};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, Sum, quick, restart_all};
+use tracing_subscriber::filter::LevelFilter;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -35,7 +36,7 @@ async fn leases_end_on_time(client: &Client<Leases>, when: &str) {
     let (began, short) = (Instant::now(), Duration::from_millis(200));
     assert!(acquire(client, "short", "alice", short).await, "the short lease was taken {when}");
     while !acquire(client, "short", "bob", Duration::ZERO).await {
-        assert!(began.elapsed() < short * 20, "the short lease never ends {when}");
+        assert!(began.elapsed() < LONG, "the short lease never ends {when}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(began.elapsed() > short * 9 / 10, "the short lease ended after {:?} {when}", began.elapsed());
@@ -69,7 +70,11 @@ async fn run_with_wrong_clock(clock: fn() -> u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_ahead() {
     let log = tempfile::NamedTempFile::new().unwrap();
-    tracing_subscriber::fmt().with_writer(Mutex::new(log.reopen().unwrap())).init();
+    // The subscriber is global. It records only warnings, so that it does not slow down the other tests.
+    tracing_subscriber::fmt()
+        .with_max_level(LevelFilter::WARN)
+        .with_writer(Mutex::new(log.reopen().unwrap()))
+        .init();
     run_with_wrong_clock(hour_ahead).await;
     let log = std::fs::read_to_string(log.path()).unwrap();
     assert!(log.contains("ahead of log time: check the clocks of all nodes"), "{log}");

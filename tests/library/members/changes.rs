@@ -13,7 +13,7 @@ use lovebird::{
 };
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, until};
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady, until};
 
 /// A short timeout for requests that must fail.
 const SHORT: Duration = Duration::from_millis(1500);
@@ -202,9 +202,9 @@ async fn a_disk_that_is_lost_again_while_it_is_replaced_costs_nothing() {
     cluster.cut(leader, lost);
     cluster.start_again(lost, IfEmpty::Replace).await.unwrap();
     cluster.heal(leader, lost);
-    until("the new disk is a learner", || {
+    until("the new disk is a member", || {
         let status = cluster.node(leader).status();
-        (status.members.iter().filter(|member| member.id == lost).count() >= 2).then_some(())
+        status.members.iter().any(|member| member.incarnation == lost + 1000).then_some(())
     })
     .await;
     cluster.kill(lost).await;
@@ -231,7 +231,7 @@ async fn a_replacement_continues_after_a_restart_of_the_node() {
     cluster.kill(lost).await;
     cluster.lose_disk(lost);
     cluster.start_again(lost, IfEmpty::Replace).await.unwrap();
-    until("the new disk is a learner", || {
+    until("the new disk is a member", || {
         let members = cluster.node(leader).status().members;
         members.iter().any(|member| member.incarnation > 1000).then_some(())
     })
@@ -253,7 +253,7 @@ async fn a_replacement_continues_after_a_restart_of_the_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_of_lost_disks_stops_the_cluster() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
-    let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(SHORT);
+    let client = cluster.client_at("client", &[1, 2, 3]);
     assert_eq!(client.propose(7).await.unwrap().reply, 7);
     for id in [2, 3] {
         cluster.kill(id).await;
@@ -262,6 +262,7 @@ async fn a_majority_of_lost_disks_stops_the_cluster() {
     for id in [2, 3] {
         cluster.start_again(id, IfEmpty::Replace).await.unwrap();
     }
+    let client = client.with_timeout(SHORT);
     client.query((), Read::Linearizable).await.unwrap_err();
     client.propose(1).await.unwrap_err();
     // Node 1 may have appended an entry that makes the new disks learners. But this entry cannot be committed.
@@ -310,7 +311,7 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_change_at_the_same_time_is_refused_with_the_reason() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(1).await.unwrap();
     cluster.join(4).await;
@@ -397,7 +398,7 @@ async fn until_refused(operator: &Operator, change: Change) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_without_an_error_at_a_client() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1, 2, 3]);
     // A client without a session does not retry a command with an unknown outcome. So the test sees each failure.
     let plain = cluster.client_with("plain", &[1, 2, 3], ClientOptions::default()).without_session();
@@ -448,7 +449,7 @@ async fn the_leader_finds_a_member_at_its_new_address() {
 /// The node moved while it was a learner. The change that makes the node a voter contains the new address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_has_moved_becomes_a_voter_at_its_new_address() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     cluster.join(4).await;
     change(&cluster, &[leader], add(&cluster, 4, Standing::Learner)).await;
@@ -465,7 +466,7 @@ async fn a_learner_that_has_moved_becomes_a_voter_at_its_new_address() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_change_replaces_a_node_by_another() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1, 2, 3]);
     let leader = cluster.leader().await;
     cluster.join(4).await;

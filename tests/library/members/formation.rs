@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::select_ok;
 use lovebird::Node;
 use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::identity::{ClusterId, RaftId};
@@ -16,7 +17,7 @@ use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::MemoryNetwork;
 
 use lovebird_tests::fake_node::{empty_append, stream_channel};
-use lovebird_tests::in_memory::{self, Cluster, Sum, until};
+use lovebird_tests::in_memory::{self, Cluster, LONG, Sum, until};
 use lovebird_tests::network::{Fault, Firewall};
 
 struct TestNode {
@@ -134,12 +135,13 @@ async fn two_founders_in_a_split_network(members_restart: bool) {
     let (second_joined, third_joined) = tokio::join!(second.node.join(), third.node.join());
     second_joined.and(third_joined).unwrap();
     firewall.open();
-    let propose = async |founder: &TestNode| {
-        founder.node.client().with_timeout(Duration::from_secs(2)).propose(5).await.is_ok()
-    };
-    let acknowledged = tokio::join!(propose(&one), propose(&other));
-    assert_ne!(acknowledged, (true, true), "two clusters were formed, and both acknowledge");
-    assert_ne!(acknowledged, (false, false), "one of the halves must acknowledge");
+    let clients = [&one, &other].map(|founder| founder.node.client().with_timeout(LONG));
+    let proposals = clients.iter().map(|client| Box::pin(client.propose(5)));
+    let (_, pending) = select_ok(proposals).await.expect("one of the halves must acknowledge");
+    for proposal in pending {
+        let outcome = tokio::time::timeout(Duration::from_secs(2), proposal).await;
+        assert!(!matches!(outcome, Ok(Ok(_))), "two clusters were formed, and both acknowledge");
+    }
     for running in [one, other, second, third] {
         running.node.abort().await;
     }

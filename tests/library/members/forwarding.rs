@@ -3,12 +3,9 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, Options, Read};
+use lovebird::{Change, Read};
 
-use lovebird_tests::in_memory::{Cluster, Sum, operator, quick};
-
-/// Election timeout. After the leader's death, this timeout leaves enough time to send requests before the next election.
-const ELECTION: Duration = Duration::from_secs(1);
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady};
 
 /// Starts another cluster, whose nodes have the same ids but other disks.
 async fn another(size: u64) -> Cluster<Sum> {
@@ -26,8 +23,7 @@ async fn another(size: u64) -> Cluster<Sum> {
 /// The leader dies. Before the other nodes elect a new leader, a node of another cluster takes over the dead leader's address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_is_not_forwarded_to_another_cluster_at_the_leaders_address() {
-    let options = Options { election: ELECTION, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(5).await.unwrap();
     cluster.applied(1).await;
@@ -46,8 +42,7 @@ async fn a_command_is_not_forwarded_to_another_cluster_at_the_leaders_address() 
 /// The leader has moved to a new address, and its former address now belongs to another cluster. Then a message to the leader is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_are_not_forwarded_to_the_leaders_former_address() {
-    let options = Options { election: ELECTION, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap();
     cluster.make_leader(2).await;
     cluster.kill(1).await;
@@ -79,8 +74,7 @@ async fn commands_are_not_forwarded_to_the_leaders_former_address() {
 /// The leader dies, and a node of another cluster takes over its address. Then an operator sends a membership change to a follower.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_membership_change_is_not_forwarded_to_another_cluster() {
-    let options = Options { election: ELECTION, ..quick() };
-    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     cluster.client_at("client", &[leader]).propose(5).await.unwrap();
     cluster.applied(1).await;

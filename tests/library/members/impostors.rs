@@ -68,7 +68,7 @@ async fn a_false_acknowledgement_commits_nothing() {
     let mut cluster = with_a_liar().await;
     let options = ClientOptions { timeout: Duration::from_secs(3), ..ClientOptions::default() };
     // Node 2 also stores this command, so it is committed.
-    cluster.client_with("client", &[1], options).propose(1).await.unwrap();
+    cluster.client_at("client", &[1]).propose(1).await.unwrap();
     cluster.network.unregister("node-3");
     cluster.isolate(2);
     let outcome = cluster.client_with("client", &[1], options).propose(100).await;

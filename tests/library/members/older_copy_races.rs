@@ -199,7 +199,7 @@ async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
 
     // Another node becomes leader while node 3 is down.
     cluster.kill(3).await;
-    let new = cluster.leader().await;
+    let new = cluster.leader_among(&[1, 2]).await;
     let old = 3 - new;
     cluster.make_leader(old).await;
     cluster.client_at("client", &[old]).propose(1).await.unwrap();

@@ -1,12 +1,12 @@
 //! Clusters whose members have changed since they were formed.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use lovebird::{Change, ClientOptions, NodeBuilder, Options, Read, Standing, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::MemoryDisk;
 
+use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, until};
 
 async fn change(cluster: &Cluster<Sum>, change: Change) {
@@ -78,8 +78,7 @@ async fn nodes_start_though_a_former_members_address_belongs_to_another_cluster(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_node_restarts_with_the_same_settings() {
     let dir = tempfile::tempdir().unwrap();
-    let address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let (first, second) = (address(), address());
+    let (first, second) = (ports::free_address(), ports::free_address());
     let builder =
         |id| NodeBuilder::new(Sum::default).cluster("grown").id(id).data_dir(dir.path().join(id.to_string()));
     let one = builder(1).member(1, &first).listen(&first).start().await.unwrap();

@@ -1,6 +1,5 @@
 //! Two clusters have the same name and the same member ids. Because of a wrong address, a node of one cluster contacts the other cluster.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{Route, VoteRequest};
 
+use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 
 async fn cluster() -> Cluster<Sum> {
@@ -43,7 +43,7 @@ async fn node_of_another_cluster_at_a_wrong_address_is_recognized() {
 }
 
 async fn alone(data: &Path) -> (Node<Sum>, String) {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = ports::free_address();
     let builder = NodeBuilder::new(Sum::default).cluster("twins").id(1).member(1, &address);
     let node = builder.listen(&address).data_dir(data).start().await.unwrap();
     until("the log names the key", || (node.status().cluster.key != 0).then_some(())).await;

@@ -30,7 +30,8 @@ async fn a_replica_gets_another_snapshot_if_the_first_one_is_damaged() {
     for _ in 0..45 {
         client.propose(1).await.unwrap();
     }
-    let is_purged = |id: &u64| cluster.node(*id).status().first > 30;
+    // After a snapshot beyond record 35, no further snapshot is due. So the newest file is complete, and stays the newest.
+    let is_purged = |id: &u64| cluster.node(*id).status().first > 36;
     until("the logs are purged", || others.iter().all(is_purged).then_some(())).await;
     others.iter().for_each(|id| damage_newest_snapshot(&cluster, *id));
     cluster.rejoin(late);

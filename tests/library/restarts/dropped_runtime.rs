@@ -32,7 +32,8 @@ fn a_client_whose_runtime_has_ended_returns_errors() {
     let setup = NodeSetup::new();
     let (first, second) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let node = second.block_on(setup.node(GatedSum::default()).start()).unwrap();
-    let client: Client<GatedSum> = first.block_on(async { connect("restarts", [setup.address.clone()]) });
+    let client: Client<GatedSum> =
+        first.block_on(async { connect("restarts", [setup.address.clone()]).with_timeout(LONG) });
     assert_eq!(first.block_on(client.propose(1)).unwrap().reply, 1);
     assert_eq!(second.block_on(client.propose(1)).unwrap().reply, 2);
     drop(first);

@@ -7,8 +7,8 @@
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
 
-use lovebird::{Context, Primary, PrimaryBackup, Read, StateMachine};
-use lovebird_tests::in_memory::{Cluster, quick, restart_all, until};
+use lovebird::{Context, Options, Primary, PrimaryBackup, Read, StateMachine};
+use lovebird_tests::in_memory::{Cluster, quick, restart_all, steady, until};
 use serde::{Deserialize, Serialize};
 
 /// A primary's result for a request to add a number.
@@ -106,11 +106,11 @@ impl PrimaryBackup for Sum {
     }
 }
 
-async fn start() -> (Cluster<Primary<Sum>>, Arc<Gate>) {
+async fn start(options: Options) -> (Cluster<Primary<Sum>>, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
     let shared = gate.clone();
     let cluster =
-        Cluster::start_with(3, quick(), move |node| Primary(Sum { node, value: 0, gate: shared.clone() }));
+        Cluster::start_with(3, options, move |node| Primary(Sum { node, value: 0, gate: shared.clone() }));
     (cluster.await, gate)
 }
 
@@ -141,7 +141,7 @@ async fn all_have(cluster: &Cluster<Primary<Sum>>, index: u64, value: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leadership_lost_and_won_again_between_execute_and_append_corrupts_nothing() {
-    let (mut cluster, gate) = start().await;
+    let (mut cluster, gate) = start(quick()).await;
     let first = cluster.leader().await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     assert_eq!(client.propose(5).await.unwrap().reply, 5);
@@ -175,7 +175,7 @@ async fn a_leadership_lost_and_won_again_between_execute_and_append_corrupts_not
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_executed_on_top_of_a_lost_command_have_no_effect() {
-    let (mut cluster, gate) = start().await;
+    let (mut cluster, gate) = start(steady()).await;
     let first = cluster.leader().await;
     let client = cluster.client_at("client", &[first]);
     assert_eq!(client.propose(5).await.unwrap().reply, 5);
@@ -207,7 +207,7 @@ async fn commands_executed_on_top_of_a_lost_command_have_no_effect() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_primary_executes_requests_with_many_in_flight() {
-    let (mut cluster, gate) = start().await;
+    let (mut cluster, gate) = start(steady()).await;
     let leader = cluster.leader().await;
     let client = cluster.node(leader % 3 + 1).client();
     let callers: Vec<_> = (0..200)
@@ -236,7 +236,7 @@ async fn only_the_primary_executes_requests_with_many_in_flight() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_serve_while_their_primary_executes() {
-    let (mut cluster, gate) = start().await;
+    let (mut cluster, gate) = start(steady()).await;
     let leader = cluster.leader().await;
     let client = cluster.node(leader).client();
     assert_eq!(client.propose(1).await.unwrap().reply, 1);
@@ -292,7 +292,7 @@ impl PrimaryBackup for LargeOutcomes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outcomes_too_large_for_one_entry_are_split_into_several() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Primary(LargeOutcomes::default())).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Primary(LargeOutcomes::default())).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     let callers: Vec<_> = (0..40)

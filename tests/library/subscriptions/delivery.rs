@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lovebird::{ClientOptions, Event, Options, SubscribeError};
-use lovebird_tests::in_memory::{ALL, Sum, increment, quick, three_nodes, until};
+use lovebird::{Event, Options, SubscribeError};
+use lovebird_tests::in_memory::{ALL, Sum, increment, quick, steady, three_nodes, until};
 
 /// Returns the log indexes of the next `count` events and checks their contents. An event is a record or a whole state.
 async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) -> Vec<u64> {
@@ -49,7 +49,7 @@ async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_never_sees_uncommitted_records() {
-    let mut cluster = three_nodes::<Sum>(quick()).await;
+    let mut cluster = three_nodes::<Sum>(steady()).await;
     increment(&cluster, &ALL, 1).await;
     let leader = cluster.leader().await;
     let mut at_leader = cluster.client_at("reader", &[leader]).subscribe(1);
@@ -58,13 +58,9 @@ async fn a_subscriber_never_sees_uncommitted_records() {
         cluster.cut(leader, other);
     }
     let last = cluster.node(leader).status().last;
-    let lost = cluster.client_with(
-        "loser",
-        &[leader],
-        ClientOptions { timeout: Duration::from_millis(100), ..ClientOptions::default() },
-    );
-    lost.without_session().propose(77).await.unwrap_err();
-    assert_eq!(cluster.node(leader).status().last, last + 1, "the leader must have appended the command");
+    let writer = cluster.client_at("cut-off writer", &[leader]).without_session();
+    let lost = tokio::spawn(async move { writer.propose(77).await });
+    until("the leader appends", || (cluster.node(leader).status().last > last).then_some(())).await;
     // The leader's log now contains an uncommitted command. A new subscriber reads from this log, but must not see the command.
     let mut newcomer = cluster.client_at("newcomer", &[leader]).subscribe(1);
     assert_eq!(follow(&mut newcomer, 1).await, [1]);
@@ -75,6 +71,7 @@ async fn a_subscriber_never_sees_uncommitted_records() {
     increment(&cluster, &cluster.others(leader), 3).await;
     cluster.rejoin(leader);
     assert_eq!(follow(&mut at_leader, 3).await, [2, 3, 4]);
+    lost.await.unwrap().unwrap_err();
     cluster.kill_all().await;
 }
 
@@ -83,7 +80,8 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
     let options = Options { snapshot_records: 40, keep_records: 10, ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;
     increment(&cluster, &ALL, 200).await;
-    until("the log is purged", || (cluster.node(1).status().first > 50).then_some(())).await;
+    until("all logs are purged", || ALL.iter().all(|id| cluster.node(*id).status().first > 50).then_some(()))
+        .await;
     let reader = cluster.client_at("reader", &[1]);
     let mut late = reader.subscribe(5);
     let error = late.next().await.unwrap_err();
@@ -108,6 +106,7 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
             }
         }
     }
+    cluster.applied(300).await;
     // A subscriber can ask for the state at any time.
     let mut now = reader.subscribe_with_state();
     let Event::State { index: 300, snapshot: 300 } = now.next().await.unwrap() else {

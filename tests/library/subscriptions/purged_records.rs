@@ -1,8 +1,17 @@
 //! A subscriber gets the error "purged" only if no reachable node still has the requested record in its log.
 
-use lovebird::{Event, Options, SubscribeError};
+use lovebird::{Client, Event, Options, Service, SubscribeError};
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
+
+/// Checks that a subscription from `next` fails, and that the error names the first record that one of the nodes `ids` holds.
+async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, next: u64, ids: &[u64]) {
+    let lowest = || ids.iter().map(|id| cluster.node(*id).status().first).min().unwrap();
+    // The nodes may purge more records during the request.
+    let before = lowest();
+    let error = reader.subscribe(next).next().await.map(drop).unwrap_err();
+    assert!((before..=lowest()).any(|first| error == SubscribeError::Purged { next, first }), "{error:?}");
+}
 
 /// Returns a cluster in which one follower's log begins later than the logs of the other nodes. This follower was cut off, and then got a
 /// snapshot.
@@ -45,15 +54,11 @@ async fn records_that_one_node_has_purged_come_from_another() {
 async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
     let (mut cluster, follower) = cluster_with_a_short_log().await;
     let reader = cluster.client_at("reader", &[follower]);
-    let firsts = cluster.ids().into_iter().map(|id| cluster.node(id).status().first);
-    let lowest = firsts.min().unwrap();
-    let gone = reader.subscribe(1).next().await.unwrap_err();
-    assert_eq!(gone, SubscribeError::Purged { next: 1, first: lowest });
+    assert_purged(&cluster, &reader, 1, &cluster.ids()).await;
 
     cluster.isolate(follower);
     let first = cluster.node(follower).status().first;
-    let gone = reader.subscribe(first - 20).next().await.unwrap_err();
-    assert_eq!(gone, SubscribeError::Purged { next: first - 20, first });
+    assert_purged(&cluster, &reader, first - 20, &[follower]).await;
     cluster.kill_all().await;
 }
 
@@ -76,9 +81,7 @@ async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
     while first(leader) < 10 || first(other) < 10 {
         writer.propose(1).await.unwrap();
     }
-    let gone = cluster.client_at("reader", &[leader]).subscribe(5).next().await.unwrap_err();
-    let lowest = first(leader).min(first(other));
-    assert_eq!(gone, SubscribeError::Purged { next: 5, first: lowest });
+    assert_purged(&cluster, &cluster.client_at("reader", &[leader]), 5, &[leader, other]).await;
     drop(closed);
     cluster.kill_all().await;
 }

@@ -118,6 +118,11 @@ impl MixedCluster {
         self.network.unregister(&format!("node-{id}"));
     }
 
+    async fn make_leader(&self, id: u64) {
+        let addresses = (1..=3).map(|id| format!("node-{id}"));
+        Operator::over(&self.network.transport("operator"), addresses).hand_over(Some(id)).await.unwrap();
+    }
+
     fn client<S: Service>(&self, ids: &[u64]) -> Client<S> {
         let addresses = ids.iter().map(|id| format!("node-{id}"));
         Client::over(&self.network.transport("client"), addresses).with_timeout(TIMEOUT)
@@ -148,6 +153,8 @@ async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_k
     let three = cluster.start(3, Older::default()).await.unwrap();
     let client = cluster.client::<Newer>(&[1, 2]);
     assert_eq!(client.propose(NewerCommand::Add(5)).await.unwrap().reply, 5);
+    // A leader with the older build would give another reason: it cannot decode the command.
+    cluster.make_leader(1).await;
     let reason = refused(client.propose(NewerCommand::Set(10)).await);
     assert!(reason.contains("needs version 2 of the service, and version 1 is in force"), "{reason}");
     assert_eq!((sum(&one).await, sum(&three).await), (5, 5));
@@ -183,13 +190,10 @@ async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_k
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_stops_at_a_committed_command_that_it_cannot_decode() {
     let mut cluster = MixedCluster::new();
-    let one = cluster.start(1, SameVersion::default()).await.unwrap();
+    let _one = cluster.start(1, SameVersion::default()).await.unwrap();
     let _two = cluster.start(2, SameVersion::default()).await.unwrap();
     let three = cluster.start(3, Older::default()).await.unwrap();
-    until("an up-to-date node leads", || one.status().leader).await;
-    if three.status().role == lovebird::Role::Leader {
-        three.hand_over(Some(1)).await.unwrap();
-    }
+    cluster.make_leader(1).await;
     let client = cluster.client::<SameVersion>(&[1, 2]);
     client.propose(SameVersionCommand::Add(5)).await.unwrap();
     client.propose(SameVersionCommand::Set(10)).await.unwrap();
@@ -245,10 +249,7 @@ async fn a_version_that_was_refused_once_takes_effect_later() {
     let two = cluster.start(2, Older::default()).await.unwrap();
     let three = cluster.start(3, Older::default()).await.unwrap();
     await_version(&one, 1).await;
-    if one.status().role != lovebird::Role::Leader {
-        cluster.client::<Newer>(&[1]).propose(NewerCommand::Add(1)).await.unwrap();
-        one.hand_over(Some(1)).await.unwrap();
-    }
+    cluster.make_leader(1).await;
     cluster.stop(2, two).await;
     cluster.stop(3, three).await;
     firewall.close();

@@ -124,7 +124,7 @@ fn the_same_key_gives_the_same_answer_and_index_after_failures_and_restarts() {
 
 #[test]
 fn a_retry_with_an_expired_name_is_refused() {
-    let cluster = Cluster::start(3, &["--key-expiry-ms", "300"]);
+    let cluster = Cluster::start(3, &["--key-expiry-ms", "1500"]);
     let first = cluster.http(1).keyed("alice/1", "x+=5", REQUEST).unwrap();
     assert_eq!(first.ok(), (1, 5));
     let gone = until("the name has expired", || {

@@ -45,6 +45,7 @@ pub struct Load {
 }
 
 struct Shared {
+    timeout: Duration,
     stop: AtomicBool,
     begin: Instant,
     acknowledged: AtomicU64,
@@ -61,7 +62,13 @@ struct Shared {
 impl Load {
     /// Starts `clients` clients. They begin at different nodes and try the next node after each failure.
     pub fn start(cluster: &Cluster, clients: usize) -> Load {
+        Load::with_timeout(cluster, clients, TIMEOUT)
+    }
+
+    /// Like [`Load::start`], but with this timeout for each request.
+    pub fn with_timeout(cluster: &Cluster, clients: usize, timeout: Duration) -> Load {
         let shared = Arc::new(Shared {
+            timeout,
             stop: AtomicBool::new(false),
             begin: Instant::now(),
             acknowledged: AtomicU64::new(0),
@@ -225,7 +232,7 @@ fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) ->
     let mut last_success = Instant::now();
     while !shared.stop.load(Ordering::SeqCst) {
         let started_at = shared.begin.elapsed().as_nanos() as u64;
-        let reply = nodes[at].statement_within(&statement, TIMEOUT);
+        let reply = nodes[at].statement_within(&statement, shared.timeout);
         match &reply {
             Ok(reply) if reply.status == 200 => {
                 let (index, value) = reply.ok();

@@ -22,11 +22,11 @@ async fn a_stale_read_does_not_wait_until_a_whole_entry_is_applied() {
     let reader = cluster.client_at("reader", &[1]).monotonic();
     let writer = cluster.client_at("writer", &[1]).without_session();
     writer.propose(1).await.unwrap();
+    let began = Instant::now();
     // All commands are in one entry of the log.
     let writing = tokio::spawn(async move { writer.propose_all(&[1; COMMANDS as usize]).await });
     until("it is being applied", || (cluster.node(1).status().last > 1).then_some(())).await;
     let mut seen = Vec::new();
-    let began = Instant::now();
     while !writing.is_finished() {
         let read = reader.query((), Read::Stale).await.unwrap();
         assert_eq!(read.answer, read.index, "the answer must be the state at its log index");

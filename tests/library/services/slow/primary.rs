@@ -21,10 +21,10 @@ async fn start(options: Options, slow: ServiceCall, delay_ms: u64) -> Cluster<Pr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_primary_executes_many_short_requests_without_stepping_down() {
-    let mut cluster = start(quick(), ServiceCall::Execute(1), 10).await;
+    let mut cluster = start(Options::default(), ServiceCall::Execute(1), 10).await;
     let term = cluster.node(1).status().term;
     let client = cluster.client_at("client", &[1, 2, 3]);
-    for committed in join_all((0..200).map(|_| client.propose(1))).await {
+    for committed in join_all((0..400).map(|_| client.propose(1))).await {
         committed.unwrap();
     }
     assert_eq!(cluster.node(1).status().term, term, "the leader has stepped down");
