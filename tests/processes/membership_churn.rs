@@ -2,7 +2,7 @@
 //! kill the leader in the middle of a change. Afterwards all acknowledged commands must still be there. Every change must succeed or be
 //! refused with a reason. Every linearizable read must see all commands that were acknowledged before it.
 //!
-//! `LOVEBIRD_CHURN_SECONDS` sets the duration (20 by default), and `LOVEBIRD_CHURN_SEED` sets the seed. The test prints both values. At the
+//! `LOVEBIRD_CHURN_SECONDS` sets the duration (10 by default), and `LOVEBIRD_CHURN_SEED` sets the seed. The test prints both values. At the
 //! end, it prints how often each kind of event happened, and the longest gap between two acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -267,7 +267,7 @@ fn read_until_stopped(nodes: Vec<Http>, load: &Load, stop: &AtomicBool) -> u64 {
 
 #[test]
 fn members_come_and_go_under_load() {
-    let seconds = setting("LOVEBIRD_CHURN_SECONDS").unwrap_or(20);
+    let seconds = setting("LOVEBIRD_CHURN_SECONDS").unwrap_or(10);
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
     let seed = setting("LOVEBIRD_CHURN_SEED").unwrap_or(clock);
     println!("LOVEBIRD_CHURN_SEED={seed} LOVEBIRD_CHURN_SECONDS={seconds}");

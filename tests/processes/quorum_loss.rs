@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use lovebird_tests::harness::http::NoReply;
 use lovebird_tests::harness::{Cluster, Freshness, Reply};
 
-const TIMEOUT: Duration = Duration::from_millis(1500);
+const TIMEOUT: Duration = Duration::from_millis(600);
 
 /// An answer may come this long after its deadline, because the machine may be busy.
 const SLACK: Duration = Duration::from_secs(3);
@@ -42,7 +42,8 @@ fn two_of_three_down(survivor: Survivor) {
     }
 
     let mut unknown = 0;
-    for _ in 0..3 {
+    // The first round begins during the leader's lease. The second round begins after the election timeout.
+    for _ in 0..2 {
         let reply = unavailable(|| cluster.http(survivor).statement_within("x+=1", TIMEOUT));
         if reply.text("outcome") == "unknown" {
             unknown += 1;

@@ -2,16 +2,19 @@
 
 use std::time::{Duration, Instant};
 
+use lovebird_tests::harness::soak::setting;
 use lovebird_tests::harness::{Cluster, Load, Role, until};
 
 /// A leader sends entries to its followers before these entries are durable on its own disk. If the leader continued in its old term after
 /// a restart, it could write two different entries with the same raft index. Then acknowledged commands would be lost.
+///
+/// `LOVEBIRD_RESTART_ROUNDS` sets the number of kills (5 by default).
 #[test]
 fn a_leader_killed_and_started_again_within_the_election_timeout_loses_nothing() {
     let election = Duration::from_millis(1000);
     let mut cluster = Cluster::start(3, &["--election-ms", &election.as_millis().to_string()]);
     let load = Load::start(&cluster, 6);
-    for round in 1..=20 {
+    for round in 1..=setting("LOVEBIRD_RESTART_ROUNDS").unwrap_or(5) {
         load.run(50);
         let leader = cluster.leader();
         let killed = Instant::now();

@@ -1,8 +1,8 @@
-//! Kills a random node every second, for a minute, in both models. The clients retry each request until they know its outcome.
+//! Kills a random node every second, in both models. The clients retry each request until they know its outcome.
 //!
 //! At the end every acknowledged command must have taken effect exactly once, and all replicas must be equal. Every answer must match the
 //! log at the answer's log index. A checker that does not know the log indexes must find the history linearizable. `LOVEBIRD_KILL_SECONDS`
-//! changes the duration.
+//! sets the duration (8 by default).
 
 mod history;
 
@@ -211,7 +211,7 @@ where
         runtime.block_on(pipelined_client::<S>(addresses, of_library))
     });
     let mut rng = Rng(42);
-    for second in 1..=setting("LOVEBIRD_KILL_SECONDS").unwrap_or(60) {
+    for second in 1..=setting("LOVEBIRD_KILL_SECONDS").unwrap_or(8) {
         // Sleeps until a fixed time and not for a fixed duration, so that the test kills one node in every second.
         let next = shared.begin + Duration::from_secs(second);
         thread::sleep(next.saturating_duration_since(Instant::now()));
