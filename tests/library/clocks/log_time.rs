@@ -56,8 +56,10 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
             cluster.restart(leader).await;
         }
     }
-    // One holder may never win, but twelve equal draws are very unlikely.
-    assert!(drawn.iter().any(|winner| *winner != drawn[0]), "{drawn:?}");
+    assert!(
+        ["alice", "bob", "carol"].iter().all(|holder| drawn.iter().any(|winner| winner == holder)),
+        "{drawn:?}"
+    );
     cluster.applied(60).await;
     // Restarts all nodes, so that they replay everything from their logs.
     restart_all(&mut cluster).await;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird::{Model, Node, Options, StateMachine};
+use lovebird::{Model, Node, Options};
 use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::{ClusterId, Identity, Membership, RaftId};
