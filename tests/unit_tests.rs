@@ -1,5 +1,5 @@
-//! Runs the unit tests of the arithmetic example. `cargo test` builds the example, but does not run its unit tests. So this test includes
-//! the modules that have tests.
+//! Runs the unit tests of the arithmetic example and of the benchmark, by including the modules that have tests. In their own packages,
+//! these tests would take much longer to build.
 
 #![allow(unreachable_pub, missing_docs, dead_code, clippy::unwrap_used)]
 
@@ -9,3 +9,18 @@ mod parse;
 mod peer;
 #[path = "../examples/arithmetic/service.rs"]
 mod service;
+
+#[path = "../benchmark/src/latencies.rs"]
+mod latencies;
+#[path = "../benchmark/src/machine.rs"]
+mod machine;
+#[path = "../benchmark/src/memory.rs"]
+mod memory;
+#[path = "../benchmark/src/number.rs"]
+mod number;
+#[path = "../benchmark/src/rng.rs"]
+mod rng;
+#[path = "../benchmark/src/spread.rs"]
+mod spread;
+#[path = "../benchmark/src/table.rs"]
+mod table;
