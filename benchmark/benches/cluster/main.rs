@@ -183,7 +183,7 @@ async fn beside(
     if options.wants(PartName::Payloads) {
         report.add(parts::payloads::measure(subjects, scale).await?)?;
     }
-    if options.wants(PartName::OpenLoop) {
+    if options.wants(PartName::Paced) {
         report.add(parts::paced::measure(subjects, scale).await?)?;
     }
     Ok(())

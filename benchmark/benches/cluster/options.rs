@@ -21,7 +21,7 @@ pub(crate) enum PartName {
     /// Values of 16 and of 1,024 bytes.
     Payloads,
     /// Writes at a fixed rate. The latency of a write counts from its planned start.
-    OpenLoop,
+    Paced,
     /// Reads of every freshness. They go to the leader or to all nodes. Some measurements mix them with writes.
     Reads,
     /// Appends batches of records to the log and reads them back.
@@ -117,7 +117,7 @@ impl Options {
             PartName::Writes,
             PartName::Connections,
             PartName::Payloads,
-            PartName::OpenLoop,
+            PartName::Paced,
             PartName::Reads,
         ];
         beside.into_iter().any(|part| self.wants(part))

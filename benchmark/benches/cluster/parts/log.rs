@@ -47,22 +47,22 @@ async fn append(client: &Client, first: u64, records: u64) -> Outcome<f64> {
         .map(|from| Arc::new((from..(from + BATCH).min(first + records)).map(record).collect()))
         .collect();
     let begun = Instant::now();
-    let mut under_way: JoinSet<Outcome<()>> = JoinSet::new();
+    let mut in_flight: JoinSet<Outcome<()>> = JoinSet::new();
     for batch in batches {
-        if under_way.len() >= IN_FLIGHT
-            && let Some(done) = under_way.join_next().await
+        if in_flight.len() >= IN_FLIGHT
+            && let Some(done) = in_flight.join_next().await
         {
             done??;
         }
         let client = client.clone();
-        under_way.spawn(async move {
+        in_flight.spawn(async move {
             for outcome in client.propose_all(&batch).await? {
                 outcome?;
             }
             Ok(())
         });
     }
-    while let Some(done) = under_way.join_next().await {
+    while let Some(done) = in_flight.join_next().await {
         done??;
     }
     Ok(records as f64 / begun.elapsed().as_secs_f64())

@@ -36,7 +36,7 @@ struct State {
 /// A call in flight. An abandoned call would keep its slot for ever, but no load here abandons calls.
 #[derive(Debug)]
 enum Call {
-    ReplyReceiver(Waker),
+    Waiting(Waker),
     Answered(Option<Bytes>),
 }
 
@@ -91,7 +91,7 @@ impl Shared {
 impl State {
     /// Adds a call to the next message. Returns the call's slot and the waker of the sending task. The caller must wake this task.
     fn begin(&mut self, key: u32, value: Option<&[u8]>, context: &Context<'_>) -> (u32, Option<Waker>) {
-        let call = Call::ReplyReceiver(context.waker().clone());
+        let call = Call::Waiting(context.waker().clone());
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.calls[slot as usize] = call;
@@ -126,7 +126,7 @@ impl State {
                 self.free.push(slot);
                 Poll::Ready(Ok(value))
             }
-            Call::ReplyReceiver(waker) => {
+            Call::Waiting(waker) => {
                 if let Some(why) = &self.ended {
                     return Poll::Ready(Err(format!("the probe's stream ended: {why}").into()));
                 }
@@ -149,7 +149,7 @@ impl State {
         while let (Ok(slot), Ok(length)) = (replies.try_get_u32_le(), replies.try_get_u32_le()) {
             let value = (length != NO_VALUE).then(|| replies.split_to(length as usize));
             if let Some(call) = self.calls.get_mut(slot as usize)
-                && let Call::ReplyReceiver(waker) = mem::replace(call, Call::Answered(value))
+                && let Call::Waiting(waker) = mem::replace(call, Call::Answered(value))
             {
                 wakers.push(waker);
             }
@@ -173,7 +173,7 @@ async fn receive(shared: Arc<Shared>, mut replies: Streaming<Bytes>) {
     let mut state = shared.lock();
     state.ended = Some(ended);
     for call in &state.calls {
-        if let Call::ReplyReceiver(waker) = call {
+        if let Call::Waiting(waker) = call {
             waker.wake_by_ref();
         }
     }
