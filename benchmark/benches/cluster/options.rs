@@ -111,7 +111,7 @@ impl Options {
     }
 
     /// Whether any selected part compares systems with each other.
-    pub(crate) fn wants_beside(&self) -> bool {
+    pub(crate) fn wants_comparison(&self) -> bool {
         let beside = [
             PartName::Limits,
             PartName::Writes,

@@ -14,26 +14,25 @@ use super::program;
 use super::wait::until;
 
 /// Each cluster holds this lock as long as the cluster exists. So only one cluster runs at a time.
-static TURN: Mutex<()> = Mutex::new(());
+static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
 /// Nodes 1 to n of one cluster.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     directory: TempDir,
-    _turn: MutexGuard<'static, ()>,
+    _guard: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     /// Creates a cluster of `size` nodes without starting them. Each node gets `flags` in addition to its usual arguments.
     pub fn stopped(size: u64, flags: &[&str]) -> Cluster {
         // A failed test poisons this lock, but leaves no processes behind. So the next test can safely use the lock.
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let directory = tempfile::tempdir().unwrap();
-        let rafts: Vec<(u64, String)> =
-            (1..=size).map(|id| (id, format!("127.0.0.1:{}", ports::free()))).collect();
+        let rafts: Vec<(u64, String)> = (1..=size).map(|id| (id, ports::free_address())).collect();
         let nodes = rafts.iter().map(|(id, raft)| Node {
             id: *id,
-            http: Http::new(format!("127.0.0.1:{}", ports::free())),
+            http: Http::new(ports::free_address()),
             raft: raft.clone(),
             data: directory.path().join(id.to_string()),
             peers: rafts.clone(),
@@ -44,7 +43,7 @@ impl Cluster {
             process: None,
             output: directory.path().join(format!("node-{id}.log")),
         });
-        Cluster { nodes: nodes.collect(), directory, _turn: turn }
+        Cluster { nodes: nodes.collect(), directory, _guard: guard }
     }
 
     /// Starts a cluster of `size` nodes and waits until it has a leader.
@@ -56,16 +55,16 @@ impl Cluster {
     }
 
     /// Returns a copy of node `id`, without starting the copy. The copy uses the same directory, but has its own ports.
-    pub fn twin_of(cluster: &Cluster, id: u64) -> Node {
+    pub fn duplicate_of(cluster: &Cluster, id: u64) -> Node {
         let node = &cluster.nodes[id as usize - 1];
-        let raft = format!("127.0.0.1:{}", ports::free());
+        let raft = ports::free_address();
         let peers = node
             .peers
             .iter()
             .map(|(peer, address)| (*peer, if *peer == id { raft.clone() } else { address.clone() }));
         Node {
             id,
-            http: Http::new(format!("127.0.0.1:{}", ports::free())),
+            http: Http::new(ports::free_address()),
             peers: peers.collect(),
             joins: Vec::new(),
             raft,
@@ -83,8 +82,8 @@ impl Cluster {
         let id = self.nodes.len() as u64 + 1;
         self.nodes.push(Node {
             id,
-            http: Http::new(format!("127.0.0.1:{}", ports::free())),
-            raft: format!("127.0.0.1:{}", ports::free()),
+            http: Http::new(ports::free_address()),
+            raft: ports::free_address(),
             data: self.directory.path().join(id.to_string()),
             peers: Vec::new(),
             joins: self.nodes.iter().map(|node| node.raft.clone()).collect(),
@@ -98,9 +97,9 @@ impl Cluster {
     }
 
     /// Gives every node a new address, and tells all nodes the new addresses. All nodes must be stopped.
-    pub fn move_everywhere(&mut self) {
+    pub fn change_all_addresses(&mut self) {
         let rafts: Vec<(u64, String)> =
-            self.ids().into_iter().map(|id| (id, format!("127.0.0.1:{}", ports::free()))).collect();
+            self.ids().into_iter().map(|id| (id, ports::free_address())).collect();
         for (node, (_, raft)) in self.nodes.iter_mut().zip(&rafts) {
             node.raft = raft.clone();
             node.peers = rafts.clone();
@@ -174,7 +173,7 @@ impl Cluster {
 
     /// Retries a command at node `id` until it is acknowledged. The command must be safe to execute twice.
     #[track_caller]
-    pub fn insist(&self, id: u64, statement: &str) -> (u64, i64) {
+    pub fn propose_with_retries(&self, id: u64, statement: &str) -> (u64, i64) {
         until(&format!("node {id} carries out {statement}"), || {
             let reply = self.http(id).statement_within(statement, Duration::from_secs(2)).ok()?;
             (reply.status != 503).then(|| reply.ok())

@@ -12,10 +12,11 @@ pub mod node;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod soak;
 pub mod wait;
 
 pub use cluster::Cluster;
 pub use http::{Freshness, Http, NoReply, Reply};
 pub use load::Load;
 pub use node::{Node, Role, Status};
-pub use wait::{PATIENCE, until};
+pub use wait::{WAIT_TIMEOUT, until};

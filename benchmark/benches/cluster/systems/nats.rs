@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::context::{Context, ContextBuilder};
@@ -11,10 +11,11 @@ use async_nats::jetstream::stream::{
     Config, DirectGetErrorKind, LastRawMessageErrorKind, StorageType, Stream,
 };
 use bytes::Bytes;
+use lovebird_benchmark::lock;
 
 use super::nodes::{CALL_MAX, Nodes, Start, bounded, command, find, until_it_serves};
 use crate::process::free_ports;
-use crate::system::{Client, Facts, Fresh, Outcome, Place, System};
+use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
 const PROGRAM: &str = "nats-server";
 const STREAM: &str = "benchmark";
@@ -119,7 +120,7 @@ impl System for Nats {
         self.nodes.ids()
     }
 
-    async fn connect(&self, place: Place) -> Outcome<Handle> {
+    async fn connect(&self, place: Target) -> Outcome<Handle> {
         let place = place.among(self.addresses.len(), self.leader()).await?;
         let context = self.context(place).await?;
         let stream = context.get_stream_no_info(STREAM).await?;
@@ -142,7 +143,7 @@ impl Client for Handle {
     /// No timeout is needed here, because the context already has a timeout for acknowledgements.
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
         let acknowledged = self.0.context.publish(subject(key), value).await?.await?;
-        let mut all = self.0.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0.acknowledged);
         // Acknowledgements may arrive in a different order than the writes.
         let last = all.entry(key).or_default();
         *last = acknowledged.sequence.max(*last);
@@ -152,13 +153,13 @@ impl Client for Handle {
     /// The leader answers from its applied state and does not check that it still leads. So such a read is linearizable only while there is
     /// no other leader.
     ///
-    /// With `Fresh::OwnWrites`, any server may answer, usually the connected server. If the answering server does not have the client's
+    /// With `Freshness::OwnWrites`, any server may answer, usually the connected server. If the answering server does not have the client's
     /// last write yet, it returns an older message. The client notices this from the message's lower position in the stream, and asks the
     /// leader.
-    async fn read(&self, key: u32, fresh: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
         let subject = subject(key);
-        if fresh == Fresh::OwnWrites {
-            let known = self.0.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied();
+        if fresh == Freshness::OwnWrites {
+            let known = lock(&self.0.acknowledged).get(&key).copied();
             match self.0.stream.direct_get_last_for_subject(&subject).await {
                 Ok(found) if Some(found.sequence) >= known => return Ok(Some(found.payload)),
                 Err(error) if error.kind() == DirectGetErrorKind::NotFound && known.is_none() => {

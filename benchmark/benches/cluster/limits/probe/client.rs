@@ -2,16 +2,17 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::stream;
+use lovebird_benchmark::lock;
 use tonic::Streaming;
 
-use super::link;
-use super::wire::{Gathering, NO_VALUE, READS, WRITES};
-use crate::system::{Client, Fresh, Outcome};
+use super::raw_grpc;
+use super::wire::{NO_VALUE, READS, SendBuffer, WRITES};
+use crate::system::{Client, Freshness, Outcome};
 
 /// The client. Clones share one stream. The stream stays open until the leader's process ends.
 #[derive(Clone, Debug)]
@@ -23,8 +24,8 @@ struct Shared(Mutex<State>);
 /// One lock protects all fields. A caller holds the lock while it copies a command. The stream takes the lock once for each message.
 #[derive(Debug, Default)]
 struct State {
-    writes: Gathering,
-    reads: Gathering,
+    writes: SendBuffer,
+    reads: SendBuffer,
     calls: Vec<Call>,
     /// Unused slots in `calls`.
     free: Vec<u32>,
@@ -44,7 +45,7 @@ impl Handle {
         let shared = Arc::new(Shared::default());
         let sending = shared.clone();
         let messages = stream::poll_fn(move |context| sending.lock().poll_message(context).map(Some));
-        let replies = link::stream(&link::connect(port).await?, messages).await?;
+        let replies = raw_grpc::stream(&raw_grpc::connect(port).await?, messages).await?;
         tokio::spawn(receive(shared.clone(), replies));
         Ok(Handle(shared))
     }
@@ -76,14 +77,14 @@ impl Client for Handle {
     }
 
     /// The leader answers all reads, because its memory contains all acknowledged writes. No other node can replace this leader.
-    async fn read(&self, key: u32, _: Fresh) -> Outcome<Option<Bytes>> {
+    async fn read(&self, key: u32, _: Freshness) -> Outcome<Option<Bytes>> {
         self.call(key, None).await
     }
 }
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 
@@ -101,11 +102,11 @@ impl State {
                 self.calls.len() as u32 - 1
             }
         };
-        let (kind, gathering) = match value {
+        let (kind, send_buffer) = match value {
             Some(_) => (WRITES, &mut self.writes),
             None => (READS, &mut self.reads),
         };
-        let bytes = &mut gathering.bytes;
+        let bytes = &mut send_buffer.bytes;
         if bytes.is_empty() {
             bytes.put_u8(kind);
         }
@@ -115,7 +116,7 @@ impl State {
             bytes.put_u32_le(value.len() as u32);
             bytes.put_slice(value);
         }
-        (slot, gathering.sender())
+        (slot, send_buffer.sender())
     }
 
     fn poll_reply(&mut self, slot: u32, context: &Context<'_>) -> Poll<Outcome<Option<Bytes>>> {

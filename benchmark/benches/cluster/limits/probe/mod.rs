@@ -22,10 +22,10 @@ use std::process::Command;
 use tokio::sync::mpsc;
 
 pub(crate) use self::client::Handle;
-use super::link;
-use super::ring::Ring;
+use super::raw_grpc;
+use super::ring_file::RingFile;
 use crate::process::{Process, free_ports};
-use crate::system::{Facts, Outcome, Place, System};
+use crate::system::{Facts, Outcome, System, Target};
 use crate::systems::until_input_ends;
 
 /// Size of the log file. A segment of Lovebird's log has the same size.
@@ -70,7 +70,7 @@ impl Probe {
             nodes.push(Process::start(&name, command, &dir.join(format!("{name}.log")))?);
         }
         let mut probe = Probe { nodes, leader };
-        let connected = link::connect(leader).await;
+        let connected = raw_grpc::connect(leader).await;
         for node in &mut probe.nodes {
             node.check()?;
         }
@@ -89,15 +89,15 @@ impl System for Probe {
         self.nodes.iter().map(Process::id).collect()
     }
 
-    /// Ignores the `Place` and always connects to the leader, because only the leader has the values.
-    async fn connect(&self, _: Place) -> Outcome<Handle> {
+    /// Ignores the `Target` and always connects to the leader, because only the leader has the values.
+    async fn connect(&self, _: Target) -> Outcome<Handle> {
         Handle::connect(self.leader).await
     }
 }
 
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: ProbeOptions) -> Outcome<()> {
-    let ring = Ring::create(&options.file, FILE_BYTES)?;
+    let ring = RingFile::create(&options.file, FILE_BYTES)?;
     let (failures, mut failed) = mpsc::unbounded_channel();
     let serve = async {
         if options.followers.is_empty() {

@@ -5,12 +5,13 @@
 //! there is no value. A batch begins with a checksum (`u32`), which covers all later bytes of the batch. Then come the end position of the
 //! batch in the log (`u64`) and the writes. To acknowledge a batch, a follower sends the end position back.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::Stream;
 use futures_util::stream::poll_fn;
+use lovebird_benchmark::lock;
 
 pub(super) const WRITES: u8 = 1;
 pub(super) const READS: u8 = 2;
@@ -50,13 +51,13 @@ pub(super) fn check(mut batch: &[u8]) -> Option<u64> {
 
 /// Collects bytes from many callers for the next message.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
+pub(super) struct SendBuffer {
     pub(super) bytes: Vec<u8>,
     sender: Option<Waker>,
     has_yielded: bool,
 }
 
-impl Gathering {
+impl SendBuffer {
     /// Returns the waker of the task that sends the messages. The caller must wake this task after it has added bytes.
     pub(super) fn sender(&mut self) -> Option<Waker> {
         self.sender.take()
@@ -81,20 +82,20 @@ impl Gathering {
 
 /// The replies on a stream. They go back to the process that opened the stream.
 #[derive(Debug, Default)]
-pub(super) struct Outbox(Mutex<Gathering>);
+pub(super) struct Outbox(Mutex<SendBuffer>);
 
 impl Outbox {
     /// Calls the function `add`, which appends bytes to the next message. Returns the waker of the task that sends the messages. The caller
     /// must wake this task afterwards.
     #[must_use]
     pub(super) fn add(&self, add: impl FnOnce(&mut Vec<u8>)) -> Option<Waker> {
-        let mut gathering = self.lock();
-        add(&mut gathering.bytes);
-        gathering.sender()
+        let mut send_buffer = self.lock();
+        add(&mut send_buffer.bytes);
+        send_buffer.sender()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Gathering> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SendBuffer> {
+        lock(&self.0)
     }
 
     /// The stream of messages to send.

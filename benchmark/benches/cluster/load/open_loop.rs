@@ -1,0 +1,72 @@
+//! An open loop: calls begin at a fixed rate, even if earlier calls are not answered yet.
+//!
+//! The latency of a call counts from its planned start. So a stall of the system increases the latency of every call that was planned
+//! during the stall (Tene, "How NOT to measure latency"). The calls of each millisecond begin together, because timers are not more
+//! precise.
+
+use std::time::{Duration, Instant};
+
+use lovebird_benchmark::Latencies;
+
+use super::caller::{Caller, Mix, Value};
+use crate::system::{Client, Outcome};
+
+/// Maximum number of calls in flight. Further calls wait, and the waiting time counts as latency.
+const LANES: u64 = 4_096;
+
+/// Settings of an open loop.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenLoop {
+    /// Calls per second.
+    pub(crate) rate: f64,
+    pub(crate) mix: Mix,
+    pub(crate) warm_up: Duration,
+    pub(crate) time: Duration,
+}
+
+/// Runs an open loop with `client`, and checks that no acknowledged write is lost. Before the run, `acknowledged` contains the last
+/// acknowledged write of each key. The run updates these values.
+pub(crate) async fn paced<C: Client>(
+    client: &C,
+    load: OpenLoop,
+    acknowledged: &mut Vec<Value>,
+) -> Outcome<Latencies> {
+    acknowledged.resize(acknowledged.len().max(LANES as usize), Value(0));
+    let begins = Instant::now() + Duration::from_millis(20);
+    let mut lanes = Vec::with_capacity(LANES as usize);
+    for lane in 0..LANES {
+        let caller = Caller::new(client.clone(), lane as u32, load.mix, acknowledged[lane as usize]);
+        lanes.push(tokio::spawn(call(caller, lane, begins, load)));
+    }
+    let mut all = Latencies::new();
+    for (key, lane) in lanes.into_iter().enumerate() {
+        let (caller, took) = lane.await??;
+        took.into_iter().for_each(|took| all.record(took));
+        acknowledged[key] = caller.check().await?;
+    }
+    Ok(all)
+}
+
+/// Makes the calls with the numbers `lane`, `lane + LANES`, `lane + 2 * LANES` and so on. Returns the latencies of the calls after the
+/// warm-up.
+async fn call<C: Client>(
+    mut caller: Caller<C>,
+    lane: u64,
+    begins: Instant,
+    load: OpenLoop,
+) -> Outcome<(Caller<C>, Vec<Duration>)> {
+    let mut took = Vec::new();
+    for turn in 0.. {
+        let seconds = (turn * LANES + lane) as f64 / load.rate;
+        let should = Duration::from_millis((seconds * 1e3) as u64);
+        if should >= load.warm_up + load.time {
+            break;
+        }
+        tokio::time::sleep_until((begins + should).into()).await;
+        caller.call().await?;
+        if should >= load.warm_up {
+            took.push(begins.elapsed().saturating_sub(should));
+        }
+    }
+    Ok((caller, took))
+}

@@ -1,0 +1,48 @@
+//! The network loses only the message that ends a stream. A cut link would lose all later messages, too.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
+use lovebird_tests::network::{Fault, faulty_network};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_lost() {
+    // The network loses the end-of-stream messages from the node `sender`; 0 means none.
+    let (sender, lost) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let network = faulty_network({
+        let (sender, lost) = (sender.clone(), lost.clone());
+        move |sending| {
+            let is_lost =
+                sending.kind == "end" && sending.from == format!("node-{}", sender.load(Ordering::SeqCst));
+            lost.fetch_add(u64::from(is_lost), Ordering::SeqCst);
+            is_lost.then_some(Fault::Loss)
+        }
+    });
+    let mut cluster = Cluster::start_on(network, 3, quick(), |_| Sum::default()).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.others(leader)[0];
+    let client = cluster.client_at("writer", &[leader]);
+    client.propose(1).await.unwrap();
+    cluster.applied(1).await;
+
+    // openraft sends the missing entries on one stream, ends it, and opens another stream for later entries.
+    cluster.isolate(follower);
+    for _ in 2..=20 {
+        client.propose(1).await.unwrap();
+    }
+    sender.store(follower, Ordering::SeqCst);
+    cluster.rejoin(follower);
+    until("the follower has the missing entries", || {
+        (cluster.node(follower).status().last >= 20).then_some(())
+    })
+    .await;
+    let seen = lost.load(Ordering::SeqCst);
+    until("end messages were lost", || (lost.load(Ordering::SeqCst) > seen + 2).then_some(())).await;
+    sender.store(0, Ordering::SeqCst);
+    for _ in 21..=30 {
+        client.propose(1).await.unwrap();
+    }
+    cluster.applied(30).await;
+    cluster.kill_all().await;
+}

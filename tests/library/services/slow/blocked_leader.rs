@@ -1,0 +1,92 @@
+//! A query or a request that never returns blocks its own node, but it must not block the other nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use lovebird::{Primary, Read};
+
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_blocked_by_a_query_steps_down() {
+    let gate = Gate::default();
+    let shared = gate.clone();
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Query {
+            shared.pass();
+        }
+    });
+    let mut cluster = Cluster::start_with(3, quick(), make).await;
+    let leader = cluster.leader().await;
+    let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(Duration::from_secs(20));
+    assert_eq!(client.propose(1).await.unwrap().reply, 1);
+    let at_leader = cluster.client_at("another client", &[leader]);
+    let closed = gate.close();
+    tokio::select! {
+        biased;
+        early = at_leader.query((), Read::Stale) => panic!("got {early:?} from a blocked node"),
+        () = gate.until_blocking() => {}
+    }
+    // The old leader can commit this command. But it cannot apply the command, because the query blocks the state machine. So the next
+    // leader sends the reply.
+    assert_eq!(client.propose(1).await.unwrap().reply, 2);
+    assert_ne!(cluster.leader().await, leader);
+    drop(closed);
+    cluster.applied(2).await;
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_is_blocked_by_a_request_steps_down() {
+    // The request blocks only the first primary.
+    let gate = Gate::default();
+    let shared = gate.clone();
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Execute(13) && shared.arrivals() == 0 {
+            shared.pass();
+        }
+    });
+    let mut cluster = Cluster::start_with(3, quick(), move |node| Primary(make(node))).await;
+    let leader = cluster.leader().await;
+    let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(Duration::from_secs(20));
+    client.propose(1).await.unwrap();
+    let closed = gate.close();
+    tokio::select! {
+        biased;
+        early = client.propose(13) => panic!("got {early:?} from a blocked node"),
+        () = gate.until_blocking() => {}
+    }
+    cluster.client_at("another client", &[1, 2, 3]).propose(1).await.unwrap();
+    assert_ne!(cluster.leader().await, leader);
+    // The old leader forwards new commands to the new leader.
+    cluster.client_at("a third client", &[leader]).propose(1).await.unwrap();
+    drop(closed);
+    cluster.kill_all().await;
+}
+
+/// A caller sends many slow queries, and gives up on each of them. The next command must wait for only a few of these queries.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_queries_do_not_pile_up() {
+    let asked = Arc::new(AtomicU64::new(0));
+    let counter = asked.clone();
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Query {
+            counter.fetch_add(1, Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    });
+    let mut cluster = Cluster::start_with(1, quick(), make).await;
+    let writer = cluster.client_at("writer", &[1]);
+    writer.propose(1).await.unwrap();
+    let reader = cluster.client_at("reader", &[1]).with_timeout(Duration::from_millis(10));
+    for _ in 0..60 {
+        let _ = reader.query((), Read::Stale).await;
+    }
+    let before = asked.load(Ordering::SeqCst);
+    writer.propose(1).await.unwrap();
+    let ahead = asked.load(Ordering::SeqCst) - before;
+    // If the node kept abandoned queries, more than 50 would run first.
+    assert!(ahead <= 20, "{ahead} abandoned queries ran before a command");
+    cluster.kill_all().await;
+}

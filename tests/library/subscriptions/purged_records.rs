@@ -1,0 +1,87 @@
+//! A subscriber gets the error "purged" only if no reachable node still has the requested record in its log.
+
+use lovebird::{Client, Event, Options, Service, SubscribeError};
+
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
+
+/// Checks that a subscription from `next` fails, and that the error names the first record that one of the nodes `ids` holds.
+async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, next: u64, ids: &[u64]) {
+    let lowest = || ids.iter().map(|id| cluster.node(*id).status().first).min().unwrap();
+    // The nodes may purge more records during the request.
+    let before = lowest();
+    let error = reader.subscribe(next).next().await.map(drop).unwrap_err();
+    assert!((before..=lowest()).any(|first| error == SubscribeError::Purged { next, first }), "{error:?}");
+}
+
+/// Returns a cluster in which one follower's log begins later than the logs of the other nodes. This follower was cut off, and then got a
+/// snapshot.
+async fn cluster_with_a_short_log() -> (Cluster<Sum>, u64) {
+    let options = Options { snapshot_records: 20, keep_records: 60, ..quick() };
+    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.others(leader)[0];
+    let writer = cluster.client_at("writer", &cluster.others(follower));
+    writer.propose(1).await.unwrap();
+    cluster.isolate(follower);
+    for _ in 0..200 {
+        writer.propose(1).await.unwrap();
+    }
+    cluster.rejoin(follower);
+    cluster.applied(201).await;
+    let first = |id| cluster.node(id).status().first;
+    until("the others hold more than the follower", || (first(leader) + 20 < first(follower)).then_some(()))
+        .await;
+    (cluster, follower)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_one_node_has_purged_come_from_another() {
+    let (mut cluster, follower) = cluster_with_a_short_log().await;
+    let from = cluster.node(follower).status().first - 20;
+    let reader = cluster.client_at("reader", &[follower]);
+    // The second subscriber accepts the whole state if the records are purged. But another node still has the records, so both subscribers
+    // get the records.
+    for mut subscription in [reader.subscribe(from), reader.subscribe(from).or_state()] {
+        for index in from..=201 {
+            let event = subscription.next().await.unwrap();
+            assert!(matches!(&event, Event::Record(record) if record.index == index), "{event:?}");
+        }
+    }
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
+    let (mut cluster, follower) = cluster_with_a_short_log().await;
+    let reader = cluster.client_at("reader", &[follower]);
+    assert_purged(&cluster, &reader, 1, &cluster.ids()).await;
+
+    cluster.isolate(follower);
+    let first = cluster.node(follower).status().first;
+    assert_purged(&cluster, &reader, first - 20, &[follower]).await;
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
+    let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
+    let (leader, other, lagging) = (1, 2, 3);
+    let gate = Gate::default();
+    let shared = gate.clone();
+    let make = HookedSum::factory(move |node, call| {
+        if node == lagging && matches!(call, ServiceCall::Apply(_)) {
+            shared.pass();
+        }
+    });
+    let mut cluster = Cluster::start_with(3, options, make).await;
+    cluster.make_leader(leader).await;
+    let closed = gate.close();
+    let writer = cluster.client_at("writer", &[leader, other]);
+    let first = |id| cluster.node(id).status().first;
+    while first(leader) < 10 || first(other) < 10 {
+        writer.propose(1).await.unwrap();
+    }
+    assert_purged(&cluster, &cluster.client_at("reader", &[leader]), 5, &[leader, other]).await;
+    drop(closed);
+    cluster.kill_all().await;
+}
