@@ -220,12 +220,19 @@ impl<S: Service> NodeBuilder<S> {
     pub async fn start(self) -> Result<Node<S>, StartError> {
         // The start runs in a separate task. If the caller drops the future, this task shuts the node down.
         let (done, started) = oneshot::channel();
+        let (confirm, confirmed) = oneshot::channel();
         runtime::spawn(async move {
-            if let Err(Ok(unwanted)) = done.send(self.start_here().await) {
+            let result = self.start_here().await;
+            let node = result.as_ref().ok().cloned();
+            let is_taken = done.send(result).is_ok() && confirmed.await.is_ok();
+            if let Some(unwanted) = node.filter(|_| !is_taken) {
                 unwanted.abort().await;
             }
         });
-        started.await.unwrap_or_else(|_| Err(StartError::Internal("the start panicked".to_owned())))
+        let result = started.await;
+        // Sending fails only if the task has ended.
+        let _ = confirm.send(());
+        result.unwrap_or_else(|_| Err(StartError::Internal("the start panicked".to_owned())))
     }
 
     async fn start_here(self) -> Result<Node<S>, StartError> {

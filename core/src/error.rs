@@ -35,6 +35,12 @@ pub enum ProposeError {
         /// Explains what is known about the command, and what to do next.
         reason: String,
     },
+    /// The key's number is more than [`KEYS_KEPT`](crate::client::KEYS_KEPT) below the highest number of its name. The cluster no longer
+    /// knows whether it has applied a command with this key. It will never apply one from now on.
+    #[error(
+        "the key's number is too old: its command may have been applied before, but never will be from now on"
+    )]
+    KeyTooOld,
     /// The command was applied once, but its reply is gone. There are two possible reasons. First, the client may have confirmed earlier
     /// that it no longer needs the reply. Second, the replies to one batch of commands may not fit into one message (32 MiB). The command
     /// is not applied again.

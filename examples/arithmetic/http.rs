@@ -213,6 +213,10 @@ async fn propose<S: Calculator>(client: Client<S>, key: Option<Key>, command: Co
         Err(error @ ProposeError::Expired { .. }) => {
             reply(StatusCode::GONE, json!({ "error": error.to_string(), "outcome": "expired" }))
         }
+        Err(error @ ProposeError::KeyTooOld) => reply(
+            StatusCode::GONE,
+            json!({ "index": null, "error": error.to_string(), "outcome": "settled" }),
+        ),
         Err(ref error @ ProposeError::ReplyGone { index }) => {
             let body = json!({ "index": index, "error": error.to_string(), "outcome": "settled" });
             reply(StatusCode::GONE, body)

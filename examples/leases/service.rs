@@ -47,6 +47,9 @@ pub struct Leases {
     entered: BTreeSet<String>,
 }
 
+/// The longest lease. Without a limit, adding the duration to the time could panic, and a panic in `apply` stops every node.
+const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
 impl StateMachine for Leases {
     type Command = Command;
     type Reply = Reply;
@@ -63,7 +66,7 @@ impl StateMachine for Leases {
                 {
                     return Reply::Held { by: held.holder.clone(), until: held.until };
                 }
-                let (until, token) = (now + duration, context.index());
+                let (until, token) = (now + duration.min(DURATION_MAX), context.index());
                 self.leases.insert(lease, Lease { holder, until, token });
                 Reply::Granted { until, token }
             }

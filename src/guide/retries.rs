@@ -18,6 +18,7 @@
 //! | [`NotCommitted`](crate::ProposeError::NotCommitted) | was not carried out, and never will be | propose it again, or give up |
 //! | [`Unknown`](crate::ProposeError::Unknown) | may have been carried out, or may still be carried out later | retry with the same attempt or the same key, as described below |
 //! | [`Expired`](crate::ProposeError::Expired) | may have been carried out before this error, but cannot be carried out any more | read the state to find out |
+//! | [`KeyTooOld`](crate::ProposeError::KeyTooOld) | may have been carried out, but never will be from now on | read the state to find out |
 //! | [`ReplyGone`](crate::ProposeError::ReplyGone) | was carried out, but the reply is lost | read the state if you need the result |
 //! | [`Codec`](crate::ProposeError::Codec) | is in the log, but its reply could not be encoded or decoded | use the same types in the client and in the nodes |
 //!
@@ -81,10 +82,10 @@
 //! - Store the key before you propose, or derive it from the request. An HTTP service can take the key from the header `Idempotency-Key`.
 //! - Use one key for one command. If you propose another command with the same key, that command does not run, and you get the reply to the
 //!   first command.
-//! - The cluster remembers a name for a day after its last use ([`ClientOptions::key_expiry`](crate::ClientOptions::key_expiry)). After
+//! - The cluster remembers a name for a day after its last new command ([`ClientOptions::key_expiry`](crate::ClientOptions::key_expiry)). After
 //!   that day, the cluster refuses the name.
 //! - One name can have many numbers: 1, 2, 3, … For each name, the cluster keeps about the last thousand replies
-//!   ([`KEYS_KEPT`](crate::KEYS_KEPT)).
+//!   ([`KEYS_KEPT`](crate::KEYS_KEPT)). It refuses older numbers, even if they were never used.
 //!
 //! # Commands that may run twice
 //!

@@ -1,12 +1,15 @@
 //! Tests `lovebird::testing`, the cluster in memory for the users' own tests.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use lovebird::testing::Cluster;
 use lovebird::{Context, ProposeError, Read, StateMachine};
+
+use lovebird_tests::in_memory::{HookedSum, quick, restart_all, until};
 
 /// Remembers the time of the last command. A query returns the time since the last command.
 #[derive(Default)]
@@ -72,10 +75,10 @@ async fn a_minority_commits_nothing_until_the_network_is_healed() {
     cluster.kill_all().await;
 }
 
-/// A service that is not deterministic. All nodes share one counter, so each node gets a different state.
+/// A service that is not deterministic. All nodes share one counter, so each node gets a different state. Its `restore` is wrong, too.
 struct Random(u64);
 
-static NEXT: AtomicU64 = AtomicU64::new(0);
+static NEXT: AtomicU64 = AtomicU64::new(1);
 
 impl StateMachine for Random {
     type Command = ();
@@ -94,16 +97,52 @@ impl StateMachine for Random {
         self.0
     }
 
-    fn restore(&mut self, snapshot: u64) {
-        self.0 = snapshot;
+    fn restore(&mut self, _: u64) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_that_is_not_deterministic_or_does_not_restore_is_noticed() {
+    for (size, expected) in [(3, "differ"), (1, "`restore`")] {
+        let cluster = Cluster::start(size, || Random(0)).await;
+        cluster.client().propose(()).await.unwrap();
+        let panic = AssertUnwindSafe(cluster.assert_equal_states()).catch_unwind().await.unwrap_err();
+        let text = panic.downcast::<String>().unwrap();
+        assert!(text.contains(expected), "{text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_is_not_deterministic_is_noticed() {
-    let mut cluster = Cluster::start(3, || Random(0)).await;
+async fn a_killed_node_is_not_the_leader_and_its_links_stay_cut() {
+    let mut cluster = Cluster::start(3, Clock::default).await;
     cluster.client().propose(()).await.unwrap();
-    let compared = AssertUnwindSafe(cluster.assert_equal_states()).catch_unwind().await;
-    assert!(compared.is_err(), "different states count as equal");
-    cluster.kill_all().await;
+    let killed = cluster.leader().await;
+    cluster.isolate(killed);
+    cluster.kill(killed).await;
+    let leader = cluster.leader().await;
+    assert_ne!(leader, killed);
+    assert!(cluster.network.is_cut(&cluster.address(killed), &cluster.address(leader)));
+    cluster.assert_equal_states().await;
+    tokio::time::timeout(Duration::from_millis(20), cluster.make_leader(4)).await.unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn time_advances_during_a_partition_and_survives_a_restart_of_all_nodes() {
+    let mut cluster = Cluster::start(3, Clock::default).await;
+    cluster.client().propose(()).await.unwrap();
+    cluster.isolate(3);
+    cluster.advance_time(HOUR).await;
+    cluster.heal_all();
+    restart_all(&mut cluster).await;
+    let passed = cluster.client().propose(()).await.unwrap().reply.unwrap();
+    assert!(passed >= HOUR && passed < 2 * HOUR, "{passed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_cluster_drops_its_services() {
+    let alive = Arc::new(());
+    let shared = alive.clone();
+    let cluster = Cluster::start_with(3, quick(), HookedSum::factory(move |_, _| drop(shared.clone()))).await;
+    cluster.client().propose(1).await.unwrap();
+    drop(cluster);
+    until("all services are dropped", || (Arc::strong_count(&alive) == 1).then_some(())).await;
 }

@@ -6,7 +6,7 @@ pub use lovebird::testing::{Cluster, parts, quick};
 use lovebird::{Operator, Options, Service};
 
 pub use crate::gate::{Gate, GateGuard};
-pub use crate::services::{HookedSnapshot, HookedSum, List, ServiceCall, Sum};
+pub use crate::services::{HookedSnapshot, HookedSum, List, ServiceCall, Sizes, Sum};
 
 /// Timeout for everything that must succeed. Only failing tests wait this long.
 pub const LONG: Duration = Duration::from_secs(60);

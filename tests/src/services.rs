@@ -162,3 +162,38 @@ impl Snapshot for HookedSnapshot {
         Ok(HookedSnapshot { sum: u64::from_le_bytes(sum), hook: Arc::new(|_| ()) })
     }
 }
+
+/// A service without a state. A command has some padding, and states the length of its reply.
+pub struct Sizes;
+
+impl Sizes {
+    /// The leader refuses this command, because it needs version 2.
+    pub const TOO_NEW: (String, usize) = (String::new(), usize::MAX);
+
+    /// A command of this size with an empty reply.
+    pub fn command(bytes: usize) -> (String, usize) {
+        ("c".repeat(bytes), 0)
+    }
+}
+
+impl StateMachine for Sizes {
+    type Command = (String, usize);
+    type Reply = String;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = ();
+
+    fn version_needed(command: &Self::Command) -> u32 {
+        if *command == Sizes::TOO_NEW { 2 } else { 1 }
+    }
+
+    fn apply(&mut self, _: &Context, (_, bytes): Self::Command) -> String {
+        "r".repeat(bytes)
+    }
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self) {}
+
+    fn restore(&mut self, (): ()) {}
+}

@@ -15,9 +15,9 @@ use crate::service::Service;
 impl<S: Service> Client<S> {
     /// Proposes many commands, in this order, and waits until the outcome of each is known. Returns the outcomes in the same order.
     ///
-    /// With a [`Client::without_session`] handle, the client sends all commands in one message, and they form one log entry. They are
-    /// committed together or not at all. But in the primary-backup model, the primary may refuse some of the requests and accept the
-    /// others. One message for all commands is the fastest way to write a log.
+    /// With a [`Client::without_session`] handle, the client sends all commands in one message, and they form one log entry. This is
+    /// no transaction: the leader may refuse single commands, for example a command that needs a newer version. The accepted commands are
+    /// committed together or not at all. One message for all commands is the fastest way to write a log.
     ///
     /// With any other handle, each command belongs to the session and follows the rules of [`Client::propose`]. The client puts as many
     /// commands into one message as fit. In the log, other commands of this client may stand between the commands of this call. If the
@@ -40,7 +40,7 @@ impl<S: Service> Client<S> {
             return self.propose_each(proposals, deadline).await;
         }
         let (batch, count) = encode_batch::<S>(proposals)?;
-        let content = Content::Run(batch, count);
+        let content = Content::Batch(batch, count);
         let mut pending = self.send_content(ProposalKind::Commands, Numbering::None, content, deadline);
         let mut pieces = Pieces::new(pending.outcome(deadline).await, count);
         Ok(proposals.iter().map(|_| self.read_outcome(pieces.take(1))).collect())

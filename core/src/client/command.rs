@@ -117,7 +117,7 @@ pub(crate) enum Content {
     /// The payload of one record.
     One(Vec<u8>),
     /// A batch of records without sequence numbers, and the count of its records.
-    Run(Vec<u8>, u32),
+    Batch(Vec<u8>, u32),
 }
 
 impl Content {
@@ -125,7 +125,7 @@ impl Content {
     pub(crate) fn count(&self) -> u32 {
         match self {
             Content::One(_) => 1,
-            Content::Run(_, count) => *count,
+            Content::Batch(_, count) => *count,
         }
     }
 
@@ -133,7 +133,7 @@ impl Content {
     pub(crate) fn push(&self, batch: &mut BytesMut, number: Number) {
         match self {
             Content::One(payload) => push_record(batch, number, payload),
-            Content::Run(records, _) => batch.extend_from_slice(records),
+            Content::Batch(records, _) => batch.extend_from_slice(records),
         }
     }
 }
@@ -144,7 +144,7 @@ impl Queued for Command {
     fn bytes(&self) -> usize {
         match &self.content {
             Content::One(payload) => RECORD_HEADER_BYTES + payload.len(),
-            Content::Run(records, _) => records.len(),
+            Content::Batch(records, _) => records.len(),
         }
     }
 

@@ -23,16 +23,17 @@ const NAMES_MAX: usize = 16 << 10;
 ///
 /// Choose any name, such as a random one for each start of your program. Use the numbers 1, 2, 3 … in any order. If you propose the same
 /// key again, you get the first reply and its log index. For each name, the cluster keeps the reply to the highest number, and the replies
-/// to the [`KEYS_KEPT`] numbers below it. It drops all older replies.
+/// to the [`KEYS_KEPT`] numbers below it. It refuses all lower numbers, even unused ones. So the numbers that are in flight at the
+/// same time must not be further apart than that.
 ///
-/// A name expires if it is not used for [`crate::client::ClientOptions::key_expiry`]. The cluster refuses an expired name. Otherwise, an
+/// A name expires if it has no new command for [`crate::client::ClientOptions::key_expiry`]. The cluster refuses an expired name. Otherwise, an
 /// old command of this name could take effect twice. The cluster remembers only the [`crate::session::GONE_NAMES_MAX`] names that expired
 /// most recently. It treats a name that expired earlier as a new name. If you always choose new random names, this limit does not matter.
 ///
 /// The cluster never removes a name before the name expires. All names together may take [`crate::session::KEY_BYTES_MAX`] bytes. This is
 /// enough for about 370,000 random names of 36 bytes. If names expire after a day, you can use four new names per second. When the memory
 /// for names is full, the cluster refuses new names with an error that says so. If you need more names, let them expire sooner. Or use one
-/// name per process, and number the requests of the process.
+/// name per process, and number the requests of the process. The memory is enough for about 2,000 such busy names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The name of the caller, from 1 to [`crate::session::NAME_BYTES_MAX`] bytes.
@@ -62,7 +63,8 @@ impl<S: Service> Client<S> {
     /// - [`ProposeError::Unknown`] for most other failures, because an earlier attempt under the same key may be in flight. It is safe to
     ///   retry.
     /// - [`ProposeError::Expired`] if the name has expired.
-    /// - [`ProposeError::ReplyGone`] if the cluster no longer keeps the reply, for example because the name has used much higher numbers.
+    /// - [`ProposeError::ReplyGone`] if the command was applied, but the cluster no longer keeps the reply.
+    /// - [`ProposeError::KeyTooOld`] if the name has used much higher numbers.
     pub async fn propose_as(
         &self,
         key: &Key,
@@ -86,6 +88,8 @@ impl<S: Service> Client<S> {
             // This attempt certainly failed. But this caller or another caller may have proposed the same key earlier. So the outcome is
             // unknown.
             Outcome::NotCommitted { reason, .. } => Outcome::Unknown { reason },
+            // The cluster knows the log index of each number that it remembers. It treats all older numbers alike, applied or not.
+            Outcome::ReplyGone { index: 0 } => return Err(ProposeError::KeyTooOld),
             outcome => outcome,
         };
         if outcome == Outcome::Expired {

@@ -26,6 +26,7 @@
 //! | `NotCommitted` | has not taken effect, and never will | propose it again, unless the reason says that it is invalid |
 //! | `Unknown` | may have taken effect, or may take effect later | wait for the same command with an [`Attempt`], or propose it again under the same [`Key`] |
 //! | `Expired` | may have taken effect before its session expired. It cannot take effect any more | query the state to find out |
+//! | `KeyTooOld` | may have taken effect before. It cannot take effect any more | query the state to find out |
 //! | `ReplyGone` | has taken effect | query the state for the information that was in the reply |
 //! | `Codec` | has usually taken effect; if not, the error text says so | build client and nodes with the same types |
 //!
@@ -175,7 +176,7 @@ impl<S: Service> Client<S> {
 
     /// Returns a handle whose queries never go back to an older state, not even with [`Read::Stale`](crate::ports::transport::Read::Stale).
     /// The new handle and its clones remember the highest log index that they have seen. If a replica has not reached this log index yet,
-    /// the query waits for the replica.
+    /// the query waits for the replica. This order covers the state, but not a query's [time](crate::service::context::Context::time).
     pub fn monotonic(&self) -> Self {
         Client { seen: Some(Arc::default()), ..self.clone() }
     }

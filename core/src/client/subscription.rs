@@ -39,6 +39,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// message in this time, even if it has no new records.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// Longest timeout for one message on a slow link.
+const MESSAGE_TIMEOUT_MAX: Duration = Duration::from_secs(640);
+
 /// A record as a subscriber sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged<C> {
@@ -107,6 +110,8 @@ pub struct Subscription<S: Service> {
     turn: usize,
     /// Time of the node's last message. If the node has sent nothing yet, this is the time of the first attempt.
     last_reply: Instant,
+    /// The current timeout for the next message. It doubles after each timeout, because the link may be too slow for a large message.
+    message_timeout: Duration,
     /// Id and key of the followed cluster. `None` until a node has sent them.
     cluster: Option<(ClusterId, u64)>,
     /// Records that have arrived from the node, but were not returned to the subscriber yet.
@@ -139,6 +144,7 @@ impl<S: Service> Subscription<S> {
             stream: None,
             turn: 0,
             last_reply: Instant::now(),
+            message_timeout: SILENCE_MAX,
             cluster: None,
             arrived: VecDeque::new(),
             state: BytesMut::new(),
@@ -184,11 +190,14 @@ impl<S: Service> Subscription<S> {
             };
             // The timeout starts at the node's last message, not at this call. So the timeout does not start again if a caller drops the
             // future and calls again.
-            let left = Instant::now().until(self.last_reply + SILENCE_MAX);
+            let left = Instant::now().until(self.last_reply + self.message_timeout);
             let reply = runtime::timeout(left, stream.next()).await;
-            if reply.is_ok() {
-                self.last_reply = Instant::now();
+            if reply.is_err() {
+                self.message_timeout = (self.message_timeout * 2).min(MESSAGE_TIMEOUT_MAX);
+            } else if self.last_reply.until(Instant::now()) < SILENCE_MAX / 2 {
+                self.message_timeout = SILENCE_MAX;
             }
+            self.last_reply = Instant::now();
             match reply {
                 Ok(Some(Ok(SubscribeReply::Entries(entries)))) => {
                     if !entries.into_iter().all(|entry| self.take(entry)) {

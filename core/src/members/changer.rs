@@ -245,6 +245,10 @@ impl Changer {
     {
         let begun = Instant::now();
         loop {
+            // During a handover, the successor must remain a voter.
+            while self.hand_over.pause.is_paused() {
+                runtime::sleep(RETRY_INTERVAL).await;
+            }
             let left = AGREEMENT_TIMEOUT.saturating_sub(begun.until(Instant::now()));
             match runtime::timeout(left, attempt()).await {
                 Ok(Ok(version)) => return Ok(version),

@@ -190,6 +190,12 @@ impl HandOver {
         // If the successor has not caught up after half an election timeout, the transfer begins anyway. openraft then waits a little
         // longer for the successor.
         self.wait_for(successor, 0, self.election / 2).await;
+        // Only an election ends a transfer. If the successor was removed meanwhile, perhaps no other voter is left to start one. A removal
+        // takes two steps, and no step begins during the pause. So a node that passes this check still votes when the transfer begins.
+        let (_, membership) = self.consensus.membership_now().await.map_err(Refusal::permanent)?;
+        if membership.standing(successor) != Standing::Voter {
+            return Err(Refusal::temporary(format!("node {} is no longer a voter", successor.node)));
+        }
         let mut watch = self.consensus.watch();
         if !self.consensus.transfer_to(successor).await {
             return Err(Refusal::permanent(STOPPED));
@@ -232,10 +238,10 @@ impl HandOver {
         loop {
             let (voters, present) = self.reachable_voters(successors.as_ref());
             let asked = present.into_iter().map(|(matched, id)| async move {
-                // If several nodes are equal, take the one with the lowest id.
-                (self.applied(id).await, matched, Reverse(id))
+                // Among equal nodes, take the next higher id, or else the lowest. So two stuck nodes do not hand over to each other for ever.
+                (self.applied(id).await, matched, id > self.peers.local(), Reverse(id))
             });
-            if let Some((_, _, Reverse(best))) = join_all(asked).await.into_iter().max() {
+            if let Some((.., Reverse(best))) = join_all(asked).await.into_iter().max() {
                 return Ok(best);
             }
             if voters.is_empty() || begun.until(Instant::now()) > timeout {

@@ -64,7 +64,7 @@ impl Handler {
     fn admit(&self, route: &Route) -> TransportResult<()> {
         self.running()?;
         self.check_group(route.group)?;
-        self.formation.check_route(route).map_err(TransportError::Refused)?;
+        self.formation.check_route(&self.consensus, route).map_err(TransportError::Refused)?;
         // The sender claims to be another node of this cluster. Its account gets no limit, because votes and entries must not wait for
         // memory.
         self.account.trust();
@@ -361,7 +361,7 @@ impl Admission {
         }
         // Consensus takes no requests while too many replies are unread. So wait for the sender here, before taking the lock `entering`.
         self.unread.acquire().await.ok()?.forget();
-        let entering = self.formation.enter(&self.route).await.ok()?;
+        let entering = self.formation.enter(&self.consensus, &self.route).await.ok()?;
         if let Some(last) = *acknowledged {
             let acknowledged = Acknowledged { term: vote.term, last };
             let follows =

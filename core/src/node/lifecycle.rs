@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
 
 use super::wiring::Wiring;
 use super::{Options, Parts};
@@ -40,6 +41,8 @@ pub(super) struct UntypedNode {
     pub(super) client: Core,
     pub(super) tasks: Arc<Tasks>,
     shutdown: Shutdown,
+    /// Dropping this sender stops consensus.
+    _alive: oneshot::Sender<()>,
 }
 
 impl UntypedNode {
@@ -167,7 +170,19 @@ async fn open(Erased(machine): Erased, parts: Parts, options: Options) -> Result
     let client = Core::new(vec![endpoint], ClientOptions { group, ..options.client });
     tasks.add(runtime::spawn(watch(handler.clone(), client.clone())));
     let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
-    Ok(UntypedNode { handler, client, tasks, shutdown })
+    let _alive = stop_on_drop(handler.consensus.clone());
+    Ok(UntypedNode { handler, client, tasks, shutdown, _alive })
+}
+
+/// Stops consensus when the result is dropped. Otherwise a dropped leader would send heartbeats for as long as one of its clients exists.
+fn stop_on_drop(consensus: Consensus) -> oneshot::Sender<()> {
+    let (alive, dropped) = oneshot::channel();
+    runtime::spawn(async move {
+        // Nothing is ever sent, so the result is always an error.
+        let _ = dropped.await;
+        consensus.shutdown().await;
+    });
+    alive
 }
 
 /// Refuses new requests. Ends the waiting requests with an error. Returns the reason for the stop, or the first reason if there are

@@ -200,10 +200,10 @@ impl<S: Service> Node<S> {
         self.inner.handler.stop.set(Stopped::Internal(reason.into()));
     }
 
-    /// If this node leads, moves log time forward. Only for tests of services that depend on time.
+    /// Moves this node's log time forward to `time_ns`. Only for tests of services that depend on time.
     #[doc(hidden)]
-    pub fn advance_log_time(&self, by: Duration) {
-        self.inner.handler.consensus.clock().skip(by);
+    pub fn advance_log_time(&self, time_ns: u64) {
+        self.inner.handler.consensus.clock().skip_to(time_ns);
     }
 
     /// Returns the node's view of itself and its cluster. This method asks no other node, so its result may be out of date. For example, a

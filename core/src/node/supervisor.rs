@@ -20,7 +20,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Role;
 use crate::raft::Consensus;
 use crate::replica::stop::Stop;
-use crate::write::leader_state::ExecutionTimer;
+use crate::write::planner::Planner;
 
 /// The time of the last message from a leader.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ pub(crate) struct Supervisor {
     pub(crate) formation: Arc<Formation>,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stop: Arc<Stop>,
-    pub(crate) executing: Arc<ExecutionTimer>,
+    pub(crate) planner: Arc<Planner>,
     pub(crate) election: Duration,
 }
 
@@ -134,7 +134,7 @@ impl Supervisor {
     }
 
     /// Whether this node's service is stuck. There are two cases. First, the replica has committed entries to apply, but has made no
-    /// progress for too long. Second, the service of a primary has been busy with one request for too long.
+    /// progress for too long. Second, a primary has been busy with one request for too long, or cannot clone its service.
     fn is_stuck(&self, progress: &mut Progress) -> bool {
         let replica = &self.changer.replica;
         let (reached, now) = (replica.reached(), Instant::now());
@@ -145,7 +145,10 @@ impl Supervisor {
         if progress.handed_over.until(now) > TOLERANCE_RESET {
             progress.tolerance = 1;
         }
-        let since = self.executing.since().map_or(progress.at, |since| since.min(progress.at));
+        let since = self
+            .planner
+            .stuck_since(self.consensus.leadership().term)
+            .map_or(progress.at, |since| since.min(progress.at));
         let usual = if replica.is_cloning() { CLONE_ELECTION_TIMEOUTS } else { STUCK_ELECTION_TIMEOUTS };
         since.until(now) > self.election * usual * progress.tolerance
     }

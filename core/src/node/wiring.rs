@@ -35,7 +35,7 @@ use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::panics::panic_text;
-use crate::write::leader_state::{ExecutionTimer, Planner};
+use crate::write::planner::Planner;
 use crate::write::proposer::{Proposer, Tokens};
 
 /// The first parts of a node. [`Wiring::start`] builds the other parts from these.
@@ -57,7 +57,7 @@ impl Wiring {
     pub(super) fn start(self, model: Model, tasks: &Tasks) -> Arc<Handler> {
         let election = self.options.election;
         let queue = Arc::new(Queue::default());
-        let executing = Arc::new(ExecutionTimer::default());
+        let planner = Arc::new(Planner::new(model, self.stop.clone()));
         let pause = Arc::new(ProposalPause::default());
         let version_upgrade = Arc::new(VersionUpgrade::default());
         let changer = self.changer(pause.clone(), version_upgrade.clone());
@@ -66,15 +66,15 @@ impl Wiring {
             group: self.group,
             consensus: self.consensus.clone(),
             replica: self.replica.clone(),
-            planner: Planner::new(model, self.stop.clone(), executing.clone()),
+            planner: planner.clone(),
             peers: self.peers.clone(),
             queue: queue.clone(),
             pause,
             tokens: Tokens::new(&self.identity),
             upgrade: version_upgrade,
         };
-        let (snapshot_manager, source) = self.source();
         let (reads, lease_reads) = (Arc::new(ReadRounds::default()), Arc::new(ReadRounds::default()));
+        let (snapshot_manager, source) = self.source(lease_reads.clone());
         let stop = self.stop.clone();
         let formation = self.formation.clone();
         let takes_part = async move { formation.wait_to_take_part().await };
@@ -112,7 +112,7 @@ impl Wiring {
             account,
         });
         tasks.add(spawn_critical(&stop, snapshot_manager.run()));
-        tasks.add(spawn_critical(&stop, supervisor(&handler, executing, election).run()));
+        tasks.add(spawn_critical(&stop, supervisor(&handler, planner, election).run()));
         handler
     }
 
@@ -140,7 +140,7 @@ impl Wiring {
     }
 
     /// Creates the snapshot manager, and the source from which the node serves subscribers.
-    fn source(&self) -> (SnapshotManager, Arc<Source>) {
+    fn source(&self, reads: Arc<ReadRounds>) -> (SnapshotManager, Arc<Source>) {
         let (snapshot_manager, handle) = SnapshotManager::new(
             self.consensus.clone(),
             self.replica.clone(),
@@ -152,12 +152,12 @@ impl Wiring {
         let others =
             OtherLogs { group: self.group, consensus: self.consensus.clone(), peers: self.peers.clone() };
         let source =
-            Source { replica: self.replica.clone(), log: self.log.clone(), snapshots: handle, others };
+            Source { replica: self.replica.clone(), log: self.log.clone(), snapshots: handle, others, reads };
         (snapshot_manager, Arc::new(source))
     }
 }
 
-fn supervisor(handler: &Handler, executing: Arc<ExecutionTimer>, election: Duration) -> Supervisor {
+fn supervisor(handler: &Handler, planner: Arc<Planner>, election: Duration) -> Supervisor {
     let Handler { group, consensus, peers, changer, formation, leader_contact, stop, .. } = handler;
     Supervisor {
         group: *group,
@@ -167,7 +167,7 @@ fn supervisor(handler: &Handler, executing: Arc<ExecutionTimer>, election: Durat
         formation: formation.clone(),
         leader_contact: leader_contact.clone(),
         stop: stop.clone(),
-        executing,
+        planner,
         election,
     }
 }

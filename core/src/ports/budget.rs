@@ -90,14 +90,17 @@ impl Account {
 }
 
 impl Holder {
+    fn free(&self) -> usize {
+        self.total.bytes_max.saturating_sub(self.total.held.load(Ordering::Relaxed))
+    }
+
     /// Whether the limit allows `bytes` additional bytes. If two callers check at the same moment, they may exceed the limit by a little.
     fn fits(&self, bytes: usize) -> bool {
-        let free = self.total.bytes_max.saturating_sub(self.total.held.load(Ordering::Relaxed));
         let held = self.held.load(Ordering::Relaxed);
         // Zero bytes always fit, even if the connection holds more than its share by now.
         bytes == 0
             || self.is_trusted.load(Ordering::Relaxed)
-            || held.saturating_add(bytes) <= EACH_BYTES.max(free / SHARE_DIVISOR)
+            || held.saturating_add(bytes) <= EACH_BYTES.max(self.free() / SHARE_DIVISOR)
     }
 
     fn add(&self, bytes: usize) {
@@ -127,6 +130,17 @@ impl Held {
     /// Reserves `bytes` additional bytes. If the limit does not allow them, returns `false` and changes nothing.
     pub fn grow(&mut self, bytes: usize) -> bool {
         let fits = self.holder.fits(bytes);
+        if fits {
+            self.holder.add(bytes);
+            self.bytes += bytes;
+        }
+        fits
+    }
+
+    /// Like [`Held::grow`], but a connection that is still within its share may take all free bytes. Use this for a message that would
+    /// never get through otherwise.
+    pub(crate) fn grow_beyond_share(&mut self, bytes: usize) -> bool {
+        let fits = self.holder.fits(1) && bytes <= self.holder.free();
         if fits {
             self.holder.add(bytes);
             self.bytes += bytes;

@@ -12,7 +12,8 @@ pub struct Limits {
     /// Maximum number of connections from clients and operators. If the system lets the process open only a few files, the node accepts
     /// fewer connections. This limit does not include connections from other nodes.
     pub connections: usize,
-    /// Maximum number of bytes that the node holds for all callers together; see [`crate::ports::budget`].
+    /// Maximum number of bytes that the node holds for all callers together; see [`crate::ports::budget`]. Choose at least eight times the
+    /// size of your largest command or reply. Otherwise such a command may always time out.
     pub held_bytes: usize,
 }
 

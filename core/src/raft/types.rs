@@ -110,6 +110,10 @@ impl LogEntry {
         LogEntry { leader: CommittedLeaderId::new(entry.header.term), entry }
     }
 
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        self.entry.encoded_bytes()
+    }
+
     pub(crate) fn into_entry(self) -> Entry {
         self.entry
     }

@@ -36,6 +36,7 @@ use crate::ports::transport::{
     IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError, TransportResult,
 };
 use crate::raft::snapshots::SnapshotManagerHandle;
+use crate::read::read_index::ReadRounds;
 use crate::replica::Replica;
 use crate::replica::stop::Stop;
 
@@ -63,12 +64,37 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// If the log lacks an applied record, or if the account has no memory left, the node tries again after this pause.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
+/// While a subscriber gets no records, its node checks at this interval that it still reaches a leader.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
 /// The parts of a node that subscriptions read from.
 pub(crate) struct Source {
     pub(crate) replica: Arc<Replica>,
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: SnapshotManagerHandle,
     pub(crate) others: OtherLogs,
+    pub(crate) reads: Arc<ReadRounds>,
+}
+
+impl Source {
+    /// Waits until the replica has applied this record. Fails if this node reaches no leader, so that the subscriber tries another node.
+    async fn wait_for_record(&self, index: u64) -> TransportResult<()> {
+        let cut_off = async {
+            loop {
+                runtime::sleep(LEADER_CHECK_INTERVAL).await;
+                if let Err(reason) =
+                    self.reads.read_index(runtime::Instant::now() + LEADER_CHECK_INTERVAL).await
+                {
+                    return TransportError::Refused(format!("this node reaches no leader: {reason}"));
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.replica.wait_index(index) => Ok(()),
+            error = cut_off => Err(error),
+        }
+    }
 }
 
 /// Serves one subscription until the subscriber drops the stream or the node stops.
@@ -192,7 +218,7 @@ impl Feed {
                 self.fill_gap(first, if_purged).await?;
                 continue;
             }
-            self.subscriber.wait(self.source.replica.wait_index(self.next)).await?;
+            self.subscriber.wait(self.source.wait_for_record(self.next)).await??;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?;
             let entries = self.read(room.bytes()).await?;
             drop(room);

@@ -73,7 +73,8 @@ impl Context {
     }
 
     /// Log time at which the leader proposed the command. Commands that were proposed together have the same time. For a query: the log
-    /// time of the last applied entry. So for queries, time does not advance while nothing is written.
+    /// time of the last applied entry. So for queries, time does not advance while nothing is written. Two replicas at the same log
+    /// index may give a query different times, because some entries hold no records. Use a linearizable read if the time must not go back.
     ///
     /// Log time never goes back. While the cluster is available, log time runs as fast as real time, even if the wall clock of a node is
     /// wrong. Log time moves towards the leader's wall clock by at most 3.6 s an hour. After all nodes were stopped, log time continues

@@ -17,7 +17,7 @@ pub mod context;
 pub(crate) mod machine;
 pub(crate) mod panics;
 
-use std::fmt;
+use std::{fmt, io};
 
 pub use crate::format::model::Model;
 
@@ -79,6 +79,17 @@ impl<S: Service> Service for OfBuild<S> {
 
 /// A service whose types are hidden.
 pub struct Erased(pub(crate) Box<dyn Machine>);
+
+impl Erased {
+    /// Restores a written state, and writes it again. Only for tests of a service's `restore`.
+    #[doc(hidden)]
+    pub fn restore_and_write(mut self, mut state: &[u8]) -> io::Result<Vec<u8>> {
+        self.0.restore(&mut state)?;
+        let mut written = Vec::new();
+        self.0.capture().map_err(io::Error::other)?(&mut written)?;
+        Ok(written)
+    }
+}
 
 impl fmt::Debug for Erased {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

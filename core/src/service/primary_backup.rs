@@ -92,7 +92,7 @@ use crate::service::state_machine::StateMachine;
 ///
 /// `clone` runs on the replica's thread when a node becomes the leader. All commands and queries of the node wait until `clone` returns.
 /// Clones must be independent: a change in one clone must never change the other, not even through an `Arc<Mutex<_>>`. If `clone` panics,
-/// the node logs the panic and tries again. Until `clone` succeeds, the node cannot work as the primary.
+/// the node logs the panic and tries again. After three election timeouts without a clone, the node hands over its leadership.
 pub trait PrimaryBackup: StateMachine + Clone {
     /// A request that a client proposes. A request may take up to 16 MiB when encoded, and have up to 128 levels of nesting.
     type Request: Data;
@@ -110,7 +110,8 @@ pub trait PrimaryBackup: StateMachine + Clone {
     /// - **Panic**: the client gets [`ProposeError::NotCommitted`](crate::error::ProposeError::NotCommitted), and nothing enters the log.
     ///   The primary logs the panic, and continues with a new working copy.
     /// - **Do not** take long: later requests wait until `execute` returns. If one request takes longer than three election timeouts, the
-    ///   leader hands over its leadership.
+    ///   leader hands over its leadership. If the node leads again before the request has returned, it executes new requests on another
+    ///   thread and another copy. A node abandons at most four threads in this way. After that, restart the node.
     /// - **Do not** return a command of more than 16 MiB. The primary would refuse the request.
     fn execute(&self, context: &Context, request: Self::Request) -> Self::Command;
 }

@@ -38,9 +38,9 @@
 //! | `snapshot`, [`Snapshot::write`] | there is no new snapshot. The node continues, keeps its log, and tries again later |
 //! | `version_needed` | the leader refuses the command |
 //! | `execute` | the primary refuses the request |
-//! | `drop` | the node logs it and continues |
+//! | `drop` of the service or of a snapshot | the node logs it and continues |
 //!
-//! Code that encodes or decodes a value can panic, too. The effect is the same as for a panic in the method that takes or returns this
+//! Code that encodes, decodes or drops another value can panic, too. The effect is the same as for a panic in the method that takes or returns this
 //! value. The table is valid only with `panic = "unwind"`, the default of cargo. With `panic = "abort"`, each of these panics ends the
 //! process.
 

@@ -76,6 +76,10 @@ impl Replies {
     /// Removes and returns the first reply if its sequence number is below `lowest`.
     pub(super) fn pop_below(&mut self, lowest: u64) -> Option<KeptReply> {
         self.0.front().filter(|(first, _)| *first < lowest)?;
+        // Releases the memory of an earlier burst, because the limits of sessions count only the stored replies.
+        if self.0.capacity() > 8 * self.0.len() {
+            self.0.shrink_to(2 * self.0.len());
+        }
         self.0.pop_front().map(|(_, reply)| reply)
     }
 
@@ -113,6 +117,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_memory_of_a_burst_is_released() {
+        let mut replies = Replies::default();
+        (1..=8_000).for_each(|index| replies.insert(index, KeptReply { index, bytes: None }));
+        while replies.pop_below(8_000).is_some() {}
+        assert!(replies.0.capacity() <= 16, "one reply takes the memory of {}", replies.0.capacity());
+    }
     use crate::format::codec::{read_from, write_to};
 
     /// An older type for stored replies. Snapshots still use the format of this type.

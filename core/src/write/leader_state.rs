@@ -7,14 +7,10 @@
 //! batch and the time. After the first failed entry, the proposer drops the working state. See [`crate::format::fence`] and
 //! [`crate::service::primary_backup`].
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::oneshot;
 
-use crate::error::Stopped;
 use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{Fence, Token};
@@ -25,17 +21,16 @@ use crate::format::record::{
 use crate::format::versions::{VersionEntry, Versions};
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
-use crate::ports::runtime::lock;
-use crate::ports::runtime::{Instant, Worker};
+use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
-use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy, check_version};
-use crate::service::panics::{contain, panic_text};
+use crate::service::panics::contain;
 use crate::session::{Admission, Opening, Sessions, WhenFull};
+use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
 
 /// Limit for the total size of the outcomes in one entry, in bytes. When the outcomes in an entry have exceeded this limit, no further
@@ -109,9 +104,9 @@ impl LeaderState {
         model: Model,
         validator: Validator,
         term: u64,
-        beginning: LeaderStart,
+        start: LeaderStart,
     ) -> Self {
-        let LeaderStart { token, numbering, version_entry, sessions, copy } = beginning;
+        let LeaderStart { token, numbering, version_entry, sessions, copy } = start;
         crate::sometimes!(copy.is_some(), "a primary's working copy is made anew");
         LeaderState {
             origin,
@@ -138,7 +133,7 @@ impl LeaderState {
 
     /// Decides which records of a batch enter the log, and updates the state. `now` is the current log time. When a primary begins to
     /// execute a request, it stores the start time in `executing`.
-    fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
+    pub(super) fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
         match batch.kind {
@@ -251,7 +246,7 @@ impl LeaderState {
             }
             Admission::Full => {
                 crate::sometimes!("a command is refused since there is no memory for its reply");
-                Decision::Refused(malformed(
+                Decision::Refused(final_refusal(
                     "the memory for sessions is full; try again when clients have received earlier replies, \
                      or when sessions have expired",
                 ))
@@ -261,6 +256,20 @@ impl LeaderState {
                 Decision::Refused(Outcome::Expired)
             }
         })
+    }
+
+    /// Checks that all replicas can decode and apply a command.
+    fn validate(&self, payload: &[u8]) -> Result<(), Decision> {
+        let needed = contain(|| (self.validator)(payload)).unwrap_or_else(|panic| {
+            tracing::error!(%panic, "the service panicked while it decoded a command; the command is refused");
+            Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
+        });
+        needed.and_then(|needed| check_version(needed, self.version_entry.versions.service)).map_err(
+            |error| {
+                crate::sometimes!("a command that replicas could not apply is refused");
+                Decision::Refused(final_refusal(&format!("the leader refused the command: {error}")))
+            },
+        )
     }
 
     /// Decides whether a record enters the log. `index` is the log index that the record gets if it enters the log. A primary also executes
@@ -273,20 +282,18 @@ impl LeaderState {
         executing: &ExecutionTimer,
     ) -> Result<(), Decision> {
         let number = record.number;
-        self.admit(number)?;
+        let admitted = self.admit(number);
         let in_force = self.version_entry.versions.service;
         let Some(copy) = &mut self.copy else {
-            let examined = contain(|| (self.validator)(record.payload))
-                .unwrap_or_else(|panic| {
-                    tracing::error!(%panic, "the service panicked while it decoded a command; the command is refused");
-                    Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
-                })
-                .and_then(|needed| check_version(needed, in_force));
-            return examined.map_err(|error| {
-                crate::sometimes!("a command that replicas could not apply is refused");
-                Decision::Refused(malformed(&format!("the leader refused the command: {error}")))
-            });
+            // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each
+            // invalid command would cost a round trip of its own.
+            if matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })))
+            {
+                self.validate(record.payload)?;
+            }
+            return admitted;
         };
+        admitted?;
         if outcomes.len() > OUTCOME_BYTES_MAX {
             return Err(Decision::Refused(not_committed(
                 "the outcomes of earlier requests fill the entry; try again",
@@ -310,15 +317,15 @@ impl LeaderState {
                 push_record(outcomes, number, &payload);
                 Ok(())
             }
-            Ok(Err(error)) => {
-                Err(Decision::Refused(malformed(&format!("the primary cannot execute the request: {error}"))))
-            }
+            Ok(Err(error)) => Err(Decision::Refused(final_refusal(&format!(
+                "the primary cannot execute the request: {error}"
+            )))),
             Err(panic) if planted::is(Bug::StopAtRequest) => panic!("{panic}"),
             Err(panic) => {
                 crate::sometimes!("a request makes the primary panic, and is refused");
                 tracing::error!(index, %panic, "the service panicked on a request; the request is refused, and the primary copies its state again");
                 self.is_poisoned = true;
-                Err(Decision::Refused(malformed(
+                Err(Decision::Refused(final_refusal(
                     "the service panicked on the request; see the primary's log",
                 )))
             }
@@ -356,74 +363,8 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
     entering.freeze()
 }
 
-fn malformed(reason: &str) -> Outcome {
+fn final_refusal(reason: &str) -> Outcome {
     Outcome::NotCommitted { reason: reason.to_owned(), retry: false }
-}
-
-/// Makes a [`Plan`] for each batch. On a primary, planning runs the user's code. So a primary plans on a separate thread.
-pub(crate) struct Planner {
-    worker: Option<Worker>,
-    stop: Arc<Stop>,
-    executing: Arc<ExecutionTimer>,
-}
-
-/// The time at which a primary's service began the current request. `None` if the service is idle.
-#[derive(Default)]
-pub(crate) struct ExecutionTimer(Mutex<Option<Instant>>);
-
-impl ExecutionTimer {
-    pub(crate) fn since(&self) -> Option<Instant> {
-        *lock(&self.0)
-    }
-
-    fn begin(&self) {
-        *lock(&self.0) = Some(Instant::now());
-    }
-
-    fn end(&self) {
-        *lock(&self.0) = None;
-    }
-}
-
-impl Planner {
-    pub(crate) fn new(model: Model, stop: Arc<Stop>, executing: Arc<ExecutionTimer>) -> Self {
-        let worker = (model == Model::PrimaryBackup).then(|| Worker::start("lovebird-execute"));
-        Planner { worker, stop, executing }
-    }
-
-    /// Makes the plan for a batch, and returns it with the state. If a panic occurs outside the user's code, the node stops, and this
-    /// function returns `None`.
-    pub(crate) async fn plan(
-        &self,
-        mut state: LeaderState,
-        batch: Batch,
-        now: u64,
-    ) -> Option<(LeaderState, Plan)> {
-        let Some(worker) = &self.worker else {
-            let plan = state.plan(batch, now, &ExecutionTimer::default());
-            return Some((state, plan));
-        };
-        let (done, planned) = oneshot::channel();
-        let (stop, executing) = (self.stop.clone(), self.executing.clone());
-        worker.submit(move || {
-            let planned = catch_unwind(AssertUnwindSafe(|| {
-                let plan = state.plan(batch, now, &executing);
-                (state, plan)
-            }));
-            executing.end();
-            match planned {
-                Ok(planned) => {
-                    // An error means that the leadership has ended. The plan is then dropped, and its callers get the outcome `Unknown`.
-                    let _ = done.send(planned);
-                }
-                Err(panic) => {
-                    stop.set(Stopped::Internal(format!("cannot plan a batch: {}", panic_text(&*panic))));
-                    resume_unwind(panic);
-                }
-            }
-        });
-        planned.await.ok()
-    }
 }
 
 #[cfg(all(test, not(madsim)))]
@@ -455,9 +396,8 @@ mod tests {
     fn state(sessions: Sessions) -> LeaderState {
         let numbering = FenceState { last_index: 7, time: 100, ..FenceState::default() };
         let version_entry = VersionEntry::default();
-        let beginning =
-            LeaderStart { token: Token::default(), numbering, version_entry, sessions, copy: None };
-        LeaderState::new(ClusterId(1), 0, Model::StateMachine, |_| Ok(1), 3, beginning)
+        let start = LeaderStart { token: Token::default(), numbering, version_entry, sessions, copy: None };
+        LeaderState::new(ClusterId(1), 0, Model::StateMachine, |_| Ok(1), 3, start)
     }
 
     #[test]

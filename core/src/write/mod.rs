@@ -11,3 +11,4 @@ pub(crate) mod proposal;
 pub(crate) mod forwarder;
 pub(crate) mod proposer;
 pub(crate) mod leader_state;
+pub(crate) mod planner;

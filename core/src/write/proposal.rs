@@ -125,8 +125,9 @@ impl UnreadReplies {
     /// Counts the memory of a reply. If too little memory is left, the sender gets the outcome `Unknown` instead. The sender can ask again
     /// after it has read other replies.
     fn add(&self, outcome: Outcome) -> Outcome {
-        let fits = lock(&self.0).grow(reply_bytes(&outcome));
-        if fits {
+        let (mut unread, bytes) = (lock(&self.0), reply_bytes(&outcome));
+        // If the sender has read all earlier replies, a retry would not find more room.
+        if unread.grow(bytes) || (unread.bytes() == 0 && unread.grow_beyond_share(bytes)) {
             return outcome;
         }
         crate::sometimes!("a node holds no more replies for a sender that does not read them");

@@ -141,7 +141,7 @@ impl State {
                     format!("the session of {name:?} was reported as expired too early")
                 });
             }
-            ProposeError::ReplyGone { .. } | ProposeError::Codec { .. } => {
+            ProposeError::KeyTooOld | ProposeError::ReplyGone { .. } | ProposeError::Codec { .. } => {
                 self.report(
                     Invariant::Once,
                     Vec::new(),

@@ -8,3 +8,4 @@ mod query_retries;
 mod raft_groups;
 mod reads;
 mod sessions;
+mod refusals;

@@ -204,7 +204,7 @@ async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
     let ahead = u64::from(KEYS_KEPT) + 2;
     client.propose_as(&key("alice", ahead), 2).await.unwrap();
     let error = client.propose_as(&key("alice", 1), 1).await.unwrap_err();
-    assert!(matches!(error, ProposeError::ReplyGone { .. }), "{error}");
+    assert_eq!(error, ProposeError::KeyTooOld);
     // Number 2 is now the oldest number that the cluster accepts.
     client.propose_as(&key("alice", 2), 3).await.unwrap();
     assert_eq!(list(&cluster, 1).await, [1, 2, 3]);
@@ -453,4 +453,13 @@ async fn clients_of_an_old_cluster_get_right_outcomes_from_a_new_cluster_with_em
     let next = subscription.next().await.map(drop);
     assert_eq!(next, Err(SubscribeError::OtherCluster { next: 11 }));
     cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_never_ran_is_not_reported_as_applied() {
+    let cluster = Cluster::start(1, List::default).await;
+    let client = cluster.client();
+    client.propose_as(&key("web", 2_000), 2_000).await.unwrap();
+    assert_eq!(client.propose_as(&key("web", 5), 5).await, Err(ProposeError::KeyTooOld));
+    assert_eq!(list(&cluster, 1).await, [2_000]);
 }

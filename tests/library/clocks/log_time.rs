@@ -86,3 +86,11 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
     assert_eq!(states[0], states[2]);
     cluster.kill_all().await;
 }
+
+#[test]
+fn an_endless_lease_does_not_make_the_example_panic() {
+    let command = Command::Acquire { lease: "a".into(), holder: "b".into(), duration: Duration::MAX };
+    let context = lovebird::Context::for_test(1, std::time::SystemTime::now());
+    let reply = lovebird::StateMachine::apply(&mut Leases::default(), &context, command);
+    assert!(matches!(reply, Reply::Granted { .. }));
+}

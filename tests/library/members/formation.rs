@@ -220,3 +220,47 @@ async fn new_cluster_forms_though_the_founder_of_the_former_one_still_runs() {
     assert_eq!(cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap().reply, 5);
     cluster.kill_all().await;
 }
+
+/// An outbid founder may have won an election before it was outbid. Its term can then be higher than the term of the real cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_entries_refuses_the_outbid_founder_but_follows_a_replaced_one() {
+    let cluster = Cluster::start(3, Sum::default).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
+    let (info, member) = (cluster.node(3).status().cluster, cluster.node(3).endpoint());
+    let (from, to) = (RaftId::new(1, 100), RaftId::new(3, 3));
+    let route = Route { cluster: info.id, cluster_key: 0, group: 0, from, to };
+    let append = async |route| member.append(route, futures_util::stream::empty().boxed()).await.map(drop);
+    let error = append(route).await.unwrap_err();
+    assert!(error.to_string().contains("has accepted the founder"), "{error}");
+
+    // The founder's disk is replaced, and the new incarnation has a follower.
+    let members = (1..=3).map(|id| (id, cluster.address(id))).collect();
+    let _replacement = TestNode::open(&cluster.network, from, &members).await;
+    let hello = Hello { cluster: info.id, from, claim: u64::MAX, ..Hello::default() };
+    let followed = async {
+        while append(route).await.is_err() {
+            member.hello(hello.clone()).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(LONG, followed).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_leader_stops_although_its_client_exists() {
+    let network = MemoryNetwork::new();
+    let members: BTreeMap<u64, String> = (1..=3).map(|id| (id, format!("node-{id}"))).collect();
+    let mut nodes = BTreeMap::new();
+    for id in 1..=3 {
+        let node = TestNode::open(&network, RaftId::new(id, id), &members).await.node;
+        node.join().await.unwrap();
+        nodes.insert(id, node);
+    }
+    nodes[&1].client().with_timeout(LONG).propose(1).await.unwrap();
+    until("all nodes are idle", || nodes.values().all(|node| node.status().applied == 1).then_some(())).await;
+    let leader = until("a node leads", || nodes[&1].status().leader).await;
+    let _client = nodes.remove(&leader).unwrap().client();
+    network.unregister(&members[&leader]);
+    nodes.values().next().unwrap().client().with_timeout(LONG).propose(1).await.unwrap();
+}

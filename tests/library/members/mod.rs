@@ -10,3 +10,4 @@ mod older_copies;
 mod older_copy_races;
 mod restart_after_changes;
 mod same_cluster_name;
+mod interrupted_changes;

@@ -6,3 +6,4 @@ mod durability;
 mod log_purge;
 mod lost_stream_end;
 mod snapshot_catch_up;
+mod slow_links;

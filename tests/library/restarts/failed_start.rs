@@ -4,7 +4,8 @@ use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use lovebird::StartError;
+use futures_util::FutureExt;
+use lovebird::{Node, StartError};
 
 use super::single_node::{GatedSum, NodeSetup, add};
 use lovebird_tests::in_memory::LONG;
@@ -40,6 +41,25 @@ async fn a_cancelled_start_leaves_the_directory_free() {
     let start =
         || setup.node(GatedSum::default()).member(2, silent.local_addr().unwrap().to_string()).start();
     tokio::time::timeout(Duration::from_millis(500), start()).await.unwrap_err();
+    start_when_free(start).await;
+}
+
+/// The node has started, but the caller drops the future without polling it again, as `select!` may do.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_that_is_cancelled_at_its_end_leaves_the_directory_free() {
+    let setup = NodeSetup::new();
+    let start = || setup.node(GatedSum::default()).start();
+    let mut first = Box::pin(start());
+    if let Some(node) = first.as_mut().now_or_never() {
+        return node.unwrap().shutdown().await;
+    }
+    let operator = lovebird::operate([setup.address.clone()]).with_timeout(LONG);
+    operator.hand_over(Some(1)).await.unwrap();
+    drop(first);
+    start_when_free(start).await;
+}
+
+async fn start_when_free<F: Future<Output = Result<Node<GatedSum>, StartError>>>(start: impl Fn() -> F) {
     let started_at = Instant::now();
     let node = loop {
         match start().await {

@@ -108,6 +108,11 @@ impl MemoryNetwork {
         self.lock().cuts.insert((from.into(), to.into()));
     }
 
+    /// Whether the link from one address to another is cut.
+    pub fn is_cut(&self, from: &str, to: &str) -> bool {
+        self.lock().cuts.contains(&(from.into(), to.into()))
+    }
+
     /// Restores a link that was cut.
     pub fn heal(&self, from: &str, to: &str) {
         self.lock().cuts.remove(&(from.into(), to.into()));

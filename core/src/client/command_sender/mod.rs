@@ -7,7 +7,8 @@
 //! handles them by these rules:
 //!
 //! - If a command of the client's own session may have entered the log, the task sends it again with its old number, before any new
-//!   command. A second copy is harmless, because the leader accepts each number only once and in order ([`crate::session`]).
+//!   command. A second copy is harmless, because the leader accepts each number only once and in order ([`crate::session`]). The retries end
+//!   when the deadline has passed and the caller no longer waits.
 //! - Commands that certainly have not entered the log return to the queue. The client can use their numbers again.
 //! - Commands whose number was chosen by the caller are sent again with the same number.
 //! - Commands without a number are sent again only if they certainly have not entered the log. Otherwise, their callers get the error that
@@ -296,13 +297,19 @@ impl CommandSender {
             self.answer_timeout = ANSWER_TIMEOUT;
         }
         if message.opens {
+            if let Outcome::NotCommitted { reason, retry: false } = &reply.outcome {
+                return self.refuse_waiting(&format!("cannot open a session: {reason}"));
+            }
             match opened(reply.outcome) {
                 Some(Opened::Session(session)) => {
                     // The client has sent no command in the new session yet. All commands of the old session have their outcome, or are
                     // back in the queue.
                     (self.session, self.in_flight, self.used_up) = (Some(session), InFlight::before(1), 0);
                 }
-                Some(Opened::Full) => self.refuse_waiting(),
+                Some(Opened::Full) => self.refuse_waiting(&format!(
+                    "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
+                     `session_expiry`"
+                )),
                 Some(Opened::Gone) | None => stream.failed = true,
             }
             return;
@@ -317,19 +324,14 @@ impl CommandSender {
         }
     }
 
-    /// Refuses all queued commands that need a session, because the cluster has no room for another session. These commands were never
-    /// sent.
-    fn refuse_waiting(&mut self) {
+    /// Refuses all queued commands that need a session, because the cluster opens none. These commands were never sent.
+    fn refuse_waiting(&mut self, reason: &str) {
         let waiting = self.waiting.take(usize::MAX, usize::MAX);
         let (refused, others): (Vec<_>, Vec<_>) =
             waiting.into_iter().partition(|command| command.numbering == Numbering::Own);
         self.waiting.put_back(others);
         for command in refused {
-            let reason = format!(
-                "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
-                 `session_expiry`"
-            );
-            command.finish(Outcome::NotCommitted { reason, retry: false });
+            command.finish(Outcome::NotCommitted { reason: reason.to_owned(), retry: false });
         }
     }
 

@@ -64,7 +64,11 @@ impl Formation {
         peers: &Peers,
         hello: &Hello,
     ) -> TransportResult<Option<Claim>> {
-        if hello.claim == 0 || Some(hello.from.node) != self.founder() || self.is_formed() {
+        // A founder whose disk was replaced may look like an outbid one. Only the real founder has a follower.
+        let is_settled =
+            hello.claim == Claim::SETTLED && self.is_outbid(consensus, hello.from, hello.cluster_key);
+        let takes_claim = || is_settled || !self.is_formed();
+        if hello.claim == 0 || Some(hello.from.node) != self.founder() || !takes_claim() {
             return Ok(None);
         }
         let asked = Claim { number: hello.claim, incarnation: hello.from.incarnation };
@@ -80,7 +84,7 @@ impl Formation {
         let _nothing_enters = self.entering.write().await;
         // Once consensus has answered this call, the log contains the entries of all requests that were admitted earlier.
         consensus.membership_now().await.map_err(|error| TransportError::refused(STOPPED, &error))?;
-        if self.is_formed() {
+        if !takes_claim() {
             return Ok(None);
         }
         let bound = self.metadata.change(move |metadata| {
@@ -106,8 +110,14 @@ impl Formation {
         }
     }
 
+    /// Whether `peer` is a founder that has lost against another founder. Such a founder has committed nothing, so it has no cluster key.
+    fn is_outbid(&self, consensus: &Consensus, peer: RaftId, cluster_key: u64) -> bool {
+        let is_unknown = || cluster_key == 0 && !consensus.membership().members.contains_key(&peer);
+        (!self.is_formed() || is_unknown()) && self.followed(peer) != peer
+    }
+
     /// Refuses a peer's message if it is not meant for this node, or comes from the wrong cluster or founder.
-    pub(crate) fn check_route(&self, route: &Route) -> Result<(), String> {
+    pub(crate) fn check_route(&self, consensus: &Consensus, route: &Route) -> Result<(), String> {
         if planted::is(Bug::AdmitAnyLife) {
             return Ok(());
         }
@@ -119,13 +129,13 @@ impl Formation {
             ));
         }
         if route.to != *id {
-            crate::sometimes!("a message for another life of its receiver is refused");
+            crate::sometimes!("a message for another incarnation of its receiver is refused");
             if route.to.node == id.node && !self.is_formed() {
                 *lock(&self.existing_member) = Some(route.from);
             }
             return Err(format!("the message is for {}, but this node is {id}", route.to));
         }
-        if !self.is_formed() && self.followed(route.from) != route.from {
+        if self.is_outbid(consensus, route.from, route.cluster_key) {
             crate::sometimes!("a message from another founder than the one that is followed is refused");
             return Err(format!(
                 "this node has accepted the founder {}, not {}",
@@ -137,12 +147,16 @@ impl Formation {
     }
 
     /// Like [`Formation::check_route`], but for a request that may write the first entry of the log.
-    pub(crate) async fn enter(&self, route: &Route) -> Result<FirstEntryGuard, String> {
+    pub(crate) async fn enter(
+        &self,
+        consensus: &Consensus,
+        route: &Route,
+    ) -> Result<FirstEntryGuard, String> {
         if self.is_formed() {
-            return self.check_route(route).map(|()| FirstEntryGuard(None));
+            return self.check_route(consensus, route).map(|()| FirstEntryGuard(None));
         }
         let entering = self.entering.clone().read_owned().await;
-        self.check_route(route).map(|()| FirstEntryGuard(Some(entering)))
+        self.check_route(consensus, route).map(|()| FirstEntryGuard(Some(entering)))
     }
 
     // ----- the founder -----
@@ -187,13 +201,16 @@ impl Formation {
         Ok(())
     }
 
-    /// Detects that a founder without other initial members has lost its disk. Such a founder knows no other node that it could ask. But if
-    /// its cluster has grown, the other members still send messages to it when they start and when they lead. So the founder waits a moment
-    /// for such messages. It cannot notice members that start later.
+    /// Detects that all initial members have lost their disks. They know no other node that they could ask. But if their cluster has grown,
+    /// the other members still send messages to the founder. So the founder waits a moment for such messages. It cannot notice members
+    /// that start later.
     async fn listen(&self, members: usize) -> Result<(), Stopped> {
-        if members == 1 {
-            runtime::sleep(LISTEN_TIME_MIN.max(self.election * LISTEN_ELECTION_TIMEOUTS)).await;
-        }
+        let time = match members {
+            1 => LISTEN_TIME_MIN.max(self.election * LISTEN_ELECTION_TIMEOUTS),
+            // Several disks are rarely lost together, and every new cluster must wait for this time.
+            _ => LISTEN_TIME_MIN.min(self.election * 2),
+        };
+        runtime::sleep(time).await;
         let Some(member) = *lock(&self.existing_member) else { return Ok(()) };
         crate::sometimes!("a founder hears from the cluster that it has founded before");
         let Identity { cluster_name, id, .. } = &self.identity;

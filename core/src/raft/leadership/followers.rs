@@ -1,8 +1,9 @@
 //! Data that the leader stores for each follower, because openraft does not store it. All connections to the same follower share this data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -56,6 +57,9 @@ impl Followers {
     }
 }
 
+/// Timeouts grow until they suffice for a link of this speed.
+const LINK_BYTES_PER_SECOND_MIN: usize = 32 << 10;
+
 /// One follower.
 #[derive(Debug, Default)]
 pub(crate) struct Follower {
@@ -65,11 +69,30 @@ pub(crate) struct Follower {
     acknowledged: Mutex<Option<Acknowledged>>,
     /// The latest request that this follower has answered: the leader's term, and the time at which the leader sent it.
     answered: Mutex<Option<(u64, Instant)>>,
+    /// Number of timeouts since this follower last answered a large message quickly.
+    timeouts: AtomicU32,
     /// Notified when a reply arrives.
     notify: Arc<Notify>,
 }
 
 impl Follower {
+    /// The timeout for the reply to a message of this size. It begins at `usual`, and doubles with each timeout. With a fixed timeout, the
+    /// leader would send a large message over a slow link again and again.
+    pub(crate) fn reply_timeout(&self, usual: Duration, bytes: usize) -> Duration {
+        let longest = usual + Duration::from_secs((bytes / LINK_BYTES_PER_SECOND_MIN) as u64);
+        longest.min(usual * (1 << self.timeouts.load(Ordering::Relaxed).min(10)))
+    }
+
+    /// Adapts the timeout. The leader has waited for the reply to a message of this size, and `waited` is `None` after a timeout.
+    pub(crate) fn adapt_timeout(&self, usual: Duration, bytes: usize, waited: Option<Duration>) {
+        match waited {
+            _ if bytes < LINK_BYTES_PER_SECOND_MIN => {}
+            None => _ = self.timeouts.fetch_add(1, Ordering::Relaxed),
+            Some(waited) if waited < usual / 2 => self.timeouts.store(0, Ordering::Relaxed),
+            Some(_) => {}
+        }
+    }
+
     pub(crate) fn is_suspect(&self) -> bool {
         self.suspect.load(Ordering::Relaxed)
     }

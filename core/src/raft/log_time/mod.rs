@@ -2,6 +2,7 @@
 
 pub(crate) mod rules;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -116,8 +117,8 @@ impl LogClock {
     }
 
     /// Moves log time forward. Only for tests.
-    pub(crate) fn skip(&self, by: Duration) {
-        self.state().log_time.skip(by);
+    pub(crate) fn skip_to(&self, time: u64) {
+        self.state().log_time.skip_to(self.monotonic(), time);
     }
 
     /// Returns the current readings of this node's clocks.
@@ -128,7 +129,13 @@ impl LogClock {
 
     /// Called when this node begins to lead in `term`. From then on, log time is never lower than `least`. If this node has not learned log
     /// time since its start, it first asks the other voters for their clock readings.
-    pub(crate) async fn lead(&self, term: u64, least: u64, peers: &Peers, membership: &Membership) {
+    pub(crate) async fn lead(
+        &self,
+        term: u64,
+        least: u64,
+        peers: &Peers,
+        membership: impl Fn() -> Membership,
+    ) {
         let mut begins = least;
         if self.reading().log_time_ns.is_none() {
             let readings = self.ask(peers, membership).await;
@@ -141,17 +148,21 @@ impl LogClock {
         self.state().log_time.lead(self.monotonic(), term, begins);
     }
 
-    /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of the voters has answered. This
-    /// node's own reading counts as one answer. Waiting does no harm, because a leader without a majority cannot commit anything.
-    async fn ask(&self, peers: &Peers, membership: &Membership) -> Vec<ClockReading> {
-        let is_other_voter = |id: &RaftId| *id != peers.local() && membership.is_voter(*id);
-        let others: Vec<RaftId> = membership.members.keys().copied().filter(is_other_voter).collect();
+    /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of each set of voters has
+    /// answered, including this node. Waiting does no harm, because the leader needs the same majorities to commit anything.
+    async fn ask(&self, peers: &Peers, membership: impl Fn() -> Membership) -> Vec<ClockReading> {
         loop {
-            let asked = others.iter().map(|id| peers.status(*id, membership, self.timeout));
-            let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-            if answers.len() * 2 >= others.len() {
-                let own = self.reading();
-                return answers.into_iter().filter_map(|status| status.clock).chain([own]).collect();
+            let membership = &membership();
+            let is_other_voter = |id: &&RaftId| **id != peers.local() && membership.is_voter(**id);
+            let others = membership.members.keys().filter(is_other_voter);
+            let asked = others.map(|&id| async move {
+                Some((id, peers.status(id, membership, self.timeout).await?.clock))
+            });
+            let mut clocks: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+            clocks.insert(peers.local(), Some(self.reading()));
+            let has_answered = |id: &&RaftId| clocks.contains_key(id);
+            if membership.voters.iter().all(|set| 2 * set.iter().filter(has_answered).count() > set.len()) {
+                return clocks.into_values().flatten().collect();
             }
             runtime::sleep(RETRY_INTERVAL).await;
         }

@@ -59,9 +59,9 @@ impl LogTime {
     }
 
     /// Moves log time forward. Only for tests.
-    pub(crate) fn skip(&mut self, by: Duration) {
-        if let Some(known) = &mut self.known {
-            known.time = known.time.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
+    pub(crate) fn skip_to(&mut self, now: Duration, time: u64) {
+        if self.at(now) < Some(time) {
+            self.known = Some(Anchor { at: now, time });
         }
     }
 

@@ -14,12 +14,12 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use super::Connection;
 use crate::format::entry::EntryId;
 use crate::planted::{self, Bug};
+use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
-use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{AppendReply, AppendRequest, Replies, TransportError};
 use crate::raft::log::LastDurable;
 use crate::raft::log_time::LogClock;
-use crate::raft::types::{Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
+use crate::raft::types::{LogEntry, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
 
 pub(super) fn to_append_request(
     request: AppendEntriesRequest<Types>,
@@ -69,6 +69,7 @@ pub(super) struct SentAppends {
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     at: Instant,
+    bytes: usize,
     /// `previous` is the entry before the first entry of the request, and `last` is the last entry of the request.
     previous: Option<EntryId>,
     last: Option<EntryId>,
@@ -90,7 +91,8 @@ impl SentAppends {
     pub(super) fn begin(&self, request: &AppendEntriesRequest<Types>) {
         let previous = request.prev_log_id.map(from_log_id);
         let last = request.entries.last().map(|entry| from_log_id(entry.log_id())).or(previous);
-        lock(&self.in_flight).push_back(InFlight { at: Instant::now(), previous, last });
+        let bytes = request.entries.iter().map(LogEntry::encoded_bytes).sum();
+        lock(&self.in_flight).push_back(InFlight { at: Instant::now(), bytes, previous, last });
     }
 
     /// Returns the request that the next reply answers.
@@ -113,7 +115,7 @@ impl AppendStream {
     }
 }
 
-/// A stream of replies. The stream fails with a timeout if requests are in flight and no reply arrives within `stall`.
+/// A stream of replies. The stream fails with a timeout if requests are in flight and no reply arrives in time.
 struct AppendReplies<'a> {
     connection: &'a Connection,
     replies: Replies<AppendReply>,
@@ -135,7 +137,8 @@ impl AppendReplies<'_> {
         let stall = self.connection.stall;
         while !self.ended {
             let in_flight = self.sent.requests.load(Ordering::Relaxed) > self.received;
-            match runtime::timeout(stall, self.replies.next()).await {
+            let bytes = lock(&self.sent.in_flight).front().map_or(0, |request| request.bytes);
+            match self.connection.reply_to(bytes, self.replies.next()).await {
                 Ok(Some(Ok(reply))) => {
                     self.received += 1;
                     let checked = self.check(reply);

@@ -3,7 +3,7 @@
 //! A lost reply must never block replication for ever. So every call and every stream in this module has a timeout. openraft sets the
 //! timeout of each call. A stream fails if a message is in flight and no reply arrives within `stall`. `stall` is longer than the slowest
 //! sync of a healthy disk. openraft itself would use the heartbeat interval as the timeout for appends. With such a short timeout, streams
-//! would often break.
+//! would often break. After a large message has timed out, its next attempt gets more time.
 //!
 //! # A leader that can send but not receive
 //!
@@ -197,6 +197,15 @@ impl Connection {
         RPCError::Timeout(Timeout { action, id: self.peers.local(), target: self.target, timeout })
     }
 
+    /// Waits for the reply to a message of this size on a stream.
+    async fn reply_to<T>(&self, bytes: usize, reply: impl Future<Output = T>) -> Result<T, runtime::Elapsed> {
+        let begun = runtime::Instant::now();
+        let reply = runtime::timeout(self.follower.reply_timeout(self.stall, bytes), reply).await;
+        let waited = reply.is_ok().then(|| begun.until(runtime::Instant::now()));
+        self.follower.adapt_timeout(self.stall, bytes, waited);
+        reply
+    }
+
     /// Adds a timeout to a call.
     async fn call<T>(
         &self,
@@ -309,7 +318,7 @@ impl Connection {
         let mut sent = 0;
         let mut begun = false;
         loop {
-            let reply = match runtime::timeout(self.stall, replies.next()).await {
+            let reply = match self.reply_to(if begun { CHUNK_BYTES } else { 0 }, replies.next()).await {
                 Err(_) => return Err(self.timeout(action, self.stall)),
                 Ok(None) => {
                     return Err(RPCError::Network(NetworkError::from_string(

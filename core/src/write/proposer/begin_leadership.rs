@@ -28,17 +28,19 @@ impl Proposer {
             };
             match outcome {
                 Ok(_) => {
-                    let Some(mut beginning) = self.replica.take_leader_start() else {
+                    let Some(mut start) = self.replica.take_leader_start() else {
                         // Either the service could not be cloned, or this node has proposed a later barrier. So there is no copy of the
                         // state.
+                        self.planner.clone_failed(term);
                         let _ = runtime::timeout(CLONE_PAUSE, watch.changed()).await;
                         return None;
                     };
+                    self.planner.clone_succeeded();
                     if let Some(captured) = early {
-                        beginning.sessions = captured.sessions.sessions().clone();
+                        start.sessions = captured.sessions.sessions().clone();
                     }
-                    let (clock, membership) = (self.consensus.clock(), self.consensus.membership());
-                    let known = clock.lead(term, beginning.numbering.time, &self.peers, &membership);
+                    let (clock, membership) = (self.consensus.clock(), || self.consensus.membership());
+                    let known = clock.lead(term, start.numbering.time, &self.peers, membership);
                     self.while_leading(term, watch, known).await?;
                     return Some(LeaderState::new(
                         self.origin,
@@ -46,7 +48,7 @@ impl Proposer {
                         self.replica.model(),
                         self.replica.validator(),
                         term,
-                        beginning,
+                        start,
                     ));
                 }
                 Err(ProposeFailure::NotYet) => {

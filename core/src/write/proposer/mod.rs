@@ -47,7 +47,8 @@ use crate::replica::AppliedEntry;
 use crate::replica::Replica;
 use crate::session::Kept;
 use crate::write::forwarder::{End, forward_queued};
-use crate::write::leader_state::{Decision, Plan, Planner};
+use crate::write::leader_state::{Decision, Plan};
+use crate::write::planner::Planner;
 use crate::write::proposal::{Batch, Proposal};
 
 /// Interval at which proposals are checked for timeouts.
@@ -99,7 +100,7 @@ pub(crate) struct Proposer {
     pub(crate) group: GroupId,
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
-    pub(crate) planner: Planner,
+    pub(crate) planner: Arc<Planner>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) queue: Arc<Queue<Proposal>>,
     pub(crate) pause: Arc<ProposalPause>,
@@ -171,6 +172,7 @@ impl Proposer {
                     // A primary's service may be slow. If the leadership ends, the proposer does not wait for the service.
                     let planned = self.while_leading(term, watch, self.planner.plan(working, batch, now)).await;
                     let Some((moved, plan)) = planned.flatten() else {
+                        self.planner.abandon_request();
                         return finish_in_background(in_flight, self.replica.clone());
                     };
                     working = moved;

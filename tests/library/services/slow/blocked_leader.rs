@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird::{Primary, Read};
+use lovebird::{Options, Primary, Read};
 
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_blocked_by_a_query_steps_down() {
@@ -89,4 +89,67 @@ async fn abandoned_queries_do_not_pile_up() {
     // If the node kept abandoned queries, more than 50 would run first.
     assert!(ahead <= 20, "{ahead} abandoned queries ran before a command");
     cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_continue_after_one_request_has_blocked_every_primary() {
+    let gate = Gate::default();
+    let (shared, _closed) = (gate.clone(), gate.close());
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Execute(13) && shared.arrivals() < 3 {
+            shared.pass();
+        }
+    });
+    let cluster = Cluster::start_with(3, quick(), move |node| Primary(make(node))).await;
+    assert_eq!(cluster.client().propose(13).await.unwrap().reply, 13);
+    assert_eq!(gate.waiting(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_stops_retrying_a_request_that_never_returns() {
+    let gate = Gate::default();
+    let (shared, _closed) = (gate.clone(), gate.close());
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Execute(13) {
+            shared.pass();
+        }
+    });
+    let cluster = Cluster::start_with(3, quick(), move |node| Primary(make(node))).await;
+    let client = cluster.client();
+    client.propose(1).await.unwrap();
+    client.with_timeout(Duration::from_millis(500)).propose(13).await.unwrap_err();
+    assert_eq!(client.propose(1).await.unwrap().reply, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_blocked_nodes_of_five_hand_over_to_a_healthy_node() {
+    let gate = Gate::default();
+    let (shared, _closed) = (gate.clone(), gate.close());
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Query {
+            shared.pass();
+        }
+    });
+    let cluster = Cluster::start_with(5, Options::default(), make).await;
+    cluster.make_leader(1).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
+    for id in [1, 2] {
+        let reader = cluster.client_at("reader", &[id]);
+        tokio::spawn(async move { reader.query((), Read::Stale).await });
+    }
+    until("two nodes are blocked", || (gate.waiting() == 2).then_some(())).await;
+    cluster.client().propose(1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_cannot_clone_its_state_steps_down() {
+    let make = HookedSum::factory(|node, call| {
+        if node == 2 && call == ServiceCall::Clone {
+            std::panic::resume_unwind(Box::new("no clone"));
+        }
+    });
+    let cluster = Cluster::start_with(3, Options::default(), move |node| Primary(make(node))).await;
+    cluster.make_leader(2).await;
+    cluster.client().propose(1).await.unwrap();
 }

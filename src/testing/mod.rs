@@ -47,32 +47,41 @@
 //!
 //! Every method panics if its work takes longer than a minute, or if a node cannot start.
 
+mod network;
+mod node_parts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lovebird_core::client::subscription::Event;
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::StartError;
 use lovebird_core::format::entry::{Entry, EntryId};
-use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
+use lovebird_core::format::identity::{ClusterId, NodeId, RaftId};
 use lovebird_core::format::record::{Record, records};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_core::node::{Node, Options, Parts};
+use lovebird_core::node::{Node, Options};
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::metadata_store::MetadataStore;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Role;
+use lovebird_core::service::Service;
 use lovebird_core::service::state_machine::Snapshot;
-use lovebird_core::service::{Model, Service};
 use lovebird_storage::log::IfMissing;
-use lovebird_storage::{Disk, Log, LogOptions, MemoryDisk, MetadataFile, SnapshotDirectory, SnapshotOptions};
+use lovebird_storage::{LogOptions, MemoryDisk, MetadataFile};
 use lovebird_transport::MemoryNetwork;
+
+#[doc(hidden)]
+pub use node_parts::parts;
 
 /// Timeout for everything that a cluster waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Name of the clients in the in-memory network.
 const CLIENT: &str = "client";
@@ -82,22 +91,24 @@ pub struct Cluster<S> {
     #[doc(hidden)]
     pub network: MemoryNetwork,
     initial_members: BTreeSet<NodeId>,
-    places: BTreeMap<NodeId, Place>,
-    running: BTreeMap<NodeId, Running<S>>,
+    hosts: BTreeMap<NodeId, Host>,
+    running: BTreeMap<NodeId, RunningNode<S>>,
     options: Options,
     /// Wall clocks of the nodes that do not use the system clock.
     clocks: BTreeMap<NodeId, fn() -> u64>,
     make: Box<dyn Fn(NodeId) -> S + Send + Sync>,
     starts: u32,
+    /// The log time after the last [`Cluster::advance_time`], or 0.
+    advanced_time_ns: AtomicU64,
 }
 
-struct Running<S> {
+struct RunningNode<S> {
     node: Node<S>,
     log: Arc<dyn LogStore>,
 }
 
 /// The parts of a node that remain after its process has ended.
-struct Place {
+struct Host {
     address: String,
     disk: MemoryDisk,
     incarnation: u64,
@@ -105,9 +116,9 @@ struct Place {
     has_log: bool,
 }
 
-impl Place {
-    fn new(address: String, incarnation: u64) -> Place {
-        Place { address, disk: MemoryDisk::new(), incarnation, has_log: false }
+impl Host {
+    fn new(address: String, incarnation: u64) -> Host {
+        Host { address, disk: MemoryDisk::new(), incarnation, has_log: false }
     }
 }
 
@@ -145,12 +156,13 @@ impl<S: Service> Cluster<S> {
         let mut cluster = Cluster {
             network,
             initial_members: (1..=size).collect(),
-            places: (1..=size).map(|id| (id, Place::new(format!("node-{id}"), id))).collect(),
+            hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
             running: BTreeMap::new(),
             options,
             clocks: BTreeMap::new(),
             make: Box::new(make),
             starts: 0,
+            advanced_time_ns: AtomicU64::new(0),
         };
         for id in 1..=size {
             cluster.restart(id).await;
@@ -163,16 +175,16 @@ impl<S: Service> Cluster<S> {
         self.client_at(CLIENT, &self.ids())
     }
 
-    /// Creates a client that can reach these nodes. `place` is the client's name in the in-memory network.
+    /// Creates a client that can reach these nodes. `host` is the client's name in the in-memory network.
     #[doc(hidden)]
-    pub fn client_at(&self, place: &str, ids: &[NodeId]) -> Client<S> {
-        self.client_with(place, ids, ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() })
+    pub fn client_at(&self, host: &str, ids: &[NodeId]) -> Client<S> {
+        self.client_with(host, ids, ClientOptions { timeout: TIMEOUT, ..ClientOptions::default() })
     }
 
     #[doc(hidden)]
-    pub fn client_with(&self, place: &str, ids: &[NodeId], options: ClientOptions) -> Client<S> {
+    pub fn client_with(&self, host: &str, ids: &[NodeId], options: ClientOptions) -> Client<S> {
         let addresses = ids.iter().map(|id| self.address(*id));
-        Client::over_with(&self.network.transport(place), addresses, options)
+        Client::over_with(&self.network.transport(host), addresses, options)
     }
 
     /// Returns the running node with this id.
@@ -182,7 +194,7 @@ impl<S: Service> Cluster<S> {
 
     /// The ids of all nodes, running or not.
     pub fn ids(&self) -> Vec<NodeId> {
-        self.places.keys().copied().collect()
+        self.hosts.keys().copied().collect()
     }
 
     /// The ids of all nodes except this one.
@@ -195,15 +207,14 @@ impl<S: Service> Cluster<S> {
     /// Simulates a power failure of a node. The node's disk keeps only the data that was synced.
     pub async fn kill(&mut self, id: NodeId) {
         self.network.unregister(&self.address(id));
-        for other in self.ids() {
-            self.cut(id, other);
-        }
+        // A node without power sends nothing. Links that the test has cut itself stay cut.
+        let mut reachable = self.ids();
+        reachable.retain(|other| !self.network.is_cut(&self.address(id), &self.address(*other)));
+        reachable.iter().for_each(|other| self.cut(id, *other));
         let running = self.running.remove(&id).unwrap_or_else(|| panic!("node {id} does not run"));
         running.node.abort().await;
-        self.places[&id].disk.crash_keeping(&mut || false);
-        for other in self.ids() {
-            self.heal(id, other);
-        }
+        self.hosts[&id].disk.crash_keeping(&mut || false);
+        reachable.iter().for_each(|other| self.heal(id, *other));
     }
 
     /// Ends all running nodes.
@@ -225,7 +236,7 @@ impl<S: Service> Cluster<S> {
     /// Starts a new node, which waits until [`Operator::change`](crate::Operator::change) adds it.
     #[doc(hidden)]
     pub async fn join(&mut self, id: NodeId) {
-        self.places.insert(id, Place::new(format!("node-{id}"), 100 + id));
+        self.hosts.insert(id, Host::new(format!("node-{id}"), 100 + id));
         if let Err(error) = self.start_again(id, IfEmpty::Wait).await {
             panic!("node {id} cannot start: {error}");
         }
@@ -233,19 +244,20 @@ impl<S: Service> Cluster<S> {
 
     #[doc(hidden)]
     pub async fn start_again(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<(), StartError> {
+        assert!(!self.running.contains_key(&id), "node {id} still runs: kill it first");
         self.starts += 1;
-        let place = &self.places[&id];
-        let missing = if place.has_log { IfMissing::Refuse } else { IfMissing::Create };
+        let host = &self.hosts[&id];
+        let missing = if host.has_log { IfMissing::Refuse } else { IfMissing::Create };
         let log_options = LogOptions { missing, ..LogOptions::default() };
-        let mut members = BTreeMap::from([(id, place.address.clone())]);
+        let mut members = BTreeMap::from([(id, host.address.clone())]);
         let mut contacts = Vec::new();
         if self.initial_members.contains(&id) {
             members.extend(self.initial_members.iter().map(|id| (*id, self.address(*id))));
         } else {
             contacts.extend(self.others(id).into_iter().map(|other| self.address(other)));
         }
-        let disk = Arc::new(place.disk.clone());
-        let id_in_raft = RaftId::new(id, place.incarnation);
+        let disk = Arc::new(host.disk.clone());
+        let id_in_raft = RaftId::new(id, host.incarnation);
         let mut parts = parts(&self.network, disk, id_in_raft, members, &log_options);
         parts.identity.initial_members = self.initial_members.clone();
         parts.identity.cluster = ClusterId::of("in memory", &self.initial_members);
@@ -257,38 +269,41 @@ impl<S: Service> Cluster<S> {
         let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.options.wall_clock);
         let options = Options { wall_clock, ..self.options };
         let node = Node::open((self.make)(id), parts, options).await?;
-        let address = self.places[&id].address.clone();
+        if let time @ 1.. = self.advanced_time_ns.load(Ordering::Relaxed) {
+            node.advance_log_time(time);
+        }
+        let address = self.hosts[&id].address.clone();
         self.network.register(&address, node.endpoint());
         if let Err(error) = node.join().await {
             self.network.unregister(&address);
             node.abort().await;
             return Err(error);
         }
-        self.place_mut(id).has_log = true;
-        self.running.insert(id, Running { node, log });
+        self.host_mut(id).has_log = true;
+        self.running.insert(id, RunningNode { node, log });
         Ok(())
     }
 
-    fn place_mut(&mut self, id: NodeId) -> &mut Place {
-        self.places.get_mut(&id).unwrap_or_else(|| panic!("there is no node {id}"))
+    fn host_mut(&mut self, id: NodeId) -> &mut Host {
+        self.hosts.get_mut(&id).unwrap_or_else(|| panic!("there is no node {id}"))
     }
 
     /// Gives a stopped node a new, empty disk.
     #[doc(hidden)]
     pub fn lose_disk(&mut self, id: NodeId) {
-        let place = self.place_mut(id);
-        *place = Place::new(place.address.clone(), place.incarnation + 1000);
+        let host = self.host_mut(id);
+        *host = Host::new(host.address.clone(), host.incarnation + 1000);
     }
 
     /// Gives a stopped node another disk. The node keeps its old identity.
     #[doc(hidden)]
     pub fn put_disk(&mut self, id: NodeId, disk: MemoryDisk) {
-        self.place_mut(id).disk = disk;
+        self.host_mut(id).disk = disk;
     }
 
     #[doc(hidden)]
     pub fn disk(&self, id: NodeId) -> &MemoryDisk {
-        &self.places[&id].disk
+        &self.hosts[&id].disk
     }
 
     /// Gives a node another wall clock. The node uses the new clock after its next start.
@@ -300,54 +315,7 @@ impl<S: Service> Cluster<S> {
     /// Gives a stopped node another address.
     #[doc(hidden)]
     pub fn move_to(&mut self, id: NodeId, address: &str) {
-        self.place_mut(id).address = address.to_owned();
-    }
-
-    // ----- the network -----
-
-    #[doc(hidden)]
-    pub fn address(&self, id: NodeId) -> String {
-        self.places[&id].address.clone()
-    }
-
-    /// Drops all messages from node `from` to node `to`.
-    pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.network.cut(&self.address(from), &self.address(to));
-    }
-
-    /// Lets messages from node `from` to node `to` pass again.
-    pub fn heal(&self, from: NodeId, to: NodeId) {
-        self.network.heal(&self.address(from), &self.address(to));
-    }
-
-    /// Lets all messages pass again.
-    pub fn heal_all(&self) {
-        for id in self.ids() {
-            self.rejoin(id);
-        }
-    }
-
-    /// Cuts all links between `id` and the other nodes, in both directions. Clients can still reach node `id`.
-    pub fn isolate(&self, id: NodeId) {
-        self.partition(&[id]);
-    }
-
-    /// Restores all links between `id` and the other nodes.
-    pub fn rejoin(&self, id: NodeId) {
-        for other in self.others(id) {
-            self.heal(id, other);
-            self.heal(other, id);
-        }
-    }
-
-    /// Cuts all links between the nodes in `side` and all others, in both directions.
-    pub fn partition(&self, side: &[NodeId]) {
-        for id in side {
-            for other in self.others(*id).iter().filter(|other| !side.contains(other)) {
-                self.cut(*id, *other);
-                self.cut(*other, *id);
-            }
-        }
+        self.host_mut(id).address = address.to_owned();
     }
 
     // ----- leaders, time and states -----
@@ -357,7 +325,8 @@ impl<S: Service> Cluster<S> {
         until("all nodes follow one leader", || {
             let mut leaders = self.running.values().map(|running| running.node.status().leader);
             let first = leaders.next()??;
-            leaders.all(|leader| leader == Some(first)).then_some(first)
+            (self.running.contains_key(&first) && leaders.all(|leader| leader == Some(first)))
+                .then_some(first)
         })
         .await
     }
@@ -378,7 +347,9 @@ impl<S: Service> Cluster<S> {
                 if leader == id {
                     return;
                 }
-                let _ = self.node(leader).hand_over(Some(id)).await;
+                if self.node(leader).hand_over(Some(id)).await.is_err() {
+                    runtime::sleep(POLL_INTERVAL).await;
+                }
             }
         };
         let done = runtime::timeout(TIMEOUT, handed_over).await;
@@ -387,18 +358,16 @@ impl<S: Service> Cluster<S> {
 
     /// Moves log time forward by the duration `by`. Later commands see the new time in [`Context::time`](crate::Context::time).
     pub async fn advance_time(&self, by: Duration) {
-        let leader = self.leader().await;
-        let time = |id| self.node(id).status().clock.and_then(|clock| clock.log_time_ns);
-        let before = until("the leader knows log time", || time(leader)).await;
-        self.node(leader).advance_log_time(by);
+        let nodes = || self.running.values().map(|running| &running.node);
+        let latest = || nodes().filter_map(|node| node.status().clock?.log_time_ns).max();
+        let before = until("a node knows log time", latest).await;
         let after = before.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
-        until("all nodes know the new time", || {
-            self.running.keys().all(|id| time(*id) >= Some(after)).then_some(())
-        })
-        .await;
+        self.advanced_time_ns.store(after, Ordering::Relaxed);
+        nodes().for_each(|node| node.advance_log_time(after));
     }
 
-    /// Waits until all running nodes have applied the same commands, and compares their states, byte by byte.
+    /// Waits until all running nodes have applied the same commands, and compares their states, byte by byte. Also restores each
+    /// state into a new service, and compares the result.
     ///
     /// Do not use a `HashMap` in the state, because it writes its items in a random order. Equal states would then seem to differ. Use a
     /// `BTreeMap` instead.
@@ -409,11 +378,11 @@ impl<S: Service> Cluster<S> {
         let leader = self.leader().await;
         let committed = self.node(leader).status().committed;
         let mut states = BTreeMap::new();
-        for (id, Running { node, .. }) in &self.running {
+        for (id, RunningNode { node, .. }) in &self.running {
             until("a node has applied all commands", || (node.status().applied >= committed).then_some(()))
                 .await;
-            let first = node.client().subscribe_with_state().next().await;
-            let Ok(Event::State { index, snapshot }) = first else {
+            let first = runtime::timeout(TIMEOUT, node.client().subscribe_with_state().next()).await;
+            let Ok(Ok(Event::State { index, snapshot })) = first else {
                 panic!("node {id} does not give its state: {first:?}");
             };
             let mut bytes = Vec::new();
@@ -422,13 +391,18 @@ impl<S: Service> Cluster<S> {
             assert!(bytes == *expected, "nodes {other} and {id} differ at log index {index}");
         }
         assert!(states.len() == 1, "commands were proposed while the states were compared");
+        for (index, (id, bytes)) in states {
+            let restored = (self.make)(id).erase().restore_and_write(&bytes);
+            let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
+            assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
+        }
     }
 
     /// Waits until `index` is the last applied log index on all running nodes.
     #[doc(hidden)]
     pub async fn applied(&self, index: u64) {
         until("all nodes have applied the same", || {
-            let is_there = |running: &Running<S>| running.node.status().applied == index;
+            let is_there = |running: &RunningNode<S>| running.node.status().applied == index;
             self.running.values().all(is_there).then_some(())
         })
         .await;
@@ -457,6 +431,13 @@ impl<S: Service> Cluster<S> {
     }
 }
 
+impl<S> Drop for Cluster<S> {
+    fn drop(&mut self) {
+        // The network and its nodes refer to each other.
+        self.running.keys().for_each(|id| self.network.unregister(&self.hosts[id].address));
+    }
+}
+
 impl<S> fmt::Debug for Cluster<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster").field("running", &self.running.keys()).finish_non_exhaustive()
@@ -470,44 +451,8 @@ async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
             if let Some(found) = condition() {
                 return found;
             }
-            runtime::sleep(Duration::from_millis(2)).await;
+            runtime::sleep(POLL_INTERVAL).await;
         }
     };
-    runtime::timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("waited in vain until {what}"))
-}
-
-/// Creates the in-memory parts of a node, for a service in the state machine model.
-#[doc(hidden)]
-pub fn parts(
-    network: &MemoryNetwork,
-    disk: Arc<dyn Disk>,
-    id: RaftId,
-    members: BTreeMap<NodeId, String>,
-    log_options: &LogOptions,
-) -> Parts {
-    let initial_members: BTreeSet<NodeId> = members.keys().copied().collect();
-    let log = Log::open(disk.clone(), Path::new("log"), log_options).expect("the log can be opened");
-    let metadata = Path::new("metadata");
-    disk.create_dir(metadata).expect("the disk takes a directory");
-    let (snapshots, options) = (Path::new("snapshots"), SnapshotOptions::default());
-    let snapshots = SnapshotDirectory::open(disk.clone(), snapshots, 0, options);
-    Parts {
-        identity: Identity {
-            cluster: ClusterId::of("in memory", &initial_members),
-            cluster_name: "in memory".to_owned(),
-            initial_members,
-            id,
-            model: Model::StateMachine,
-            starts: 1,
-        },
-        group: 0,
-        log: log.group(0),
-        snapshots: snapshots.expect("the snapshots can be opened"),
-        metadata: Arc::new(MetadataFile::new(disk, metadata)),
-        transport: Arc::new(network.transport(&members[&id.node])),
-        members,
-        contacts: Vec::new(),
-        if_empty: IfEmpty::Form,
-        guard: Box::new(log),
-    }
+    runtime::timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("timed out, waiting until {what}"))
 }

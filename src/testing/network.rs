@@ -1,0 +1,53 @@
+//! Cuts and heals the links between the nodes.
+
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::service::Service;
+
+use super::Cluster;
+
+impl<S: Service> Cluster<S> {
+    #[doc(hidden)]
+    pub fn address(&self, id: NodeId) -> String {
+        self.hosts[&id].address.clone()
+    }
+
+    /// Drops all messages from node `from` to node `to`.
+    pub fn cut(&self, from: NodeId, to: NodeId) {
+        self.network.cut(&self.address(from), &self.address(to));
+    }
+
+    /// Lets messages from node `from` to node `to` pass again.
+    pub fn heal(&self, from: NodeId, to: NodeId) {
+        self.network.heal(&self.address(from), &self.address(to));
+    }
+
+    /// Lets all messages pass again.
+    pub fn heal_all(&self) {
+        for id in self.ids() {
+            self.rejoin(id);
+        }
+    }
+
+    /// Cuts all links between `id` and the other nodes, in both directions. Clients can still reach node `id`.
+    pub fn isolate(&self, id: NodeId) {
+        self.partition(&[id]);
+    }
+
+    /// Restores all links between `id` and the other nodes.
+    pub fn rejoin(&self, id: NodeId) {
+        for other in self.others(id) {
+            self.heal(id, other);
+            self.heal(other, id);
+        }
+    }
+
+    /// Cuts all links between the nodes in `side` and all others, in both directions.
+    pub fn partition(&self, side: &[NodeId]) {
+        for id in side {
+            for other in self.others(*id).iter().filter(|other| !side.contains(other)) {
+                self.cut(*id, *other);
+                self.cut(*other, *id);
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! A command or a reply that a node refuses must not block the other commands of its client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use lovebird::{ClientOptions, Limits, NodeBuilder, connect};
+
+use lovebird_tests::harness::ports::free_address;
+use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick};
+use lovebird_tests::network::faulty_network;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_invalid_commands_are_refused_in_one_round() {
+    let messages = Arc::new(AtomicUsize::new(0));
+    let counter = messages.clone();
+    let network = faulty_network(move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        None
+    });
+    let cluster = Cluster::start_on(network, 1, quick(), |_| Sizes).await;
+    let client = cluster.client();
+    client.propose(Sizes::command(0)).await.unwrap();
+    messages.store(0, Ordering::Relaxed);
+    let commands: Vec<_> = (0..200).flat_map(|_| [Sizes::command(0), Sizes::TOO_NEW]).collect();
+    assert_eq!(client.propose_all(&commands).await.unwrap().iter().flatten().count(), 200);
+    assert!(messages.load(Ordering::Relaxed) < 100, "{messages:?} messages");
+
+    let outcomes = client.without_session().propose_all(&commands[..3]).await.unwrap();
+    assert_eq!(outcomes.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_session_expiry_is_named_in_the_error() {
+    let cluster = Cluster::start(1, || Sizes).await;
+    let options = ClientOptions { session_expiry: Duration::MAX, timeout: LONG, ..ClientOptions::default() };
+    let error = cluster.client_with("client", &[1], options).propose(Sizes::command(0)).await.unwrap_err();
+    assert!(error.to_string().contains("expiry"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
+    let (address, directory) = (free_address(), tempfile::tempdir().unwrap());
+    let builder = NodeBuilder::new(|| Sizes).cluster("sizes").id(1).member(1, &address).listen(&address);
+    let builder = builder.limits(Limits { held_bytes: 8 << 20, ..Limits::default() });
+    // A builder can be cloned even if its service cannot.
+    let node = builder.clone().data_dir(directory.path()).start().await.unwrap();
+    let client = connect::<Sizes>("sizes", [address]).with_timeout(LONG);
+
+    let outcomes = client.propose_all(&vec![(String::new(), 30_000); 100]).await.unwrap();
+    assert_eq!(outcomes.iter().flatten().count(), 100);
+
+    client.with_timeout(Duration::from_secs(1)).propose(Sizes::command(3 << 20)).await.unwrap_err();
+    client.propose(Sizes::command(0)).await.unwrap();
+    node.shutdown().await;
+}
