@@ -106,8 +106,8 @@ pub use lovebird_core::format::identity::NodeId;
 pub use lovebird_core::format::versions::Versions;
 pub use lovebird_core::node::{Node, Options};
 pub use lovebird_core::ports::transport::{
-    Change, ClockReading, ClusterInfo, Following, Member, MembershipVersion, Read, Role, Sending, Standing,
-    Status, TransportError,
+    Change, ClockReading, ClusterInfo, FollowerProgress, Member, MembershipVersion, Read, Role,
+    SnapshotProgress, Standing, Status, TransportError,
 };
 pub use lovebird_core::service::context::{Context, Random};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};

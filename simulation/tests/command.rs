@@ -75,7 +75,7 @@ const REQUIRED_MARKS: [&str; 25] = [
     "a call arrives twice",
     "the beginning of a stream arrives twice",
     "a connection is reset under a stream",
-    "a stream of appends stands still, and is given up",
+    "an append stream times out",
     "a log fails, and its node stops",
     "damage in the middle of the log is refused",
     "a node that has lost its disk is kept out",

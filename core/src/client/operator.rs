@@ -25,8 +25,8 @@ use thiserror::Error;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, Following, HandOverReply, HandOverRequest,
-    MembershipVersion, Replies, Role, Status, Transport, TransportError, TransportResult,
+    Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, FollowerProgress, HandOverReply,
+    HandOverRequest, MembershipVersion, Replies, Role, Status, Transport, TransportError, TransportResult,
 };
 
 /// Timeout for one node's answer.
@@ -47,7 +47,7 @@ pub struct CatchingUp {
     /// The node.
     pub node: NodeId,
     /// What the leader knows about the node's copy of the log.
-    pub following: Following,
+    pub following: FollowerProgress,
     /// The log index of the leader's last record.
     pub last: u64,
     /// Estimated time until the node has caught up, if known.

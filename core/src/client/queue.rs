@@ -98,7 +98,7 @@ impl<T: Queued> Queue<T> {
             } else if state.items.len() >= ITEMS_MAX
                 || state.weight + item.weight() > BYTES_MAX.max(item.weight())
             {
-                crate::sometimes!("a queue is full, and refuses what comes");
+                crate::sometimes!("a full queue refuses an item");
                 None
             } else {
                 state.weight += item.weight();

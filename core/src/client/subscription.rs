@@ -225,10 +225,7 @@ impl<S: Service> Subscription<S> {
                     self.try_next_node().await;
                 }
                 Ok(None) | Err(_) => {
-                    crate::sometimes!(
-                        reply.is_err(),
-                        "a subscription hears nothing, and goes on at another node"
-                    );
+                    crate::sometimes!(reply.is_err(), "a subscription times out and switches nodes");
                     self.try_next_node().await;
                 }
             }

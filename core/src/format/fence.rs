@@ -85,7 +85,7 @@ pub fn count(before: FenceState, header: &Header) -> (FenceState, Option<u64>) {
     match header.kind {
         EntryKind::Blank | EntryKind::Membership => (before, None),
         EntryKind::Barrier => {
-            crate::sometimes!(before.position > 0, "a barrier begins the count anew");
+            crate::sometimes!(before.position > 0, "a barrier begins a new fence");
             let after = FenceState {
                 token: header.fence.token,
                 term: header.term,
@@ -101,7 +101,7 @@ pub fn count(before: FenceState, header: &Header) -> (FenceState, Option<u64>) {
                 && header.term == before.term
                 && (header.fence.position == before.position + 1 || planted::is(Bug::CountByTerm));
             if !counts {
-                crate::sometimes!("an entry does not count");
+                crate::sometimes!("an entry is invalid");
                 return (before, None);
             }
             let holds_records = header.kind.holds_records();

@@ -21,7 +21,7 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    Change, ChangeReply, ChangeRequest, Following, MembershipVersion, Replies, Role, Standing,
+    Change, ChangeReply, ChangeRequest, FollowerProgress, MembershipVersion, Replies, Role, Standing,
     TransportResult,
 };
 use crate::raft::Refusal;
@@ -175,7 +175,7 @@ impl Changer {
             && let Change::Add { address, .. } | Change::Replace { address, .. } = &change
             && now.members.get(&id).is_some_and(|recorded| recorded != address)
         {
-            crate::sometimes!("a member that is asked for again has moved meanwhile");
+            crate::sometimes!("a member is added again with a new address");
             self.commit_membership(|| self.consensus.set_address(id, address.clone(), version)).await?;
             (version, now) = self.latest_membership().await?;
         }
@@ -398,7 +398,7 @@ impl Changer {
                 return Err(Refusal::temporary("the leader changed while a node was catching up"));
             }
             if progress.is_closed() {
-                crate::sometimes!("whoever asked for a change goes while a node catches up");
+                crate::sometimes!("the operator disconnects while a node catches up");
                 return Err(Refusal::permanent("the caller has cancelled the change"));
             }
             let last = self.log.state().last.map(|last| last.raft_index);
@@ -423,7 +423,7 @@ impl Changer {
     fn progress(&self, learner: RaftId, before: Option<u64>, since: Instant) -> (ChangeReply, u64) {
         let last = self.log.state().last_index;
         let following =
-            self.following(learner).unwrap_or(Following { held: 0, silent_ms: None, snapshot: None });
+            self.following(learner).unwrap_or(FollowerProgress { held: 0, silent_ms: None, snapshot: None });
         let (done, whole) = match following.snapshot {
             Some(sending) => (sending.sent, sending.length),
             None => (following.held, last),
@@ -434,10 +434,10 @@ impl Changer {
     }
 
     /// If this node leads, returns the progress of another member.
-    pub(crate) fn following(&self, id: RaftId) -> Option<Following> {
+    pub(crate) fn following(&self, id: RaftId) -> Option<FollowerProgress> {
         let replication = self.consensus.replication(id).filter(|_| id != self.peers.local())?;
         let held = replication.matched.and_then(|raft_index| self.log.numbering_at(raft_index));
-        Some(Following {
+        Some(FollowerProgress {
             held: held.map_or(0, |numbering| numbering.last_index),
             silent_ms: replication.silent_ms,
             snapshot: self.peers.sending(id),

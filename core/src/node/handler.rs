@@ -73,9 +73,7 @@ impl Handler {
 
     fn check_takes_part(&self) -> TransportResult<()> {
         if !self.formation.takes_part() {
-            crate::sometimes!(
-                "a node is asked for something before it has asked the others whether it may take part"
-            );
+            crate::sometimes!("a request arrives before a starting node has asked its peers");
             return Err(TransportError::Refused(
                 "this node has just started and must first ask the other nodes: try again".to_owned(),
             ));
@@ -110,7 +108,7 @@ impl Handler {
 
     fn check_incarnation(&self, incarnation: u64) -> TransportResult<()> {
         if incarnation != 0 && incarnation != self.identity.id.incarnation {
-            crate::sometimes!("what was passed on to another node that was at this address is refused");
+            crate::sometimes!("a forwarded request reaches the wrong node");
             return Err(TransportError::Refused(
                 "the message is meant for another node, not for the one at this address".to_owned(),
             ));

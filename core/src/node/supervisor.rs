@@ -94,7 +94,7 @@ impl Supervisor {
             let membership = self.consensus.membership();
             self.peers.update_addresses(&membership);
             if !replaces_disk && is_replacing(self.peers.local(), &membership) {
-                crate::sometimes!("a node that has begun to take its former place goes on after a restart");
+                crate::sometimes!("a disk replacement continues after a restart");
                 replaces_disk = true;
                 runtime::spawn(replace_lost_disk(self.consensus.clone(), self.peers.clone(), self.group));
             }
@@ -161,7 +161,7 @@ impl Supervisor {
         );
         match self.changer.hand_over.run(None).await {
             Ok(successor) => {
-                crate::sometimes!("a leader whose state machine stands still makes way");
+                crate::sometimes!("a stuck leader hands over");
                 tracing::warn!(leader = successor.node, "handed leadership over to another node");
                 progress.tolerance = (progress.tolerance * 2).min(TOLERANCE_MAX);
                 progress.handed_over = Instant::now();

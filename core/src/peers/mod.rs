@@ -19,7 +19,7 @@ use crate::peers::metadata::NodeMetadata;
 use crate::ports::metadata_store::Run;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
-use crate::ports::transport::{Endpoint, Hello, HelloReply, Route, Sending, Status, Transport};
+use crate::ports::transport::{Endpoint, Hello, HelloReply, Route, SnapshotProgress, Status, Transport};
 use crate::service::Model;
 
 /// Connects to the other nodes; see the module.
@@ -47,7 +47,7 @@ struct AddressBook {
     /// them.
     by_log: BTreeSet<RaftId>,
     /// The snapshot transfers in progress.
-    sending: BTreeMap<RaftId, Sending>,
+    sending: BTreeMap<RaftId, SnapshotProgress>,
     /// Members that have received a snapshot and are still catching up, each with the snapshot's last entry.
     restored: BTreeMap<RaftId, u64>,
 }
@@ -209,7 +209,7 @@ impl Peers {
     }
 
     /// Stores the progress of a snapshot transfer to a member; `None` when the transfer has ended.
-    pub(crate) fn set_snapshot_progress(&self, id: RaftId, sending: Option<Sending>) {
+    pub(crate) fn set_snapshot_progress(&self, id: RaftId, sending: Option<SnapshotProgress>) {
         let mut book = self.book();
         match sending {
             Some(sending) => book.sending.insert(id, sending),
@@ -233,7 +233,7 @@ impl Peers {
     }
 
     /// The snapshot transfer to a member, if one is in progress.
-    pub(crate) fn sending(&self, id: RaftId) -> Option<Sending> {
+    pub(crate) fn sending(&self, id: RaftId) -> Option<SnapshotProgress> {
         self.book().sending.get(&id).copied()
     }
 }

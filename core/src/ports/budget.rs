@@ -77,15 +77,15 @@ impl Account {
     }
 
     /// Reserves `bytes` additional bytes until the result is dropped. If the limit does not allow them, returns `None`.
-    pub fn hold(&self, bytes: usize) -> Option<Held> {
-        let mut held = Held { holder: self.0.clone(), bytes: 0 };
+    pub fn hold(&self, bytes: usize) -> Option<Reservation> {
+        let mut held = Reservation { holder: self.0.clone(), bytes: 0 };
         held.grow(bytes).then_some(held)
     }
 
     /// Like [`Account::hold`], but ignores the limit. Use this for requests that the node can no longer refuse.
-    pub fn hold_unchecked(&self, bytes: usize) -> Held {
+    pub fn hold_unchecked(&self, bytes: usize) -> Reservation {
         self.0.add(bytes);
-        Held { holder: self.0.clone(), bytes }
+        Reservation { holder: self.0.clone(), bytes }
     }
 }
 
@@ -116,12 +116,12 @@ impl Holder {
 
 /// Bytes that a node holds for a connection. Dropping this value releases them.
 #[derive(Debug)]
-pub struct Held {
+pub struct Reservation {
     holder: Arc<Holder>,
     bytes: usize,
 }
 
-impl Held {
+impl Reservation {
     /// Number of bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -137,7 +137,7 @@ impl Held {
         fits
     }
 
-    /// Like [`Held::grow`], but a connection that is still within its share may take all free bytes. Use this for a message that would
+    /// Like [`Reservation::grow`], but a connection that is still within its share may take all free bytes. Use this for a message that would
     /// never get through otherwise.
     pub(crate) fn grow_beyond_share(&mut self, bytes: usize) -> bool {
         let fits = self.holder.fits(1) && bytes <= self.holder.free();
@@ -162,7 +162,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.holder.subtract(self.bytes);
     }
@@ -170,8 +170,10 @@ impl Drop for Held {
 
 /// Turns a channel into a stream of replies. When the transport asks for the next reply, it has already sent the previous reply. So the
 /// memory of the previous reply is released at that moment.
-pub(crate) fn held_until_sent<T>(outgoing: mpsc::Receiver<(T, Option<Held>)>) -> impl Stream<Item = T> {
-    stream::unfold((outgoing, None::<Held>), async |(mut outgoing, sent)| {
+pub(crate) fn held_until_sent<T>(
+    outgoing: mpsc::Receiver<(T, Option<Reservation>)>,
+) -> impl Stream<Item = T> {
+    stream::unfold((outgoing, None::<Reservation>), async |(mut outgoing, sent)| {
         drop(sent);
         outgoing.recv().await.map(|(reply, held)| (reply, (outgoing, held)))
     })

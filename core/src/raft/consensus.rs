@@ -349,7 +349,7 @@ impl Consensus {
                     Ok(AppendReply::Accepted(Some(from_log_id(id))))
                 }
                 Ok(Err(StreamAppendError::Conflict(id))) => {
-                    crate::sometimes!("a follower does not hold what a leader's entries follow on");
+                    crate::sometimes!("a follower lacks the previous entry of an append");
                     Ok(AppendReply::Conflict(from_log_id(id)))
                 }
                 Ok(Err(StreamAppendError::HigherVote(vote))) => {
@@ -432,7 +432,7 @@ async fn reconcile(log: &Arc<dyn LogStore>, snapshots: &Arc<dyn SnapshotStore>) 
         let contradiction = held.filter(|held| *held != last).or(before);
         match contradiction.filter(|_| !planted::is(Bug::KeepContradiction)) {
             Some(held) => {
-                crate::sometimes!("a log ends in what contradicts a snapshot, and is cut at the start");
+                crate::sometimes!("a starting node cuts a log tail that contradicts its snapshot");
                 tracing::warn!(snapshot = %last, %held, "dropping uncommitted entries that contradict a snapshot");
                 log.truncate_after(log.state().purged)
             }

@@ -151,7 +151,7 @@ impl RaftLogReader<Types> for LogAdapter {
         let follows =
             planted::is(Bug::SendBehindGap) || entries.first().is_none_or(|first| first.index() == start);
         if !follows {
-            crate::sometimes!("a peer is to be sent what was purged meanwhile");
+            crate::sometimes!("a follower needs entries that were just purged");
         }
         Ok(if follows { entries } else { Vec::new() })
     }

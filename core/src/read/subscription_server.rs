@@ -29,7 +29,7 @@ use super::other_logs::{Holder, OtherLogs};
 use super::state_reader::StateReader;
 use crate::format::entry::Entry;
 use crate::planted::{self, Bug};
-use crate::ports::budget::{Account, EACH_BYTES, Held, held_until_sent};
+use crate::ports::budget::{Account, EACH_BYTES, Reservation, held_until_sent};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
 use crate::ports::transport::{
@@ -118,7 +118,7 @@ pub(crate) fn serve(
         tokio::select! {
             biased;
             // A stopped node applies no more entries. The subscriber must use another node.
-            _ = stop.wait() => crate::sometimes!("a node stops under a subscriber"),
+            _ = stop.wait() => crate::sometimes!("a node stops while it serves a subscriber"),
             () = served => {}
         }
     });
@@ -143,7 +143,7 @@ impl From<TransportError> for End {
 /// The channel to a subscriber.
 struct Subscriber {
     /// Each reply comes with its reserved memory. The memory is released when the reply is sent.
-    replies: mpsc::Sender<(TransportResult<SubscribeReply>, Option<Held>)>,
+    replies: mpsc::Sender<(TransportResult<SubscribeReply>, Option<Reservation>)>,
     account: Account,
 }
 
@@ -162,7 +162,7 @@ impl Subscriber {
 
     /// Reserves `bytes` bytes on the account. If the account has too little memory for that, reserves enough for a small message. If the
     /// account has too little memory even for a small message, waits.
-    async fn reserve(&self, bytes: usize) -> Result<Held, End> {
+    async fn reserve(&self, bytes: usize) -> Result<Reservation, End> {
         let room = async {
             loop {
                 let held = self.account.hold(bytes).or_else(|| self.account.hold(MESSAGE_BYTES_MIN));
@@ -175,7 +175,7 @@ impl Subscriber {
         self.wait(room).await
     }
 
-    async fn send(&self, reply: SubscribeReply, held: Option<Held>) -> Result<(), End> {
+    async fn send(&self, reply: SubscribeReply, held: Option<Reservation>) -> Result<(), End> {
         match runtime::timeout(STALL_TIMEOUT, self.replies.send((Ok(reply), held))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(End::Done),
@@ -250,7 +250,7 @@ impl Feed {
         }
         match if_purged {
             IfPurged::Tell => {
-                crate::sometimes!("a subscriber is told that what it asks for was purged");
+                crate::sometimes!("a subscriber asks for a purged record");
                 self.subscriber.send_reply(SubscribeReply::Purged { first }).await?;
                 Err(End::Done)
             }

@@ -87,7 +87,7 @@ impl Backlog {
             if step.apply_records(applying, machine, &mut job) {
                 applied.push(step.finish(applying));
             } else {
-                crate::sometimes!("an entry is applied in several visits, and queries come in between");
+                crate::sometimes!("queries run in the middle of an entry");
                 self.begun = Some(step);
             }
         }

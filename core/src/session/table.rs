@@ -107,13 +107,11 @@ impl SessionTable {
         }
         self.count = Count(Some(count));
         if count > COMMANDS_MAX + self.sessions.held_by_names() && when_full == WhenFull::Refuse {
-            crate::sometimes!(
-                "the memory for answered commands is used up, and the oldest are told apart no more"
-            );
+            crate::sometimes!("the session table drops its oldest commands");
             self.evict_oldest();
         }
         if self.bytes > REPLY_BYTES_MAX {
-            crate::sometimes!("the room for replies is used up, and the oldest go");
+            crate::sometimes!("the session table drops its oldest replies");
             self.make_room();
         }
     }

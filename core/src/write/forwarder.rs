@@ -65,7 +65,7 @@ pub(crate) async fn forward_queued(
             let reason =
                 format!("the connection to the leader broke while the command was in flight: {error}");
             for batch in std::mem::take(&mut forwarder.stream.in_flight).into_values() {
-                crate::sometimes!("the way to the leader breaks under a forwarded command");
+                crate::sometimes!("a stream breaks with a forwarded command in flight");
                 batch.finish(match planted::is(Bug::RefuseForwarded) {
                     true => not_committed(reason.clone()),
                     false => unknown(reason.clone()),
@@ -151,7 +151,7 @@ impl Forwarder {
         if self.stream.in_flight.is_empty() {
             return;
         }
-        crate::sometimes!("the leader changes while forwarded commands are under way");
+        crate::sometimes!("the leader changes with forwarded commands in flight");
         let (mut replies, mut in_flight) = self.stream.close();
         runtime::spawn(async move {
             while !in_flight.values().all(Batch::has_expired) {

@@ -204,7 +204,7 @@ impl LeaderState {
             decisions.push(decision);
         }
         if entering == 0 {
-            crate::sometimes!(confirmed, "a verdict waits for the entry that confirms it");
+            crate::sometimes!(confirmed, "a refusal waits for the entry that confirms it");
             let entry = confirmed.then(|| self.entry(EntryKind::Sessions, batch.codec, Bytes::new(), 0));
             return Plan { batch, decisions, entry };
         }
@@ -213,7 +213,7 @@ impl LeaderState {
             // If all records of the batch enter the log, the entry shares the buffer of the batch.
             None if entering == batch.count => batch.batch.clone(),
             None => {
-                crate::sometimes!("an entry takes only a part of what was proposed together");
+                crate::sometimes!("only a part of a batch enters the log");
                 entering_records(&batch.batch, &decisions)
             }
         };
@@ -235,11 +235,11 @@ impl LeaderState {
             Admission::New => return Ok(()),
             Admission::Duplicate => Decision::Duplicate(number),
             Admission::Settled => {
-                crate::sometimes!("a command comes again that its client awaits no longer");
+                crate::sometimes!("a late copy of a finished command arrives");
                 Decision::Refused(Outcome::ReplyGone { index: 0 })
             }
             Admission::Early => {
-                crate::sometimes!("a sequence comes before the one that it follows on");
+                crate::sometimes!("a command arrives out of order");
                 Decision::Refused(not_committed(
                     "an earlier command of the session is still missing; try again",
                 ))

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
 use crate::client::queue::{Queue, Queued, too_late};
-use crate::ports::budget::{Account, Held};
+use crate::ports::budget::{Account, Reservation};
 use crate::ports::limits::ITEM_BYTES;
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
@@ -77,7 +77,7 @@ pub(crate) struct Sender {
     id: u64,
     replies: Option<mpsc::UnboundedSender<ProposeReply>>,
     /// The memory that the proposal holds until the sender gets a reply. After that, [`UnreadReplies`] counts the memory of the reply.
-    held: Option<(Held, Arc<UnreadReplies>)>,
+    held: Option<(Reservation, Arc<UnreadReplies>)>,
 }
 
 impl Sender {
@@ -86,7 +86,7 @@ impl Sender {
     }
 
     /// Sets the memory that the proposal holds, and the counter for the stream's unread replies.
-    pub(crate) fn holding(mut self, held: Held, unread: Arc<UnreadReplies>) -> Self {
+    pub(crate) fn holding(mut self, held: Reservation, unread: Arc<UnreadReplies>) -> Self {
         self.held = Some((held, unread));
         self
     }
@@ -115,7 +115,7 @@ impl Drop for Sender {
 
 /// The memory of one stream's unread replies.
 #[derive(Debug)]
-pub(crate) struct UnreadReplies(Mutex<Held>);
+pub(crate) struct UnreadReplies(Mutex<Reservation>);
 
 impl UnreadReplies {
     pub(crate) fn on(account: &Account) -> Arc<Self> {

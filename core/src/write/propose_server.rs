@@ -117,7 +117,7 @@ impl ProposeServer {
         }
         let bytes = REQUEST_BYTES + request.batch.len() + request.count as usize * ITEM_BYTES;
         let Some(held) = self.account.hold(bytes) else {
-            crate::sometimes!("a node holds no more commands for a sender");
+            crate::sometimes!("a caller's commands exceed its memory");
             return Err(not_committed(BUSY));
         };
         self.queue.push(Proposal {

@@ -166,7 +166,7 @@ fn progress(catching_up: &CatchingUp) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use lovebird::{Following, Sending};
+    use lovebird::{FollowerProgress, SnapshotProgress};
 
     use super::*;
 
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn progress_says_how_much_is_left() {
         let heard = |held, silent_ms, snapshot, remaining: Option<u64>| {
-            let following = Following { held, silent_ms, snapshot };
+            let following = FollowerProgress { held, silent_ms, snapshot };
             let remaining = remaining.map(Duration::from_millis);
             progress(&CatchingUp { node: 4, following, last: 1000, remaining })
         };
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(told(1001, None, Some(0)).text, "node 4 is 0 records behind, about 0 ms to go");
         assert_eq!(heard(999, Some(2500), None, None).text, "node 4 is 1 record behind, no contact for 2 s");
         assert_eq!(heard(0, None, None, None).text, "node 4 is 1000 records behind, no contact yet");
-        let sending = Sending { sent: 3 << 20, length: 64 << 20 };
+        let sending = SnapshotProgress { sent: 3 << 20, length: 64 << 20 };
         let sent = told(0, Some(sending), Some(125_000));
         assert_eq!(sent.text, "node 4 is receiving a snapshot, 3.0 MiB of 64.0 MiB (4 %), about 2 min to go");
         assert_eq!(

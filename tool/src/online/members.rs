@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::{Following, Member, Sending, Status};
+use lovebird::{FollowerProgress, Member, SnapshotProgress, Status};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -35,11 +35,11 @@ fn row(member: &Member, leader: &Status) -> Vec<String> {
     let standing = render::standing(member.standing);
     let leads = if leads(member, leader) { ", leads" } else { "" };
     let following = member.following.as_ref();
-    let silent = |following: &Following| match following.silent_ms {
+    let silent = |following: &FollowerProgress| match following.silent_ms {
         Some(silent) => render::duration(Duration::from_millis(silent)),
         None => "never heard".to_owned(),
     };
-    let percent = |sending: Sending| format!("{} %", render::percent(sending.sent, sending.length));
+    let percent = |sending: SnapshotProgress| format!("{} %", render::percent(sending.sent, sending.length));
     vec![
         member.id.to_string(),
         format!("{:x}", member.incarnation),
@@ -57,7 +57,7 @@ fn leads(member: &Member, leader: &Status) -> bool {
     leader.leader == Some(member.id) && member.following.is_none()
 }
 
-fn behind(following: &Following, leader: &Status) -> u64 {
+fn behind(following: &FollowerProgress, leader: &Status) -> u64 {
     leader.last.saturating_sub(following.held)
 }
 
@@ -87,7 +87,7 @@ fn member_json(member: &Member, leader: &Status) -> Value {
 }
 
 /// Progress of a snapshot transfer, as JSON.
-pub(super) fn sending(sending: Sending) -> Value {
+pub(super) fn sending(sending: SnapshotProgress) -> Value {
     json!({
         "sent": sending.sent,
         "length": sending.length,
@@ -105,14 +105,14 @@ pub(super) mod tests {
 
     use super::*;
 
-    fn member(id: u64, standing: Standing, following: Option<Following>) -> Member {
+    fn member(id: u64, standing: Standing, following: Option<FollowerProgress>) -> Member {
         Member { id, incarnation: 0xa0 + id, address: format!("127.0.0.1:700{id}"), standing, following }
     }
 
     /// Status of leader 2: node 1 is down, node 3 follows, and node 4 is receiving a snapshot.
     pub(in crate::online) fn leader() -> Status {
-        let following = |held, silent_ms, snapshot| Some(Following { held, silent_ms, snapshot });
-        let snapshot = Some(Sending { sent: 10, length: 40 });
+        let following = |held, silent_ms, snapshot| Some(FollowerProgress { held, silent_ms, snapshot });
+        let snapshot = Some(SnapshotProgress { sent: 10, length: 40 });
         Status {
             id: 2,
             role: Role::Leader,

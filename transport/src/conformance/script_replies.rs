@@ -5,9 +5,10 @@ use futures_util::stream::{self, Stream, StreamExt};
 use lovebird_core::format::identity::{ClusterId, GroupId};
 use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::transport::{
-    Answers, Change, ChangeReply, ChangeRequest, ClockReading, ClusterInfo, ExportPiece, Following, IfPurged,
-    Member, MembershipVersion, Outcome, Part, ProposalKind, ProposeRequest, QueryOutcome, QueryPart,
-    QueryReply, QueryRequest, Role, Sending, Standing, Status, SubscribeReply, SubscribeRequest,
+    Answers, Change, ChangeReply, ChangeRequest, ClockReading, ClusterInfo, ExportPiece, FollowerProgress,
+    IfPurged, Member, MembershipVersion, Outcome, Part, ProposalKind, ProposeRequest, QueryOutcome,
+    QueryPart, QueryReply, QueryRequest, Role, SnapshotProgress, Standing, Status, SubscribeReply,
+    SubscribeRequest,
 };
 use lovebird_core::service::Model;
 
@@ -135,10 +136,10 @@ fn members() -> Vec<Member> {
 
 /// Replication progress of a member. An even `held` stands for a member that has replied to the leader and is receiving a snapshot. An odd
 /// `held` stands for a member that has never replied.
-fn following(held: u64) -> Following {
+fn following(held: u64) -> FollowerProgress {
     let has_replied = held.is_multiple_of(2);
-    let snapshot = has_replied.then_some(Sending { sent: held, length: u64::MAX });
-    Following { held, silent_ms: has_replied.then_some(0), snapshot }
+    let snapshot = has_replied.then_some(SnapshotProgress { sent: held, length: u64::MAX });
+    FollowerProgress { held, silent_ms: has_replied.then_some(0), snapshot }
 }
 
 /// Returns the replies to a change. If the request has an `expected` membership, the change finishes. For a removal, the last reply is then

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use lovebird_core::ports::budget::{Account, Budget, Held};
+use lovebird_core::ports::budget::{Account, Budget, Reservation};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Endpoint;
 use tokio::sync::Notify;
@@ -64,7 +64,7 @@ pub(super) struct Registration {
 /// Handle for an open call. The call ends when the handle is dropped.
 pub(super) struct Call {
     caller: Arc<Caller>,
-    _held: Held,
+    _held: Reservation,
 }
 
 impl Registry {

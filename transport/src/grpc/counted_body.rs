@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use lovebird_core::ports::budget::{Account, BUSY, Held};
+use lovebird_core::ports::budget::{Account, BUSY, Reservation};
 use lovebird_core::ports::transport::TransportError;
 use tonic::Status;
 use tonic::body::Body;
@@ -23,7 +23,7 @@ pub(super) struct CountedBody {
     body: Body,
     message: Message,
     /// Memory held for the incomplete message.
-    held: Held,
+    held: Reservation,
 }
 
 /// Progress of a message that is still arriving.

@@ -2,8 +2,8 @@
 
 use lovebird_core::format::identity::{ClusterId, GroupId};
 use lovebird_core::ports::transport::{
-    Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, Following, HandOverReply, HandOverRequest,
-    Member, MembershipVersion, Sending, Standing, TransportError, TransportResult,
+    Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
+    HandOverRequest, Member, MembershipVersion, SnapshotProgress, Standing, TransportError, TransportResult,
 };
 
 use super::common::{read_model, write_model};
@@ -68,17 +68,18 @@ impl Wire for MembershipVersion {
     }
 }
 
-impl Wire for Following {
+impl Wire for FollowerProgress {
     type Proto = proto::Following;
 
     fn into_proto(self) -> proto::Following {
-        let snapshot = self.snapshot.map(|Sending { sent, length }| proto::Sending { sent, length });
+        let snapshot = self.snapshot.map(|SnapshotProgress { sent, length }| proto::Sending { sent, length });
         proto::Following { held: self.held, silent_ms: self.silent_ms, snapshot }
     }
 
     fn from_proto(proto: proto::Following) -> TransportResult<Self> {
-        let snapshot = proto.snapshot.map(|proto::Sending { sent, length }| Sending { sent, length });
-        Ok(Following { held: proto.held, silent_ms: proto.silent_ms, snapshot })
+        let snapshot =
+            proto.snapshot.map(|proto::Sending { sent, length }| SnapshotProgress { sent, length });
+        Ok(FollowerProgress { held: proto.held, silent_ms: proto.silent_ms, snapshot })
     }
 }
 

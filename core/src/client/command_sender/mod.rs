@@ -139,7 +139,7 @@ impl CommandSender {
             }
             let (turn, endpoint) = self.nodes.preferred();
             if self.serve(&endpoint).await.is_err() {
-                crate::sometimes!("a client turns to another node");
+                crate::sometimes!("a client switches to another node");
                 self.nodes.try_next(turn);
                 runtime::sleep(RETRY_INTERVAL).await;
             }
@@ -154,7 +154,7 @@ impl CommandSender {
     async fn serve(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<(), ()> {
         let mut stream = self.open(endpoint).await?;
         if let (Some(session), false) = (self.session, self.in_flight.is_empty()) {
-            crate::sometimes!("a client sends again what was not answered");
+            crate::sometimes!("a client retries unanswered commands");
             self.send_again(&mut stream, session);
         }
         let result = self.exchange(&mut stream).await;

@@ -56,9 +56,7 @@ impl CommandSender {
                     if command.is_repeatable() && !command.done.is_closed() {
                         again.push(*command);
                     } else {
-                        crate::sometimes!(
-                            "the way breaks under a plain command, whose outcome stays unknown"
-                        );
+                        crate::sometimes!("a stream breaks with a plain command in flight");
                         command.finish(unknown(
                             "the connection to the leader broke while the command was in flight",
                         ));
@@ -70,10 +68,10 @@ impl CommandSender {
             self.session = None;
             for command in self.take_in_flight() {
                 if command.in_doubt {
-                    crate::sometimes!("a session is lost, and a command in doubt with it");
+                    crate::sometimes!("a session expires while an outcome is unknown");
                     command.finish(Outcome::Expired);
                 } else {
-                    crate::sometimes!("a session is lost, and a command goes over to the next one");
+                    crate::sometimes!("a command moves from an expired session to a new one");
                     again.push(command);
                 }
             }
@@ -83,7 +81,7 @@ impl CommandSender {
             let used_up = self.used_up;
             let is_certain = |sequence: u64, last: &Command| !last.in_doubt && sequence > used_up;
             while let Some(last) = self.in_flight.pop_last_if(is_certain) {
-                crate::sometimes!("a sequence that was certainly not used is given anew");
+                crate::sometimes!("a client reuses an unused sequence number");
                 certain.push(last);
             }
             again.extend(certain.into_iter().rev());

@@ -91,9 +91,7 @@ impl QuerySender {
                     };
                     let end = stream.run().await;
                     if !stream.messages.in_flight.is_empty() {
-                        crate::sometimes!(
-                            "a client turns to another node and still waits for the one before"
-                        );
+                        crate::sometimes!("a client switches nodes with queries in flight");
                         runtime::spawn(stream.drain());
                     }
                     end == End::Again
@@ -281,7 +279,7 @@ impl Stream {
             stays
         });
         if self.messages.in_flight.values().any(|message| message.last_reply.until(now) > SILENCE_MAX) {
-            crate::sometimes!("a node gives no sign, and its queries are asked elsewhere");
+            crate::sometimes!("a client retries the queries of a silent node");
             late.into_iter().for_each(PendingQuery::expire);
             return Err(self.give_up("the node does not answer"));
         }
@@ -314,7 +312,7 @@ impl Stream {
             // The stream broke while it was idle. The next query will show whether the node still answers.
             return End::Left;
         }
-        crate::sometimes!("the way to a node breaks under queries, which are asked again");
+        crate::sometimes!("a stream breaks with queries in flight");
         left.iter_mut().for_each(|pending| pending.failure = Some(failure.clone()));
         self.leave(left)
     }

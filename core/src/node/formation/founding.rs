@@ -78,7 +78,7 @@ impl Formation {
             && peers.configured().contains_key(&hello.from.node)
             && peers.greet(hello.from, &Membership::default(), VERIFY_TIMEOUT).await.is_none()
         {
-            crate::sometimes!("a founder that is not where it should be is not followed");
+            crate::sometimes!("a founder does not answer at its address");
             return Ok(Some(held.unwrap_or(Claim { number: 0, incarnation: 0 })));
         }
         let _nothing_enters = self.entering.write().await;
@@ -136,7 +136,7 @@ impl Formation {
             return Err(format!("the message is for {}, but this node is {id}", route.to));
         }
         if self.is_outbid(consensus, route.from, route.cluster_key) {
-            crate::sometimes!("a message from another founder than the one that is followed is refused");
+            crate::sometimes!("a message from an outbid founder is refused");
             return Err(format!(
                 "this node has accepted the founder {}, not {}",
                 self.followed(route.from),

@@ -40,8 +40,8 @@ pub use clients::{
     SubscribeReply, SubscribeRequest,
 };
 pub use operators::{
-    Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, Following, HandOverReply, HandOverRequest,
-    Member, MembershipVersion, Sending,
+    Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
+    HandOverRequest, Member, MembershipVersion, SnapshotProgress,
 };
 
 /// Names the sender, receiver, group and cluster of a message between members. Every message and every stream between members carries a

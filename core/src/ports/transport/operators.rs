@@ -38,18 +38,18 @@ impl FromStr for MembershipVersion {
 
 /// A member's progress, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Following {
+pub struct FollowerProgress {
     /// The last record that the leader knows to be durable on the member.
     pub held: u64,
     /// Milliseconds since the leader last heard from the member; `None` if the leader has never heard from the member.
     pub silent_ms: Option<u64>,
     /// The snapshot that the leader is sending to the member, if any.
-    pub snapshot: Option<Sending>,
+    pub snapshot: Option<SnapshotProgress>,
 }
 
 /// A snapshot that is being sent to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sending {
+pub struct SnapshotProgress {
     /// Number of bytes that have arrived.
     pub sent: u64,
     /// The file's length in bytes.
@@ -69,7 +69,7 @@ pub struct Member {
     /// Whether the member votes.
     pub standing: Standing,
     /// The member's progress. Only the leader knows the progress of the other members.
-    pub following: Option<Following>,
+    pub following: Option<FollowerProgress>,
 }
 
 /// Describes a node's cluster. Contains everything that another node must know to join this cluster.
@@ -180,7 +180,7 @@ pub enum ChangeReply {
         /// The node.
         node: NodeId,
         /// Its progress.
-        following: Following,
+        following: FollowerProgress,
         /// The last record of the leader's log.
         last: u64,
         /// Estimated remaining time in milliseconds, if there is an estimate.

@@ -151,7 +151,7 @@ impl AppendReplies<'_> {
                 }
                 Ok(None) => self.ended = true,
                 Err(_) if in_flight && !planted::is(Bug::WaitForever) => {
-                    crate::sometimes!("a stream of appends stands still, and is given up");
+                    crate::sometimes!("an append stream times out");
                     self.ended = true;
                     return Some(Err(self.connection.timeout(RPCTypes::AppendEntries, stall)));
                 }

@@ -57,8 +57,8 @@ use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime;
 use crate::ports::transport::{
-    AppendReply, AppendRequest, Endpoint, Replies, Sending, SnapshotChunk, SnapshotOffer, SnapshotReply,
-    TransferRequest, TransportError, VoteReply, VoteRequest,
+    AppendReply, AppendRequest, Endpoint, Replies, SnapshotChunk, SnapshotOffer, SnapshotProgress,
+    SnapshotReply, TransferRequest, TransportError, VoteReply, VoteRequest,
 };
 use crate::raft::log_time::LogClock;
 
@@ -232,7 +232,7 @@ impl Connection {
         requests: BoxStream<'static, AppendRequest>,
     ) -> Result<Replies<AppendReply>, RPCError<Types>> {
         if self.follower.is_suspect() {
-            crate::sometimes!("a peer that is suspect is asked to present itself before it is sent entries");
+            crate::sometimes!("a leader greets a follower after a failed append");
             let endpoint = self.endpoint();
             let hello = endpoint.hello(self.peers.hello());
             self.call(RPCTypes::AppendEntries, self.stall, hello).await?;
@@ -341,7 +341,7 @@ impl Connection {
                 }
                 SnapshotReply::Received(offset) => offset,
             };
-            let progress = Sending { sent: received, length: offer.id.length };
+            let progress = SnapshotProgress { sent: received, length: offer.id.length };
             self.peers.set_snapshot_progress(self.target, Some(progress));
             if !begun {
                 begun = true;

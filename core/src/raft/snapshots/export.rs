@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 
-use crate::ports::budget::Held;
+use crate::ports::budget::Reservation;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotFile;
 use crate::ports::transport::{ExportPiece, Replies, TransportError};
@@ -17,7 +17,7 @@ pub(crate) const EXPORT_BYTES: usize = 2 * PIECE_BYTES;
 
 /// Streams the bytes of a snapshot, piece by piece. `held` is the memory that the export has reserved. This memory is released after the
 /// last piece.
-pub(crate) fn export(file: Arc<dyn SnapshotFile>, held: Held) -> Replies<ExportPiece> {
+pub(crate) fn export(file: Arc<dyn SnapshotFile>, held: Reservation) -> Replies<ExportPiece> {
     stream::unfold(Some((file, 0, held)), async |going| {
         let (file, offset, held) = going?;
         let (reader, length) = (file.clone(), file.id().length);

@@ -146,7 +146,7 @@ impl SnapshotManager {
         if let Some(raft_index) =
             self.purge_point(last.raft_index).and_then(|raft_index| self.keep_for_followers(raft_index))
         {
-            crate::sometimes!("the log is purged up to where a snapshot lets it");
+            crate::sometimes!("the log is purged after a snapshot");
             self.consensus.purge(raft_index).await.map_err(|_| Failure::Stopped)?;
         }
         Ok(())

@@ -32,7 +32,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::format::query_batch::take_query;
 use crate::planted::{self, Bug};
-use crate::ports::budget::{Account, BUSY, Held, held_until_sent};
+use crate::ports::budget::{Account, BUSY, Reservation, held_until_sent};
 use crate::ports::limits::{ITEM_BYTES, REQUEST_BYTES};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
@@ -107,7 +107,7 @@ impl QueryServer {
         });
         let stopped = async move {
             stop.wait().await;
-            crate::sometimes!("a node stops under a stream of queries");
+            crate::sometimes!("a node stops while it serves queries");
         };
         // A stopped node applies no more entries. The error tells the client to ask another node.
         let refusal = stream::iter([()]).filter_map(move |()| {
@@ -136,7 +136,7 @@ impl QueryServer {
 struct ClientGone;
 
 /// A reply and its reserved memory. The memory is released when the reply is sent.
-type Reply = (TransportResult<QueryReply>, Option<Held>);
+type Reply = (TransportResult<QueryReply>, Option<Reservation>);
 
 /// One stream of queries.
 struct Stream {
@@ -166,7 +166,7 @@ impl Stream {
                 }
             };
             let Some(held) = self.account.hold(bytes) else {
-                crate::sometimes!("a node holds no more queries for a sender");
+                crate::sometimes!("a caller's queries exceed its memory");
                 let all = [quorum, lease, any].into_iter().flatten();
                 self.with_heartbeats(message.fail(all.map(|part| (part, BUSY.to_owned(), true)).collect()))
                     .await??;
@@ -208,7 +208,7 @@ impl Stream {
 
     fn send_heartbeats(&self) {
         for id in lock(&self.waiting).iter() {
-            crate::sometimes!("queries wait, and whoever asks is told that they do");
+            crate::sometimes!("a node sends a heartbeat for waiting queries");
             // If the channel is full, the client has unread replies and needs no heartbeat.
             let _ = self.replies.try_send((Ok(QueryReply { id: *id, answers: Vec::new() }), None));
         }
@@ -249,7 +249,7 @@ impl Message {
             let ready = waiting.take_ready(reached);
             crate::sometimes!(
                 !ready.is_empty() && waiting.lowest_index().is_some(),
-                "some of a message are answered early"
+                "some queries of a message are answered early"
             );
             self.answer(ready).await?;
             let Some(lowest) = waiting.lowest_index() else { return Ok(()) };
@@ -384,7 +384,7 @@ fn answer_queries(
         while cursor.query < part.count {
             let is_full = count >= JOB_LIMITS.queries || bytes >= JOB_LIMITS.bytes || Instant::now() >= until;
             if count > 0 && is_full {
-                crate::sometimes!("a message of queries takes more than one visit to the state");
+                crate::sometimes!("a message of queries takes several jobs");
                 cursor.byte = part.batch.len() - rest.len();
                 break 'parts;
             }

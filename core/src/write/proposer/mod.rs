@@ -178,7 +178,7 @@ impl Proposer {
                     working = moved;
                     crate::sometimes!(
                         plan.entry.is_none() && !in_flight.is_empty(),
-                        "a duplicate waits for what is under way"
+                        "a duplicate waits for entries in flight"
                     );
                     let Some((plan, proposed)) = self.submit(term, plan).await else { break };
                     in_flight.push_back(outcome_of(plan, proposed));
@@ -293,7 +293,7 @@ where
     if in_flight.is_empty() {
         return;
     }
-    crate::sometimes!("a leader drops its working state while commands are under way");
+    crate::sometimes!("a leader drops its working state with commands in flight");
     runtime::spawn(async move {
         while let Some((plan, outcome)) = in_flight.next().await {
             finish(plan, outcome, &replica);
@@ -320,7 +320,7 @@ fn outcome_of_duplicate(number: Number, replica: &Replica, room: &mut usize) -> 
         // No result is stored for this command. There are three possible reasons: the command is not applied yet, the session no longer has
         // the result, or the session has expired. The next retry will show which of these reasons is true.
         Kept::Nothing => {
-            crate::sometimes!("a retry asks for a command of which nothing is kept");
+            crate::sometimes!("a retry finds no stored result");
             unknown("the result of the first attempt is not known yet; try again")
         }
     }
@@ -332,7 +332,7 @@ fn finish(plan: Plan, outcome: Option<Result<AppliedEntry, ProposeFailure>>, rep
         None => None,
         Some(Ok(applied)) if applied.first_index.is_some() => Some(applied),
         Some(Ok(_)) => {
-            crate::sometimes!("a leader's entry is committed and does not count");
+            crate::sometimes!("a leader's entry is committed but invalid");
             let reason = "the leader changed, and the command had no effect";
             plan.batch.finish(not_committed(reason));
             return false;
@@ -406,7 +406,7 @@ fn outcomes_of_records(
     if sent == count {
         return parts;
     }
-    crate::sometimes!("the replies to what was proposed together are too long for one message");
+    crate::sometimes!("the replies to a batch exceed one message");
     if split_replies(replies, count - sent).is_none() {
         // `replies` does not contain the replies to all of these records. So the replies to all later records are missing, too.
         replies.clear();

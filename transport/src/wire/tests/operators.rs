@@ -8,13 +8,10 @@ pub(super) fn version() -> impl Strategy<Value = MembershipVersion> {
     any::<(u64, u64)>().prop_map(|(term, number)| MembershipVersion { term, raft_index: number })
 }
 
-fn following() -> impl Strategy<Value = Following> {
-    let sending = any::<(u64, u64)>().prop_map(|(sent, length)| Sending { sent, length });
-    (any::<(u64, Option<u64>)>(), option::of(sending)).prop_map(|((held, silent_ms), snapshot)| Following {
-        held,
-        silent_ms,
-        snapshot,
-    })
+fn following() -> impl Strategy<Value = FollowerProgress> {
+    let sending = any::<(u64, u64)>().prop_map(|(sent, length)| SnapshotProgress { sent, length });
+    (any::<(u64, Option<u64>)>(), option::of(sending))
+        .prop_map(|((held, silent_ms), snapshot)| FollowerProgress { held, silent_ms, snapshot })
 }
 
 pub(super) fn member() -> impl Strategy<Value = Member> {
