@@ -26,7 +26,7 @@ fn one_command(command: u64) -> ProposeRequest {
 fn one_query() -> QueryRequest {
     let mut batch = BytesMut::new();
     push_query(&mut batch, &Bytes::new());
-    let part = QueryPart { freshness: Freshness::Any, at_least: 0, timeout_ms: 1000, count: 1 };
+    let part = QueryPart { confirm: None, at_least: 0, timeout_ms: 1000, count: 1 };
     QueryRequest { id: 1, parts: vec![part], batch: batch.freeze() }
 }
 

@@ -165,7 +165,7 @@ async fn as_client(node: &dyn Endpoint, draw: &mut Draw) {
         1 => {
             let queries = requests(draw, |draw| {
                 let parts = (0..draw.one_of(&[0, 1, 3, 10_000])).map(|_| QueryPart {
-                    freshness: draw.one_of(&[Freshness::Quorum, Freshness::Lease, Freshness::Any]),
+                    confirm: draw.one_of(&[Some(Confirm::Quorum), Some(Confirm::Lease), None]),
                     at_least: draw.u64(),
                     timeout_ms: draw.u64(),
                     count: draw.u32(),

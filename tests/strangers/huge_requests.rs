@@ -62,7 +62,7 @@ async fn a_million_parts_in_one_message_of_queries_block_nobody() {
     let client = cluster.client_at("client", &[1]);
     // A new cluster of one node takes a moment to form.
     client.propose(1).await.unwrap();
-    let part = QueryPart { freshness: Freshness::Any, at_least: 0, timeout_ms: 60_000, count: 1 };
+    let part = QueryPart { confirm: None, at_least: 0, timeout_ms: 60_000, count: 1 };
     let request = QueryRequest { id: 1, parts: vec![part; 1_000_000], batch: vec![0; 4_000_000].into() };
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));
     let mut replies = ask(&stranger, vec![request]).await;
@@ -81,7 +81,7 @@ async fn queries_that_wait_for_ever_leave_room_for_other_clients() {
     let client = cluster.client_at("client", &[1]);
     // A new cluster of one node takes a moment to form.
     client.propose(1).await.unwrap();
-    let never = QueryPart { freshness: Freshness::Any, at_least: 1 << 62, timeout_ms: u64::MAX, count: 1 };
+    let never = QueryPart { confirm: None, at_least: 1 << 62, timeout_ms: u64::MAX, count: 1 };
     let mut batch = BytesMut::new();
     lovebird_core::format::query_batch::push_query(&mut batch, &vec![0; 4 << 20]);
     let request = QueryRequest { id: 0, parts: vec![never], batch: batch.freeze() };

@@ -132,9 +132,8 @@ async fn queries_sent_together_share_a_message_and_are_grouped_by_freshness() {
     let mut stream = streams.recv().await.unwrap();
     let (request, queries) = stream.next().await;
     assert_eq!(queries, ["2", "4", "late", "1", "0", "3"]);
-    let parts: Vec<_> =
-        request.parts.iter().map(|part| (part.freshness, part.at_least, part.count)).collect();
-    let (quorum, any) = (Freshness::Quorum, Freshness::Any);
+    let parts: Vec<_> = request.parts.iter().map(|part| (part.confirm, part.at_least, part.count)).collect();
+    let (quorum, any) = (Some(Confirm::Quorum), None);
     assert_eq!(parts, [(quorum, 0, 2), (quorum, 0, 1), (any, 0, 1), (any, 7, 2)]);
     assert!(request.parts[0].timeout_ms <= 30_000 && request.parts[1].timeout_ms > 30_000);
     // The node answers waiting queries last. So a waiting query delays neither the other queries in its message nor the next message.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use lovebird_core::format::identity::ClusterName;
-use lovebird_core::ports::transport::{Freshness, QueryOpen, QueryPart, QueryRequest, TransportError};
+use lovebird_core::ports::transport::{Confirm, QueryOpen, QueryPart, QueryRequest, TransportError};
 
 use super::assertions::{assert_broken, assert_reply_too_large};
 use super::script_replies::query_replies;
@@ -15,12 +15,12 @@ const OPEN: QueryOpen = QueryOpen { cluster: ClusterName(3), group: 7 };
 
 /// Creates a request with several different parts. The scripted node answers one part with an error, and the other parts with a result.
 fn request(id: u64) -> QueryRequest {
-    let part = |freshness, at_least, count| QueryPart { freshness, at_least, timeout_ms: 1000 + id, count };
+    let part = |confirm, at_least, count| QueryPart { confirm, at_least, timeout_ms: 1000 + id, count };
     let parts = vec![
-        part(Freshness::Quorum, 3, 1),
-        part(Freshness::Lease, 0, u32::MAX / 4),
-        part(Freshness::Any, u64::MAX, 7),
-        part(Freshness::Any, u64::MAX - 1, 2),
+        part(Some(Confirm::Quorum), 3, 1),
+        part(Some(Confirm::Lease), 0, u32::MAX / 4),
+        part(None, u64::MAX, 7),
+        part(None, u64::MAX - 1, 2),
     ];
     QueryRequest { id, parts, batch: Bytes::from(id.to_string()) }
 }

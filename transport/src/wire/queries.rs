@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::format::reply::push_reply;
 use lovebird_core::ports::transport::{
-    Answers, Freshness, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, TransportError,
+    Answers, Confirm, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, TransportError,
     TransportResult,
 };
 
@@ -52,10 +52,10 @@ impl Wire for QueryPart {
     type Proto = proto::QueryPart;
 
     fn into_proto(self) -> proto::QueryPart {
-        let read = match self.freshness {
-            Freshness::Quorum => proto::Read::Linearizable,
-            Freshness::Lease => proto::Read::Lease,
-            Freshness::Any => proto::Read::Stale,
+        let read = match self.confirm {
+            Some(Confirm::Quorum) => proto::Read::Linearizable,
+            Some(Confirm::Lease) => proto::Read::Lease,
+            None => proto::Read::Stale,
         };
         proto::QueryPart {
             read: read.into(),
@@ -66,10 +66,10 @@ impl Wire for QueryPart {
     }
 
     fn from_proto(proto: proto::QueryPart) -> TransportResult<Self> {
-        let freshness = match proto::Read::try_from(proto.read) {
-            Ok(proto::Read::Linearizable) => Freshness::Quorum,
-            Ok(proto::Read::Lease) => Freshness::Lease,
-            Ok(proto::Read::Stale) => Freshness::Any,
+        let confirm = match proto::Read::try_from(proto.read) {
+            Ok(proto::Read::Linearizable) => Some(Confirm::Quorum),
+            Ok(proto::Read::Lease) => Some(Confirm::Lease),
+            Ok(proto::Read::Stale) => None,
             // An unknown kind of read is an error. If the node guessed, the client could get an older state than it asked for.
             Ok(proto::Read::Unspecified) | Err(_) => {
                 return Err(TransportError::Malformed(format!("unknown read kind {}", proto.read)));
@@ -79,7 +79,7 @@ impl Wire for QueryPart {
             return Err(TransportError::Malformed("a part of the request has no queries".to_owned()));
         }
         let (at_least, timeout_ms, count) = (proto.at_least, proto.timeout_ms, proto.count);
-        Ok(QueryPart { freshness, at_least, timeout_ms, count })
+        Ok(QueryPart { confirm, at_least, timeout_ms, count })
     }
 }
 

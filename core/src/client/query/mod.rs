@@ -16,7 +16,7 @@ use crate::format::codec::{Bincode, Codec};
 use crate::format::query_batch::{QUERY_BYTES_MAX, QUERY_HEADER_BYTES};
 use crate::format::reply::Reply;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::{Freshness, Read};
+use crate::ports::transport::{Confirm, Read};
 use crate::service::Service;
 
 impl<S: Service> Client<S> {
@@ -42,15 +42,15 @@ impl<S: Service> Client<S> {
                 "the query has {bytes} bytes, at most {QUERY_BYTES_MAX} are allowed"
             )));
         }
-        let (freshness, index) = match read {
-            Read::Linearizable => (Freshness::Quorum, 0),
-            Read::Lease => (Freshness::Lease, 0),
-            Read::AtLeast(index) => (Freshness::Any, index),
-            Read::Stale => (Freshness::Any, 0),
+        let (confirm, index) = match read {
+            Read::Linearizable => (Some(Confirm::Quorum), 0),
+            Read::Lease => (Some(Confirm::Lease), 0),
+            Read::AtLeast(index) => (None, index),
+            Read::Stale => (None, 0),
         };
         let (done, outcome) = oneshot::channel();
         self.core.shared.queries.waiting.push(PendingQuery {
-            freshness,
+            confirm,
             at_least: index.max(self.seen()),
             query,
             deadline: Instant::now() + self.timeout,
@@ -70,7 +70,7 @@ impl<S: Service> Client<S> {
 /// One query whose caller waits for the answer.
 #[derive(Debug)]
 pub(crate) struct PendingQuery {
-    pub(super) freshness: Freshness,
+    pub(super) confirm: Option<Confirm>,
     pub(super) at_least: u64,
     pub(super) query: Vec<u8>,
     pub(super) deadline: Instant,

@@ -24,8 +24,7 @@ use crate::ports::limits::REQUEST_QUERIES_MAX;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::request_stream::{RequestStream, no_answer};
 use crate::ports::transport::{
-    Answers, Endpoint, Freshness, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest,
-    TransportResult,
+    Answers, Confirm, Endpoint, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, TransportResult,
 };
 
 /// Timeout for connecting to a node and opening a stream.
@@ -224,7 +223,9 @@ impl Stream {
         let mut queries = self.waiting.take(MESSAGE_BYTES_MAX, MESSAGE_QUERIES_MAX);
         let Some(deadline) = queries.iter().map(|pending| pending.deadline).min() else { return };
         crate::sometimes!(queries.len() > 1, "several queries travel in one message");
-        queries.sort_by_key(|pending| (pending.freshness, grouping_index(pending), pending.deadline));
+        queries.sort_by_key(|pending| {
+            (pending.confirm.is_none(), pending.confirm, grouping_index(pending), pending.deadline)
+        });
         let now = Instant::now();
         let mut batch = BytesMut::with_capacity(queries.iter().map(PendingQuery::bytes).sum());
         for pending in &queries {
@@ -379,9 +380,9 @@ impl Message {
 
 /// The log index by which queries are grouped. Quorum and lease reads see all committed records, so they do not need a log index.
 fn grouping_index(pending: &PendingQuery) -> u64 {
-    match pending.freshness {
-        Freshness::Quorum | Freshness::Lease => 0,
-        Freshness::Any => pending.at_least,
+    match pending.confirm {
+        Some(Confirm::Quorum) | Some(Confirm::Lease) => 0,
+        None => pending.at_least,
     }
 }
 
@@ -389,7 +390,7 @@ fn grouping_index(pending: &PendingQuery) -> u64 {
 /// deadline.
 fn parts(queries: &[PendingQuery], now: Instant) -> Vec<QueryPart> {
     let alike = |a: &PendingQuery, b: &PendingQuery| {
-        a.freshness == b.freshness
+        a.confirm == b.confirm
             && grouping_index(a) == grouping_index(b)
             && a.deadline.until(b.deadline) <= DEADLINE_SPREAD_MAX
     };
@@ -399,7 +400,7 @@ fn parts(queries: &[PendingQuery], now: Instant) -> Vec<QueryPart> {
         let (these, others) = rest.split_at(rest.partition_point(|pending| alike(first, pending)));
         let latest = these.last().map_or(first.deadline, |last| last.deadline);
         parts.push(QueryPart {
-            freshness: first.freshness,
+            confirm: first.confirm,
             at_least: these.iter().map(|pending| pending.at_least).max().unwrap_or_default(),
             timeout_ms: millis(now.until(latest)),
             count: these.len() as u32,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::Confirm;
 use super::{ClusterInfo, Member, MembershipVersion, Standing};
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, NodeId};
@@ -125,19 +126,6 @@ pub enum Read {
     Stale,
 }
 
-/// The check that a replica makes before it answers a query from its own state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Hash)]
-pub enum Freshness {
-    /// The replica has applied everything that was committed when the query arrived. To find out what was committed, the leader asks a
-    /// quorum.
-    #[default]
-    Quorum,
-    /// Like `Quorum`, but the leader relies on its lease.
-    Lease,
-    /// No check.
-    Any,
-}
-
 /// The first message of a stream of queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct QueryOpen {
@@ -162,8 +150,8 @@ pub struct QueryRequest {
 /// Conditions for consecutive queries of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueryPart {
-    /// The check that the replica must make.
-    pub freshness: Freshness,
+    /// Says how the leader confirms the read index. With `None`, the replica answers without asking the leader.
+    pub confirm: Option<Confirm>,
     /// The replica must have applied at least this log index before it answers.
     pub at_least: u64,
     /// Timeout in milliseconds, counted from the arrival of the queries.

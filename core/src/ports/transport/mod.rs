@@ -35,9 +35,9 @@ use crate::ports::snapshot_store::SnapshotId;
 
 pub use crate::format::identity::Standing;
 pub use clients::{
-    Answers, ClockReading, Freshness, IfPurged, Outcome, Part, ProposalKind, ProposeOpen, ProposeReply,
-    ProposeRequest, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, Read, Role, Status,
-    SubscribeReply, SubscribeRequest,
+    Answers, ClockReading, IfPurged, Outcome, Part, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest,
+    QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, Read, Role, Status, SubscribeReply,
+    SubscribeRequest,
 };
 pub use operators::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,

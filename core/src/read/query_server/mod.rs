@@ -37,7 +37,7 @@ use crate::ports::limits::{ITEM_BYTES, REQUEST_BYTES};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    Answers, Freshness, QueryOutcome, QueryReply, QueryRequest, Replies, TransportError, TransportResult,
+    Answers, Confirm, QueryOutcome, QueryReply, QueryRequest, Replies, TransportError, TransportResult,
 };
 use crate::read::read_index::ReadRounds;
 use crate::replica::Replica;
@@ -176,9 +176,9 @@ impl Stream {
             let waiting = self.waiting.clone();
             runtime::spawn(async move {
                 let answered = join3(
-                    message.answer_parts(Freshness::Quorum, quorum),
-                    message.answer_parts(Freshness::Lease, lease),
-                    message.answer_parts(Freshness::Any, any),
+                    message.answer_parts(Some(Confirm::Quorum), quorum),
+                    message.answer_parts(Some(Confirm::Lease), lease),
+                    message.answer_parts(None, any),
                 );
                 tokio::select! {
                     biased;
@@ -225,17 +225,17 @@ struct Message {
 
 impl Message {
     /// Answers the queries in `parts`, or tells the client why they cannot be answered.
-    async fn answer_parts(&self, freshness: Freshness, parts: Vec<Part>) -> Result<(), ClientGone> {
+    async fn answer_parts(&self, confirm: Option<Confirm>, parts: Vec<Part>) -> Result<(), ClientGone> {
         let Some(last) = parts.iter().map(|part| part.deadline).max() else { return Ok(()) };
         let mut waiting = PendingParts::new(parts);
         let QueryServer { replica, reads, lease_reads, .. } = &self.server;
-        let reads = match freshness {
-            Freshness::Quorum => Some(reads),
-            Freshness::Lease => Some(lease_reads),
-            Freshness::Any => None,
+        let reads = match confirm {
+            Some(Confirm::Quorum) => Some(reads),
+            Some(Confirm::Lease) => Some(lease_reads),
+            None => None,
         };
         if let Some(reads) = reads {
-            match self.wait_or_expire(freshness, &mut waiting, self.server.catch_up(reads, last)).await? {
+            match self.wait_or_expire(confirm, &mut waiting, self.server.catch_up(reads, last)).await? {
                 Some(Ok(())) => {}
                 Some(Err(reason)) => {
                     let all = waiting.take_all();
@@ -254,7 +254,7 @@ impl Message {
             self.answer(ready).await?;
             let Some(lowest) = waiting.lowest_index() else { return Ok(()) };
             crate::sometimes!("a read waits for the log index that it asks for");
-            if self.wait_or_expire(freshness, &mut waiting, replica.wait_reached(lowest)).await?.is_none() {
+            if self.wait_or_expire(confirm, &mut waiting, replica.wait_reached(lowest)).await?.is_none() {
                 return Ok(());
             }
         }
@@ -264,7 +264,7 @@ impl Message {
     /// `None` if all parts have timed out.
     async fn wait_or_expire<F: Future>(
         &self,
-        freshness: Freshness,
+        confirm: Option<Confirm>,
         waiting: &mut PendingParts,
         ready: F,
     ) -> Result<Option<F::Output>, ClientGone> {
@@ -274,8 +274,8 @@ impl Message {
                 return Ok(Some(output));
             }
             let late = waiting.take_late(Instant::now()).into_iter().map(|part| {
-                let reason = match freshness {
-                    Freshness::Any => {
+                let reason = match confirm {
+                    None => {
                         format!("timed out before this replica had applied log index {}", part.at_least)
                     }
                     _ => "timed out before a majority of the members answered".to_owned(),

@@ -72,9 +72,9 @@ impl Client {
     }
 
     /// Sends one message whose queries are the numbers 0, 1, 2 and so on. `parts` says how the queries are split into parts.
-    fn ask(&self, id: u64, parts: &[(Freshness, u64, u64, u32)]) {
+    fn ask(&self, id: u64, parts: &[(Option<Confirm>, u64, u64, u32)]) {
         let part =
-            |&(freshness, at_least, timeout_ms, count)| QueryPart { freshness, at_least, timeout_ms, count };
+            |&(confirm, at_least, timeout_ms, count)| QueryPart { confirm, at_least, timeout_ms, count };
         let parts: Vec<QueryPart> = parts.iter().map(part).collect();
         let mut batch = BytesMut::new();
         for number in 0..parts.iter().map(|part| u64::from(part.count)).sum() {
@@ -117,12 +117,7 @@ async fn a_waiting_query_delays_no_other_query_and_gets_heartbeats() {
     // provides.
     client.ask(
         7,
-        &[
-            (Freshness::Any, 0, MINUTE, 2),
-            (Freshness::Any, 5, 700, 3),
-            (Freshness::Quorum, 0, 900, 1),
-            (Freshness::Any, 0, MINUTE, 1),
-        ],
+        &[(None, 0, MINUTE, 2), (None, 5, 700, 3), (Some(Confirm::Quorum), 0, 900, 1), (None, 0, MINUTE, 1)],
     );
     let reply = client.next().await;
     assert_eq!((reply.id, reply.answers.len()), (7, 2));
@@ -138,7 +133,7 @@ async fn a_waiting_query_delays_no_other_query_and_gets_heartbeats() {
         assert_eq!(client.next().await.answers, [Answers { first, count, outcome }]);
     }
     // Every query of the message now has a result. So the node sends no more heartbeats for this message, and serves the next one.
-    client.ask(8, &[(Freshness::Any, 0, MINUTE, 1)]);
+    client.ask(8, &[(None, 0, MINUTE, 1)]);
     is_answered(&client.next().await.answers[0], 0, 1);
     assert!(tokio::time::timeout(2 * HEARTBEAT_INTERVAL, client.replies.next()).await.is_err());
 }
@@ -163,11 +158,11 @@ async fn message_is_answered_by_a_round_that_began_after_it_had_come() {
     };
     server.replica.apply(vec![blank(0)], drop).await.unwrap();
     let mut client = Client::of(&server);
-    client.ask(1, &[(Freshness::Quorum, 0, MINUTE, 3)]);
+    client.ask(1, &[(Some(Confirm::Quorum), 0, MINUTE, 3)]);
     client.expect_silence().await;
     assert_eq!(rounds.load(Ordering::SeqCst), 1);
     // The first round is still running. This round may have begun before a write that the second message must see.
-    client.ask(2, &[(Freshness::Quorum, 0, MINUTE, 3)]);
+    client.ask(2, &[(Some(Confirm::Quorum), 0, MINUTE, 3)]);
     client.expect_silence().await;
     end_round.add_permits(1);
     let reply = client.next().await;
@@ -187,7 +182,7 @@ async fn message_is_answered_by_a_round_that_began_after_it_had_come() {
 #[tokio::test]
 async fn many_queries_take_several_jobs_and_are_answered_in_order() {
     let mut client = Client::of(&server());
-    client.ask(1, &[(Freshness::Any, 0, MINUTE, 2_000), (Freshness::Any, 0, MINUTE, 3_000)]);
+    client.ask(1, &[(None, 0, MINUTE, 2_000), (None, 0, MINUTE, 3_000)]);
     let (mut next, mut jobs) = (0, 0);
     while next < 5_000 {
         let reply = client.next().await;
@@ -202,7 +197,7 @@ async fn many_queries_take_several_jobs_and_are_answered_in_order() {
 #[tokio::test]
 async fn message_that_does_not_hold_its_queries_ends_its_stream() {
     let mut client = Client::of(&server());
-    let part = QueryPart { freshness: Freshness::Any, at_least: 0, timeout_ms: 1, count: 2 };
+    let part = QueryPart { confirm: None, at_least: 0, timeout_ms: 1, count: 2 };
     let batch = Bytes::from_static(&[1, 0, 0, 0, 9]);
     client.requests.send(QueryRequest { id: 1, parts: vec![part], batch }).unwrap();
     let error = client.replies.next().await.unwrap().unwrap_err();
@@ -214,7 +209,7 @@ async fn message_that_does_not_hold_its_queries_ends_its_stream() {
 async fn node_that_stops_tells_waiting_clients() {
     let server = server();
     let mut client = Client::of(&server);
-    client.ask(1, &[(Freshness::Any, 9, MINUTE, 1)]);
+    client.ask(1, &[(None, 9, MINUTE, 1)]);
     client.expect_silence().await;
     server.stop.set(crate::error::Stopped::Shutdown);
     let error = client.replies.next().await.unwrap().unwrap_err();
@@ -227,8 +222,8 @@ async fn queries_beyond_the_memory_limit_are_refused_until_earlier_ones_are_done
     let budget = Budget::new(0);
     let mut client = Client::with(&server(), budget.account());
     // About 40 KiB.
-    client.ask(1, &[(Freshness::Any, 9, 100, 6_000)]);
-    client.ask(2, &[(Freshness::Quorum, 0, MINUTE, 6_000)]);
+    client.ask(1, &[(None, 9, 100, 6_000)]);
+    client.ask(2, &[(Some(Confirm::Quorum), 0, MINUTE, 6_000)]);
     let outcome = QueryOutcome::Failed { reason: BUSY.to_owned(), applied: 0, retry: true };
     let refused = QueryReply { id: 2, answers: vec![Answers { first: 0, count: 6_000, outcome }] };
     assert_eq!(client.next().await, refused);
@@ -236,7 +231,7 @@ async fn queries_beyond_the_memory_limit_are_refused_until_earlier_ones_are_done
     while budget.held() > 0 {
         tokio::task::yield_now().await;
     }
-    client.ask(3, &[(Freshness::Any, 0, MINUTE, 1)]);
+    client.ask(3, &[(None, 0, MINUTE, 1)]);
     is_answered(&client.next().await.answers[0], 0, 1);
     drop(client);
     while budget.held() > 0 {
@@ -252,7 +247,7 @@ async fn memory_for_unread_answers_is_limited() {
     let mut client = Client::with(&server(), account);
     // Each message needs several replies.
     for id in 0..4 {
-        client.ask(id, &[(Freshness::Any, 0, MINUTE, 3_000)]);
+        client.ask(id, &[(None, 0, MINUTE, 3_000)]);
     }
     runtime::sleep(Duration::from_millis(100)).await;
     assert!(budget.held() <= (1 << 20) / 4, "{} bytes are held", budget.held());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::format::query_batch::split_queries;
 use crate::ports::limits::{REQUEST_QUERIES_MAX, TIMEOUT_MAX, capped_timeout};
 use crate::ports::runtime::Instant;
-use crate::ports::transport::{Freshness, QueryRequest};
+use crate::ports::transport::{Confirm, QueryRequest};
 
 /// Consecutive queries of a message that ask for the same freshness, log index and timeout.
 #[derive(Clone, Debug)]
@@ -38,10 +38,10 @@ pub(super) fn parts(request: QueryRequest, arrived: Instant) -> Result<[Vec<Part
     for part in request.parts {
         let queries =
             split_queries(&mut rest, part.count).ok_or("the request has fewer queries than it states")?;
-        let kind = match part.freshness {
-            Freshness::Quorum => 0,
-            Freshness::Lease => 1,
-            Freshness::Any => 2,
+        let kind = match part.confirm {
+            Some(Confirm::Quorum) => 0,
+            Some(Confirm::Lease) => 1,
+            None => 2,
         };
         parts[kind].push(Part {
             first,
@@ -138,7 +138,7 @@ mod tests {
     }
 
     fn part(at_least: u64, timeout_ms: u64) -> QueryPart {
-        QueryPart { freshness: Freshness::Any, at_least, timeout_ms, count: 1 }
+        QueryPart { confirm: None, at_least, timeout_ms, count: 1 }
     }
 
     #[test]

@@ -5,9 +5,9 @@ use lovebird_core::format::reply::{Reply, replies};
 use super::*;
 
 fn query_part() -> impl Strategy<Value = QueryPart> {
-    let freshness = prop_oneof![Just(Freshness::Quorum), Just(Freshness::Lease), Just(Freshness::Any)];
-    (any::<(u64, u64)>(), freshness, 1..=u32::MAX).prop_map(|((at_least, timeout_ms), freshness, count)| {
-        QueryPart { freshness, at_least, timeout_ms, count }
+    let confirm = prop_oneof![Just(Some(Confirm::Quorum)), Just(Some(Confirm::Lease)), Just(None)];
+    (any::<(u64, u64)>(), confirm, 1..=u32::MAX).prop_map(|((at_least, timeout_ms), confirm, count)| {
+        QueryPart { confirm, at_least, timeout_ms, count }
     })
 }
 
@@ -40,9 +40,9 @@ pub(super) fn query_reply() -> impl Strategy<Value = QueryReply> {
 
 #[test]
 fn wire_values_of_reads_are_stable() {
-    for (read, freshness) in [(1, Freshness::Quorum), (2, Freshness::Any), (3, Freshness::Lease)] {
+    for (read, confirm) in [(1, Some(Confirm::Quorum)), (2, None), (3, Some(Confirm::Lease))] {
         let query = QueryPart::from_proto(proto::QueryPart { read, count: 1, ..Default::default() });
-        assert_eq!(query.unwrap().freshness, freshness);
+        assert_eq!(query.unwrap().confirm, confirm);
     }
 }
 
