@@ -295,7 +295,7 @@ async fn read_that_waits_for_its_record_does_not_delay_other_queries() {
         let stale = join_all((0..100).map(|_| with_long_timeout.query((), Read::Stale))).await;
         assert!(stale.into_iter().all(|answered| answered.unwrap().index == 0));
         with_long_timeout.query((), Read::Linearizable).await.unwrap();
-        client.propose(1).await.unwrap();
+        with_long_timeout.propose(1).await.unwrap();
     };
     let (waited, (), at_once) = join3(waits, others, with_long_timeout.query((), Read::Stale)).await;
     assert_eq!((waited.unwrap().answer, at_once.unwrap().answer), (1, 0));

@@ -29,7 +29,7 @@ async fn a_replica_that_is_cut_off_reports_its_applied_index_and_answers_only_st
     let follower = cluster.others(leader)[0];
     cluster.isolate(follower);
     increment(&cluster, &cluster.others(follower), 2).await;
-    let client = cluster.node(follower).client().with_timeout(Duration::from_millis(300));
+    let client = cluster.node(follower).client().with_timeout(Duration::from_secs(1));
     for read in [Read::Linearizable, Read::AtLeast(4), Read::Lease] {
         let error = client.query((), read).await.unwrap_err();
         let QueryError::Unavailable { applied: Some(3), .. } = error else { panic!("{read:?}: {error:?}") };

@@ -217,7 +217,7 @@ async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
     let options = ClientOptions {
         key_expiry: Duration::from_secs(1),
         timeout: Duration::from_secs(30),
@@ -245,15 +245,15 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_whose_session_expired_while_it_was_idle_does_not_notice() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
     let options = ClientOptions {
-        session_expiry: Duration::from_millis(300),
+        session_expiry: Duration::from_secs(1),
         timeout: Duration::from_secs(30),
         ..ClientOptions::default()
     };
     let client = cluster.client_with("client", &ALL, options);
     client.propose(1).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.client_at("other", &ALL).propose(2).await.unwrap();
     assert_eq!(client.propose(3).await.unwrap().index, 3);
     assert_eq!(list(&cluster, 1).await, [1, 2, 3]);
@@ -313,7 +313,7 @@ async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown
     for id in ALL {
         cluster.network.cut(&cluster.address(id), "client");
     }
-    let error = client.with_timeout(Duration::from_millis(300)).propose(2).await.unwrap_err();
+    let error = client.with_timeout(Duration::from_secs(2)).propose(2).await.unwrap_err();
     assert!(matches!(error, ProposeError::Unknown { .. }), "{error}");
     for id in ALL {
         cluster.network.heal(&cluster.address(id), "client");

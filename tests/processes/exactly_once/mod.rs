@@ -168,6 +168,18 @@ where
     ops
 }
 
+/// Reads each variable twice. The checker needs such reads to test itself, and on a busy machine the clients may have sent none.
+fn final_reads(cluster: &Cluster, shared: &Shared) -> Vec<Op> {
+    let read = |variable: usize| {
+        let (acknowledged_index, call_ns) = (shared.acknowledged_index.load(Ordering::SeqCst), shared.now());
+        let path = format!("/variables/{}?read=linearizable", VARIABLES[variable]);
+        let (index, value) = until("node 1 answers a read", || definite(cluster.http(1).get(&path)));
+        let (kind, return_ns) = (OpKind::Linearizable, shared.now());
+        Op { client: 0, kind, variable, index, value, acknowledged_index, call_ns, return_ns }
+    };
+    (0..VARIABLES.len()).flat_map(|variable| [read(variable), read(variable)]).collect()
+}
+
 /// Reads the whole log from node 1.
 fn read_log(cluster: &Cluster, last: u64) -> Vec<String> {
     let mut texts = Vec::new();
@@ -229,6 +241,7 @@ where
     for client in keyed {
         ops.extend(client.join().unwrap());
     }
+    ops.extend(final_reads(&cluster, &shared));
     let variables: Vec<String> = VARIABLES.map(str::to_owned).to_vec();
     let (applied, values) = cluster.agree(&variables);
     let texts = read_log(&cluster, applied);
