@@ -31,7 +31,10 @@ async fn a_replica_gets_another_snapshot_if_the_first_one_is_damaged() {
         client.propose(1).await.unwrap();
     }
     // After a snapshot beyond record 35, no further snapshot is due. So the newest file is complete, and stays the newest.
-    let is_purged = |id: &u64| cluster.node(*id).status().first > 36;
+    let is_purged = |id: &u64| {
+        let status = cluster.node(*id).status();
+        status.snapshot > 35 && status.first > 20
+    };
     until("the logs are purged", || others.iter().all(is_purged).then_some(())).await;
     others.iter().for_each(|id| damage_newest_snapshot(&cluster, *id));
     cluster.rejoin(late);
