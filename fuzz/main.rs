@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use cap::Cap;
 use libfuzzer_sys::fuzz_target;
-use lovebird_storage_fuzz::{ALL, Target};
+use lovebird_fuzz::{ALL, Target};
 
 /// Maximum memory that the tested code may allocate for one input. An input has only some KiB. If the code needs much more memory, it has
 /// trusted a wrong length.
