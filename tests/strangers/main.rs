@@ -2,5 +2,6 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod extremes;
+mod false_leaders;
 mod refusals;
 mod requests;

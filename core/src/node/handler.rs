@@ -343,8 +343,17 @@ impl Admission {
             // Consensus asks for the next request only after it has taken the previous request. So the lock for the previous request is no
             // longer needed.
             drop(entering);
-            let request = requests.next().await?;
+            let mut request = requests.next().await?;
             let entering = admission.admit(&request).await?;
+            // openraft stores the vote and the commit index even of a request that it rejects. After a false leader of the current term,
+            // it would ignore the commit index of the real leader. So such a request ends the stream.
+            if let Some(own) = admission.consensus.overruling_vote(request.vote) {
+                if own.term == request.vote.term {
+                    return None;
+                }
+                // A former leader needs a reply, to learn the new term.
+                request.committed = None;
+            }
             Some((request, (admission, requests, Some(entering))))
         });
         admitted.boxed()

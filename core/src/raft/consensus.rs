@@ -248,6 +248,13 @@ impl Consensus {
         leader == Some(vote.node) && term == vote.term
     }
 
+    /// Returns this node's vote if it rules out the leader with `vote`: it has a later term, or names another leader of the same term.
+    pub(crate) fn overruling_vote(&self, vote: Vote) -> Option<Vote> {
+        let own = from_raft_vote(&self.raft.server_metrics().borrow_watched().vote);
+        let is_other_leader = own.term == vote.term && own.committed && own.node != vote.node;
+        (own.term > vote.term || is_other_leader).then_some(own)
+    }
+
     /// Returns a watch that reports changes of the leadership.
     pub(crate) fn watch(&self) -> LeadershipWatch {
         LeadershipWatch::new(self.raft.server_metrics())

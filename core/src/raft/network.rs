@@ -157,11 +157,16 @@ impl Connection {
     }
 
     /// Refuses a reply if no honest node can have the reply's term. Otherwise openraft would adopt this term. `own` is this node's term.
-    fn check_term(&self, own: u64, vote: Vote) -> Result<(), RPCError<Types>> {
-        terms::check(own, vote, []).map_err(|reason| {
+    /// Returns the vote for openraft.
+    fn check_term(&self, own: u64, vote: Vote) -> Result<Vote, RPCError<Types>> {
+        terms::check_reply(own, vote).map_err(|reason| {
             tracing::warn!(node = self.target.node, reason, "refused a reply");
             self.error(TransportError::Refused(reason))
-        })
+        })?;
+        // After a false request in this node's name, the peer has a later vote for this node. openraft would adopt that vote, but would
+        // not step down. So it gets only the term.
+        let names_this_node = vote.term > own && vote.node == self.peers.local();
+        Ok(if names_this_node { Vote { node: self.target, committed: false, ..vote } } else { vote })
     }
 
     fn to_vote_request(&self, request: RaftVoteRequest<Types>) -> VoteRequest {
@@ -185,7 +190,7 @@ impl Connection {
             }
             reply => reply?,
         };
-        self.check_term(asked.term, reply.vote)?;
+        let reply = VoteReply { vote: self.check_term(asked.term, reply.vote)?, ..reply };
         self.peers.check_runs(self.target, &reply.runs).map_err(|reason| {
             tracing::error!(reason, "did not count a vote");
             self.error(TransportError::Refused(reason))
@@ -327,7 +332,7 @@ impl Connection {
             };
             let received = match reply {
                 SnapshotReply::Done(vote) => {
-                    self.check_term(offer.vote.term, vote)?;
+                    let vote = self.check_term(offer.vote.term, vote)?;
                     return Ok(SnapshotResponse::new(to_raft_vote(vote)));
                 }
                 SnapshotReply::Received(offset) => offset,

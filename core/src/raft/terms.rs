@@ -9,6 +9,9 @@
 //!
 //! A new node has not learned any term yet, so it accepts every term up to [`NEW_MAX`]. In this way, a new node can join a cluster even if
 //! an attacker has raised the cluster's term.
+//!
+//! Several false requests in a row can raise one member's term by more than [`AHEAD_MAX`]. The other members then refuse its requests.
+//! They catch up through its replies, which have a much higher limit. A stranger cannot send a reply.
 
 use crate::format::entry::EntryId;
 use crate::planted::{self, Bug};
@@ -17,22 +20,35 @@ use crate::ports::log_store::Vote;
 /// Maximum difference between a message's term and the receiver's own term.
 const AHEAD_MAX: u64 = 1 << 32;
 
+/// The same maximum for a reply. An attacker needs a million requests to move a member this far ahead.
+const REPLY_AHEAD_MAX: u64 = 1 << 52;
+
 /// The highest term that a node in term 0 accepts.
 const NEW_MAX: u64 = 1 << 62;
 
 /// Checks the terms of the vote and the entries in a message. `own` is the term of this node. The error text is a full sentence.
 pub(super) fn check(own: u64, vote: Vote, entries: impl IntoIterator<Item = EntryId>) -> Result<(), String> {
-    let highest = if own == 0 { NEW_MAX } else { own.saturating_add(AHEAD_MAX) };
+    check_ahead(own, vote, AHEAD_MAX)?;
+    match entries.into_iter().find(|entry| entry.term > vote.term) {
+        Some(later) => Err(format!("entry {later} is impossible in a message of term {}", vote.term)),
+        None => Ok(()),
+    }
+}
+
+/// Checks the term in a member's reply.
+pub(super) fn check_reply(own: u64, vote: Vote) -> Result<(), String> {
+    check_ahead(own, vote, REPLY_AHEAD_MAX)
+}
+
+fn check_ahead(own: u64, vote: Vote, ahead_max: u64) -> Result<(), String> {
+    let highest = if own == 0 { NEW_MAX } else { own.saturating_add(ahead_max) };
     if vote.term > highest && !planted::is(Bug::TakeAnyTerm) {
         return Err(format!(
             "term {} is impossible: it is too far ahead of this node's term {own}",
             vote.term
         ));
     }
-    match entries.into_iter().find(|entry| entry.term > vote.term) {
-        Some(later) => Err(format!("entry {later} is impossible in a message of term {}", vote.term)),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -189,7 +189,9 @@ impl Watched<'_> {
                 let text = format!("{target} lacks the entry {at}, which it has acknowledged");
                 return Err(self.connection.error(TransportError::Refused(text)));
             }
-            AppendReply::HigherVote(vote) => self.connection.check_term(term, vote)?,
+            AppendReply::HigherVote(vote) => {
+                return self.connection.check_term(term, vote).map(AppendReply::HigherVote);
+            }
             AppendReply::Accepted(None) | AppendReply::Conflict(_) => {}
         }
         Ok(reply)

@@ -52,6 +52,10 @@ impl Receiving {
         mut chunks: BoxStream<'static, SnapshotChunk>,
         replies: &mpsc::Sender<TransportResult<SnapshotReply>>,
     ) -> TransportResult<()> {
+        // Consensus checks the vote only after the file is stored. That is too late: the node would use the file at its next start.
+        if let Some(own) = consensus.overruling_vote(offer.vote) {
+            return tell(replies, SnapshotReply::Done(own)).await;
+        }
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let snapshots = self.snapshots.clone();
         let mut receiver = runtime::blocking(move || snapshots.receive(offer.id)).await.map_err(storage)?;
