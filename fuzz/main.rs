@@ -2,6 +2,9 @@
 //! selects the target.
 #![no_main]
 
+mod clusters;
+mod handlers;
+
 use std::alloc::System;
 use std::sync::OnceLock;
 
@@ -13,6 +16,9 @@ use lovebird_fuzz::{ALL, Target};
 /// trusted a wrong length.
 const MEMORY_BYTES_MAX: usize = 24 << 20;
 
+/// The same limit for the target `handlers`. One input may start six nodes, whose disks are in memory.
+const CLUSTERS_BYTES_MAX: usize = 512 << 20;
+
 #[global_allocator]
 static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
 
@@ -20,8 +26,11 @@ static CHOSEN: OnceLock<Target> = OnceLock::new();
 
 fn choose() -> Target {
     let name = std::env::var("LOVEBIRD_FUZZ_TARGET").expect("LOVEBIRD_FUZZ_TARGET names a target");
-    let known = ALL.iter().chain([&("guided", guided as fn(&[u8]))]);
-    *known.into_iter().find(|(target, _)| *target == name).expect("LOVEBIRD_FUZZ_TARGET names a target")
+    let others: [Target; 2] = [("handlers", clusters::run), ("guided", guided)];
+    *ALL.iter()
+        .chain(&others)
+        .find(|(target, _)| *target == name)
+        .expect("LOVEBIRD_FUZZ_TARGET names a target")
 }
 
 /// Tests the fuzzer itself with a planted failure. Only one value of twelve bytes triggers this failure, and random inputs practically
@@ -43,8 +52,9 @@ fn guided(input: &[u8]) {
 }
 
 fuzz_target!(|input: &[u8]| {
-    let (_, run) = CHOSEN.get_or_init(choose);
+    let (name, run) = CHOSEN.get_or_init(choose);
+    let bytes_max = if *name == "handlers" { CLUSTERS_BYTES_MAX } else { MEMORY_BYTES_MAX };
     // If an allocation exceeds this limit, the process aborts. libFuzzer reports this like any other crash.
-    MEMORY.set_limit(MEMORY.allocated() + MEMORY_BYTES_MAX).expect("a limit above what is in use");
+    MEMORY.set_limit(MEMORY.allocated() + bytes_max).expect("a limit above what is in use");
     run(input);
 });

@@ -77,3 +77,7 @@ mod wire;
 #[cfg(not(madsim))]
 pub use grpc::{GrpcTransport, serve};
 pub use memory::{Conditions, Fate, Host, MemoryNetwork, MemoryTransport, Sending};
+
+#[cfg(all(feature = "testing", not(madsim)))]
+#[doc(hidden)]
+pub use grpc::fuzzing;

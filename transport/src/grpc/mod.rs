@@ -3,6 +3,8 @@
 mod arriving;
 mod client;
 mod connection;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 mod handler;
 mod ports;
 mod registry;
