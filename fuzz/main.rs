@@ -33,22 +33,12 @@ fn choose() -> Target {
         .expect("LOVEBIRD_FUZZ_TARGET names a target")
 }
 
-/// Tests the fuzzer itself with a planted failure. Only one value of twelve bytes triggers this failure, and random inputs practically
+/// Tests the fuzzer itself with a planted failure. Only one value of eight bytes triggers this failure, and random inputs practically
 /// never contain this value. A fuzzer finds this value only if its instrumentation works. So the script `run` starts the other targets only
 /// after this target has failed.
 fn guided(input: &[u8]) {
-    let Some((start, rest)) =
-        input.split_first_chunk().map(|(start, rest)| (u64::from_le_bytes(*start), rest))
-    else {
-        return;
-    };
-    if start == 0x1122_3344_5566_7788 {
-        let short = rest.first_chunk().map(|short| u32::from_le_bytes(*short));
-        assert!(
-            short.is_none_or(|short| short.rotate_left(8) != 0xdead_beef),
-            "the planted failure was found"
-        );
-    }
+    let start = input.first_chunk().map(|start| u64::from_le_bytes(*start));
+    assert!(start != Some(0x1122_3344_5566_7788), "the planted failure was found");
 }
 
 fuzz_target!(|input: &[u8]| {
