@@ -3,6 +3,7 @@
 
 mod error_privacy;
 mod extremes;
+mod false_leaders;
 mod huge_requests;
 mod impossible_terms;
 mod stalled_stream;

@@ -78,3 +78,7 @@ mod wire;
 #[cfg(not(madsim))]
 pub use grpc::{GrpcTransport, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};
+
+#[cfg(all(feature = "testing", not(madsim)))]
+#[doc(hidden)]
+pub use grpc::fuzzing;

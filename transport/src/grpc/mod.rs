@@ -3,6 +3,8 @@
 mod counted_body;
 mod client;
 mod connection;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 mod handler;
 mod router;
 mod connection_limit;

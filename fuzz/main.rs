@@ -2,16 +2,22 @@
 //! selects the target.
 #![no_main]
 
+mod clusters;
+mod handlers;
+
 use std::alloc::System;
 use std::sync::OnceLock;
 
 use cap::Cap;
 use libfuzzer_sys::fuzz_target;
-use lovebird_storage_fuzz::{ALL, Target};
+use lovebird_fuzz::{ALL, Target};
 
 /// Maximum memory that the tested code may allocate for one input. An input has only some KiB. If the code needs much more memory, it has
 /// trusted a wrong length.
 const MEMORY_BYTES_MAX: usize = 24 << 20;
+
+/// The same limit for the target `handlers`. One input may start six nodes, whose disks are in memory.
+const CLUSTERS_BYTES_MAX: usize = 512 << 20;
 
 #[global_allocator]
 static MEMORY: Cap<System> = Cap::new(System, usize::MAX);
@@ -20,31 +26,25 @@ static CHOSEN: OnceLock<Target> = OnceLock::new();
 
 fn choose() -> Target {
     let name = std::env::var("LOVEBIRD_FUZZ_TARGET").expect("LOVEBIRD_FUZZ_TARGET names a target");
-    let known = ALL.iter().chain([&("guided", guided as fn(&[u8]))]);
-    *known.into_iter().find(|(target, _)| *target == name).expect("LOVEBIRD_FUZZ_TARGET names a target")
+    let others: [Target; 2] = [("handlers", clusters::run), ("guided", guided)];
+    *ALL.iter()
+        .chain(&others)
+        .find(|(target, _)| *target == name)
+        .expect("LOVEBIRD_FUZZ_TARGET names a target")
 }
 
-/// Tests the fuzzer itself with a planted failure. Only one value of twelve bytes triggers this failure, and random inputs practically
+/// Tests the fuzzer itself with a planted failure. Only one value of eight bytes triggers this failure, and random inputs practically
 /// never contain this value. A fuzzer finds this value only if its instrumentation works. So the script `run` starts the other targets only
 /// after this target has failed.
 fn guided(input: &[u8]) {
-    let Some((start, rest)) =
-        input.split_first_chunk().map(|(start, rest)| (u64::from_le_bytes(*start), rest))
-    else {
-        return;
-    };
-    if start == 0x1122_3344_5566_7788 {
-        let short = rest.first_chunk().map(|short| u32::from_le_bytes(*short));
-        assert!(
-            short.is_none_or(|short| short.rotate_left(8) != 0xdead_beef),
-            "the planted failure was found"
-        );
-    }
+    let start = input.first_chunk().map(|start| u64::from_le_bytes(*start));
+    assert!(start != Some(0x1122_3344_5566_7788), "the planted failure was found");
 }
 
 fuzz_target!(|input: &[u8]| {
-    let (_, run) = CHOSEN.get_or_init(choose);
+    let (name, run) = CHOSEN.get_or_init(choose);
+    let bytes_max = if *name == "handlers" { CLUSTERS_BYTES_MAX } else { MEMORY_BYTES_MAX };
     // If an allocation exceeds this limit, the process aborts. libFuzzer reports this like any other crash.
-    MEMORY.set_limit(MEMORY.allocated() + MEMORY_BYTES_MAX).expect("a limit above what is in use");
+    MEMORY.set_limit(MEMORY.allocated() + bytes_max).expect("a limit above what is in use");
     run(input);
 });
