@@ -18,7 +18,7 @@ use lovebird_core::ports::transport::{
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
-use super::registry::Registry;
+use super::connection_limit::Registry;
 use super::router::Router;
 use crate::wire::{self, Frame, Wire};
 
@@ -107,7 +107,7 @@ impl HttpBody for RequestBody {
 /// # Panics
 /// Panics if the server does not know the method.
 pub async fn call(endpoint: Arc<dyn Endpoint>, method: &str, body: RequestBody) -> BoxStream<'static, ()> {
-    let connection = Registry::new(1).enter(&endpoint).expect("the registry is empty");
+    let connection = Registry::new(1).register(&endpoint).expect("the registry is empty");
     let request = http::Request::post(format!("/lovebird.v1.{method}")).extension(connection.caller.clone());
     let Ok(response) = Router.call(request.body(Body::new(body)).expect("the path is valid")).await;
     let code = tonic::Status::from_header_map(response.headers()).map(|status| status.code());
