@@ -13,9 +13,10 @@
 //! | `read` | the path of a query through a node, and subscriptions |
 //! | `replica` | the state machine, and how far it has applied the log |
 //! | `peers` | the other nodes: their addresses, their cluster, and the check for older copies of data directories |
-//! | `raft` | all code that uses openraft; log time; taking and receiving snapshots |
+//! | `raft` | the adapters for openraft; log time; taking and receiving snapshots |
 //! | `members` | changes of the members, and handing over leadership |
 //! | [`node`] | builds, starts and stops a node; forms a cluster |
+//! | [`mod@error`] | the errors that users see |
 //!
 //! A folder imports only from folders that come earlier in the list in `tests/rules.rs`. This crate does not use files and sockets itself:
 //! see `lovebird-storage` and `lovebird-transport`.

@@ -4,11 +4,12 @@
 //! worker gets it.
 //!
 //! To try the service without writing code, run `cargo run --example jobs -- 1` in Lovebird's repository, and continue at
-//! [Run it](#run-it).
+//! [Run it](#run-it). There, type `cargo run --example jobs` instead of `cargo run`.
 //!
 //! # Create the program
 //!
-//! You need Rust and a C compiler. Create a program with `cargo new jobs`, and add these lines to its `Cargo.toml`:
+//! You need Rust 1.95 or later, a C compiler, and a copy of Lovebird's repository. Run `cargo new jobs` beside the repository, not inside
+//! it. In `jobs/Cargo.toml`, replace the line `[dependencies]` with these lines:
 //!
 //! ```toml
 //! [dependencies]
@@ -19,12 +20,15 @@
 //!
 //! # Write the state machine
 //!
-//! A state machine is a type that holds the state, and has a method that applies a command to the state. Write this state machine as the
-//! first half of `src/main.rs`:
+//! A state machine is a type that holds the state, and has a method that applies a command to the state. Replace the content of
+//! `src/main.rs` with this state machine:
 //!
 //! ```
 #![doc = include_str!("../../examples/jobs/service.rs")]
 //! ```
+//!
+//! A `Command` changes the state, and the client gets a `Reply`. A `Query` only reads the state, and the client gets an `Answer`. These
+//! four types and the `Snapshot` need serde's `Serialize` and `Deserialize`, because Lovebird sends or stores them.
 //!
 //! Every node has its own `Jobs`. Lovebird calls `apply` on every node, with the same commands in the same order. So all nodes have the
 //! same state, as long as `apply` follows some rules.
@@ -52,17 +56,20 @@
 //!
 //! # Start a node
 //!
-//! This is the second half of `src/main.rs`. It starts a node, and proposes the commands that you type:
+//! Add this code to the end of `src/main.rs`. It starts a node, and proposes the commands that you type:
 //!
 //! ```no_run
 //! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/jobs/service.rs"));
 #![doc = include_str!("../../examples/jobs/node.rs")]
 //! ```
 //!
+//! [`listen`](crate::NodeBuilder::listen) sets this node's own address. [`member`](crate::NodeBuilder::member) names each initial node,
+//! including this one. You need `join` and `replace` only on [page 5](super::members).
+//!
 //! # Run it
 //!
-//! Open three terminals, and start one node in each: `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`. They form the cluster by
-//! themselves. Add a job on node 1:
+//! Open three terminals in the folder `jobs`, and start one node in each: `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`. They
+//! form the cluster by themselves. Add a job on node 1:
 //!
 //! ```text
 //! add send the invoice
@@ -87,12 +94,13 @@
 //! about a second, until a new leader is elected. Start node 1 again: it receives what it has missed.
 //!
 //! If you kill two nodes, the last one cannot commit commands. Each command then fails after five seconds. Start one of the two nodes
-//! again, and the cluster continues. Even if you kill all three, no acknowledged command is lost. Each node has its data in the folder
-//! `data`.
+//! again, and the cluster continues. Even if you kill all three, no acknowledged command is lost. Node 1 has its data in the folder
+//! `data/1`, and so on. To begin again with an empty queue, stop all nodes and delete `data`.
 //!
 //! # Use it from another program
 //!
-//! A client needs the name of the cluster and the addresses of some nodes. It can use the same types:
+//! A client needs the name of the cluster and the addresses of some nodes. It must use the same types as the nodes. So copy the state
+//! machine into the client's program, or move it to a library that both programs use:
 //!
 //! ```no_run
 //! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/jobs/service.rs"));

@@ -8,8 +8,9 @@
 //! | 3 | 1 |
 //! | 5 | 2 |
 //!
-//! The tool `lovebird` shows and changes the members. Build it in Lovebird's repository with `cargo build --release -p lovebird-tool`. It
-//! needs the address of one node, and finds the leader by itself. `tool/README.md` describes all its commands.
+//! The tool `lovebird` shows and changes the members. Build it in Lovebird's repository with `cargo build --release -p lovebird-tool`. The
+//! program is then `target/release/lovebird`. It needs the address of one node (`--node`), and finds the leader by itself. `tool/README.md`
+//! describes all its commands.
 //!
 //! ```text
 //! $ lovebird members --node 127.0.0.1:7001
@@ -27,8 +28,9 @@
 //!
 //! # Remove or move a node
 //!
-//! - `lovebird remove 4` removes a node, whether it runs or not.
-//! - `lovebird replace 2 4=127.0.0.1:7004` replaces node 2 by node 4 in one step. Start node 4 first, as described above.
+//! - `lovebird remove 4 --node 127.0.0.1:7001` removes a node, whether it runs or not.
+//! - `lovebird replace 2 4=127.0.0.1:7004 --node 127.0.0.1:7001` replaces node 2 by node 4 in one step. Start node 4 first, as described
+//!   above.
 //!
 //! The removed node stops: [`Node::stopped`](crate::Node::stopped) returns the reason. Then end the program of this node and delete the
 //! node's data. To add the node again later, start it as a new node on an empty directory.

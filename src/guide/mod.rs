@@ -20,12 +20,17 @@
 //! | node | one running copy of your service, with its own disk |
 //! | cluster | all nodes of one service |
 //! | command | a change that a client proposes |
+//! | query | a question about the state. It changes nothing |
 //! | log | all commands in one order, the same on every node |
+//! | record | a command in the log |
 //! | log index | the number of a command in the log: 1, 2, 3, … |
+//! | member | a node that belongs to the cluster. A *voter* counts for the majority. A *learner* only receives the log |
 //! | majority | more than half of the nodes that vote: 2 of 3, 3 of 5 |
 //! | leader | the node that puts the commands in order. The others are followers. If the leader fails, the others elect a new one |
 //! | committed | a majority has the command on disk, so it cannot be lost any more |
 //! | apply | to carry out a committed command on a node's own state |
+//! | acknowledged | the client has received the reply. This happens only after the command is committed |
+//! | replica | one node's copy of the state |
 //! | snapshot | a copy of the state at one log index. The snapshot replaces the log up to that index |
 
 pub mod first_service;

@@ -64,7 +64,7 @@
 //! # If a query fails
 //!
 //! [`QueryError::Unavailable`](crate::QueryError::Unavailable) means that no node could answer in time. It is always safe to ask again.
-//! Without a majority, `Linearizable` fails, and `Stale` still works.
+//! Without a majority, `Linearizable` and `Lease` fail, and `Stale` still works.
 //!
 //! # Keep queries short
 //!

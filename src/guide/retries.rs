@@ -82,8 +82,8 @@
 //! - Store the key before you propose, or derive it from the request. An HTTP service can take the key from the header `Idempotency-Key`.
 //! - Use one key for one command. If you propose another command with the same key, that command does not run, and you get the reply to the
 //!   first command.
-//! - The cluster remembers a name for a day after its last new command ([`ClientOptions::key_expiry`](crate::ClientOptions::key_expiry)). After
-//!   that day, the cluster refuses the name.
+//! - The cluster remembers a name for a day after its last new command ([`ClientOptions::key_expiry`](crate::ClientOptions::key_expiry)).
+//!   After that day, the cluster refuses the name.
 //! - One name can have many numbers: 1, 2, 3, … For each name, the cluster keeps about the last thousand replies
 //!   ([`KEYS_KEPT`](crate::KEYS_KEPT)). It refuses older numbers, even if they were never used.
 //!

@@ -9,7 +9,7 @@
 //! # Plain unit tests
 //!
 //! A state machine is an ordinary value, so most tests need no cluster. [`Context::for_test`](crate::Context::for_test) takes a log index
-//! and a time. So a test can let a minute pass at once:
+//! and a time. So a test can let a minute pass at once. Add the tests of this page to `src/main.rs`, and run `cargo test`:
 //!
 //! ```
 //! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/jobs/service.rs"));

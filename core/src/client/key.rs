@@ -26,9 +26,10 @@ const NAMES_MAX: usize = 16 << 10;
 /// to the [`KEYS_KEPT`] numbers below it. It refuses all lower numbers, even unused ones. So the numbers that are in flight at the
 /// same time must not be further apart than that.
 ///
-/// A name expires if it has no new command for [`crate::client::ClientOptions::key_expiry`]. The cluster refuses an expired name. Otherwise, an
-/// old command of this name could take effect twice. The cluster remembers only the [`crate::session::GONE_NAMES_MAX`] names that expired
-/// most recently. It treats a name that expired earlier as a new name. If you always choose new random names, this limit does not matter.
+/// A name expires if it has no new command for [`crate::client::ClientOptions::key_expiry`]. The cluster refuses an expired name.
+/// Otherwise, an old command of this name could take effect twice. The cluster remembers only the [`crate::session::GONE_NAMES_MAX`] names
+/// that expired most recently. It treats a name that expired earlier as a new name. If you always choose new random names, this limit does
+/// not matter.
 ///
 /// The cluster never removes a name before the name expires. All names together may take [`crate::session::KEY_BYTES_MAX`] bytes. This is
 /// enough for about 370,000 random names of 36 bytes. If names expire after a day, you can use four new names per second. When the memory
@@ -65,6 +66,7 @@ impl<S: Service> Client<S> {
     /// - [`ProposeError::Expired`] if the name has expired.
     /// - [`ProposeError::ReplyGone`] if the command was applied, but the cluster no longer keeps the reply.
     /// - [`ProposeError::KeyTooOld`] if the name has used much higher numbers.
+    /// - [`ProposeError::Codec`] as in [`Client::propose`].
     pub async fn propose_as(
         &self,
         key: &Key,

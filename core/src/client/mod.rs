@@ -80,7 +80,8 @@ const GRACE: Duration = Duration::from_millis(50);
 /// A handle to use a replicated service `S`: propose commands, ask queries, and follow the log.
 ///
 /// Cheap to clone. All clones share their connections, their queues and their session. Create one client for each process, and clone it for
-/// each task.
+/// each task. Many tasks and threads may use the client at the same time. Background tasks send the requests. They run in the runtime in
+/// which the client or its node was created.
 ///
 /// ```no_run
 /// # use lovebird_core::{client::Client, error::ProposeError, ports::transport::Read, service::Service};

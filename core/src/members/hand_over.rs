@@ -238,7 +238,8 @@ impl HandOver {
         loop {
             let (voters, present) = self.reachable_voters(successors.as_ref());
             let asked = present.into_iter().map(|(matched, id)| async move {
-                // Among equal nodes, take the next higher id, or else the lowest. So two stuck nodes do not hand over to each other for ever.
+                // Among equal nodes, take the next higher id, or else the lowest. So two stuck nodes do not hand over to each other for
+                // ever.
                 (self.applied(id).await, matched, id > self.peers.local(), Reverse(id))
             });
             if let Some((.., Reverse(best))) = join_all(asked).await.into_iter().max() {

@@ -106,7 +106,9 @@ impl Default for Options {
     }
 }
 
-/// A running node. Clones refer to the same node.
+/// A running node. Clones refer to the same node. Many tasks and threads may use the node at the same time.
+///
+/// The node's tasks run in the runtime that started it. The service runs on [its own threads](crate::service::state_machine#threads).
 ///
 /// ```no_run
 /// # use lovebird_core::{node::Node, service::Service};
@@ -145,9 +147,9 @@ impl<S: Service> Node<S> {
     /// node has restored its newest snapshot and applied all later records that it knows to be committed. With a large state, this takes
     /// long.
     ///
-    /// Call this inside the runtime. In the simulator, call it in a task of the simulated node, because new tasks belong to the same node
-    /// as the calling task. If you drop the future, the node closes its log, its snapshots and its metadata. After that, nothing writes to
-    /// them any more.
+    /// `lovebird::NodeBuilder` calls this for you. Otherwise, call it inside the runtime. In the simulator, call it in a task of the
+    /// simulated node, because new tasks belong to the same node as the calling task. If you drop the future, the node closes its log, its
+    /// snapshots and its metadata. After that, nothing writes to them any more.
     ///
     /// # Errors
     /// - [`StartError::Config`]: identity, service, members and options do not fit together.
@@ -163,7 +165,8 @@ impl<S: Service> Node<S> {
     /// member has answered, or after a few seconds at most. Everything else continues in the background. Until this function returns, the
     /// node neither votes nor stands for election, and follows no leader.
     ///
-    /// Call this once. If it returns an error, or if you drop the future, shut the node down.
+    /// `lovebird::NodeBuilder` calls this for you. Otherwise, call it once, after [`Node::open`]. If it returns an error, or if you drop
+    /// the future, shut the node down.
     ///
     /// # Errors
     /// Returns an error if this node must not take part in the cluster: [`StartError::DiskLost`], [`StartError::OldCopy`],

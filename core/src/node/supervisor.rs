@@ -46,13 +46,13 @@ impl LeaderContact {
 /// If a leader's service is stuck for this many election timeouts, another node should lead.
 const STUCK_ELECTION_TIMEOUTS: u32 = 3;
 
-/// Replaces the limit `STUCK_ELECTION_TIMEOUTS` while the service is cloned for a new primary. Cloning takes equally long on every node, so a new leader
-/// would not help.
+/// Replaces the limit `STUCK_ELECTION_TIMEOUTS` while the service is cloned for a new primary. Cloning takes equally long on every node, so
+/// a new leader would not help.
 const CLONE_ELECTION_TIMEOUTS: u32 = 60;
 
-/// Maximum of [`Progress::tolerance`]. The tolerance is a factor for the time limit `STUCK_ELECTION_TIMEOUTS`. It doubles each time the node hands over
-/// leadership because its service is stuck. If the service gets stuck on every new leader, the reason may be one slow command. With the
-/// longer tolerance, one node has enough time to finish that command.
+/// Maximum of [`Progress::tolerance`]. The tolerance is a factor for the time limit `STUCK_ELECTION_TIMEOUTS`. It doubles each time the
+/// node hands over leadership because its service is stuck. If the service gets stuck on every new leader, the reason may be one slow
+/// command. With the longer tolerance, one node has enough time to finish that command.
 const TOLERANCE_MAX: u32 = 64;
 
 /// Time after the last handover because of a stuck service. When this time has passed, the tolerance is 1 again.

@@ -5,6 +5,8 @@
 //! which address is right. So the node first tries the address from its command line, because an operator has set that address for this
 //! start. After each failure it tries the other address. A wrong address does no harm. Every message names the incarnation that should
 //! receive it, and all other nodes refuse the message.
+//!
+//! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
 
 pub(crate) mod cluster;
 pub(crate) mod metadata;

@@ -137,8 +137,8 @@ impl Reservation {
         fits
     }
 
-    /// Like [`Reservation::grow`], but a connection that is still within its share may take all free bytes. Use this for a message that would
-    /// never get through otherwise.
+    /// Like [`Reservation::grow`], but a connection that is still within its share may take all free bytes. Use this for a message that
+    /// would never get through otherwise.
     pub(crate) fn grow_beyond_share(&mut self, bytes: usize) -> bool {
         let fits = self.holder.fits(1) && bytes <= self.holder.free();
         if fits {

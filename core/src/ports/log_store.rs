@@ -91,9 +91,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// caller then calls `purge(last)`. If the log does not hold the entry `last`, that purge uses the stored numbering.
     fn install(&self, last: EntryId, numbering: FenceState) -> io::Result<()>;
 
-    /// Reads the entries whose raft index is in `raft_indexes`, in order. Returns only entries that the log holds. Stops as soon as the result
-    /// has at least `bytes_max` bytes. So if the log holds any of the entries, the result contains at least one entry. May wait for the
-    /// disk.
+    /// Reads the entries whose raft index is in `raft_indexes`, in order. Returns only entries that the log holds. Stops as soon as the
+    /// result has at least `bytes_max` bytes. So if the log holds any of the entries, the result contains at least one entry. May wait for
+    /// the disk.
     fn read(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>>;
 
     /// Like [`LogStore::read`], but reads only from memory. Returns `None` if the entries are not in memory. Never waits.

@@ -6,12 +6,12 @@
 //!
 //! # Gaps in openraft that we close
 //!
-//! - The feature `leader_id_std` is on. Without this feature, openraft allows two leaders in one term.
+//! - We use the leader id from openraft's module `leader_id_std`. The default leader id allows two leaders in one term.
 //! - Pre-vote is on, and [`network`] implements it. Without our implementation, openraft would grant every pre-vote.
 //! - `enable_leader_restore` is off. A leader sends entries before it has synced them. Suppose that such a leader is killed, restarts, and
 //!   leads again in the *same* term. Then it could write two different entries with the same raft index.
-//! - A restarted voter respects the lease that it gave to its leader ([`leadership::former_lease`]). Otherwise a lease read could miss a write that
-//!   another leader had acknowledged.
+//! - A restarted voter respects the lease that it gave to its leader ([`leadership::former_lease`]). Otherwise a lease read could miss a
+//!   write that another leader had acknowledged.
 //! - `quorum_loss_probe_interval` is on. Otherwise a leader that can send but not receive would prevent elections for ever.
 //! - Every call and stream has its own timeout ([`network`]).
 //! - openraft accepts every term. [`terms`] refuses impossible terms, both in messages and in replies.

@@ -13,8 +13,8 @@
 //! snapshot file, which all subscribers share ([`super::state_reader`]).
 //!
 //! Each subscriber needs memory for a few messages. The node reserves this memory on the [`Account`] of the subscriber's connection. If the
-//! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL_TIMEOUT`], the
-//! node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
+//! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL_TIMEOUT`],
+//! the node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
 
 use std::future::Future;
 use std::io;

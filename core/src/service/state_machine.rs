@@ -40,9 +40,9 @@
 //! | `execute` | the primary refuses the request |
 //! | `drop` of the service or of a snapshot | the node logs it and continues |
 //!
-//! Code that encodes, decodes or drops another value can panic, too. The effect is the same as for a panic in the method that takes or returns this
-//! value. The table is valid only with `panic = "unwind"`, the default of cargo. With `panic = "abort"`, each of these panics ends the
-//! process.
+//! Code that encodes, decodes or drops another value can panic, too. The effect is the same as for a panic in the method that takes or
+//! returns this value. The table is valid only with `panic = "unwind"`, the default of cargo. With `panic = "abort"`, each of these panics
+//! ends the process.
 
 use std::io::{self, Read, Write};
 
@@ -250,6 +250,8 @@ pub trait Snapshot: Sized + Send + 'static {
     /// - **Called** in three situations. First, the node reads each new snapshot to check it, on the thread that has written it. Second,
     ///   the node reads the snapshot before [`StateMachine::restore`], on the replica's thread. Third, a subscriber reads a state that it
     ///   gets from [`Subscription::next`](crate::client::subscription::Subscription::next).
+    /// - **At the same time**, other calls of `read` may run. During the check, the node continues to apply commands and to answer queries.
+    ///   During the read before `restore`, it does neither.
     /// - **Error or panic**: if the check fails, the node continues without this snapshot, as in [`Snapshot::write`]. If the read before
     ///   `restore` fails, the node stops, or does not start. In a subscription, the subscriber gets the error or the panic.
     /// - **Do not** stop before the last byte. If bytes remain, the node treats the read as failed.

@@ -4,7 +4,8 @@
 //!    queue.
 //! 2. On a follower, the [`forwarder`] sends the queued proposals to the leader.
 //! 3. On the leader, the [`proposer`] combines all queued proposals into one entry. The [`leader_state`] decides which commands may enter
-//!    the log. In the primary-backup model, the leader also executes the clients' requests, and the log gets the results.
+//!    the log. In the primary-backup model, the leader also executes the clients' requests, and the log gets the results. The [`planner`]
+//!    runs this work on the right thread.
 
 pub(crate) mod propose_server;
 pub(crate) mod proposal;

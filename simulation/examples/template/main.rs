@@ -6,7 +6,8 @@
 //! few seeds.
 //!
 //! ```text
-//! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim --profile simulation -p lovebird-simulation --example template -- run --scenario stock
+//! RUSTFLAGS="--cfg madsim" cargo run --target-dir target/madsim --profile simulation -p lovebird-simulation --example template -- \
+//!     run --scenario stock
 //! ```
 
 #[cfg(madsim)]

@@ -101,7 +101,7 @@ pub(crate) fn write(disk: &dyn Disk, path: &Path, identity_file: &IdentityFile) 
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<IdentityFile, StartError> {
     let text = text_file::read(disk, &path.join(IDENTITY)).map_err(StartError::Storage)?;
     decode(&text).map_err(|reason| {
-        lovebird_core::sometimes!("a damaged identity is refused");
+        lovebird_core::sometimes!("a damaged identity file is refused");
         foreign(path, reason)
     })
 }

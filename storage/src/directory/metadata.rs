@@ -64,7 +64,7 @@ impl MetadataStore for MetadataFile {
             return Ok(Metadata::default());
         }
         decode(&text_file::read(&*self.disk, &path)?).map_err(|reason| {
-            lovebird_core::sometimes!("damaged metadata are refused");
+            lovebird_core::sometimes!("a damaged metadata file is refused");
             io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
         })
     }

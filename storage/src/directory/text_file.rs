@@ -13,7 +13,7 @@ const BYTES_MAX: u64 = 64 << 10;
 pub(crate) fn replace(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let new = dir.join(format!("{name}.new"));
     if disk.exists(&new)? {
-        lovebird_core::sometimes!("a small file that was only half written is written anew");
+        lovebird_core::sometimes!("a leftover temporary text file is removed before a write");
         disk.remove(&new)?;
     }
     let file = disk.create(&new)?;

@@ -95,7 +95,7 @@ impl GroupLog {
             ReadError::Disk(error) => return error,
             ReadError::Unknown(refusal) => return refusal.into(),
             ReadError::Damaged { segment, offset, id, what } => {
-                lovebird_core::sometimes!("an entry that is read back is damaged");
+                lovebird_core::sometimes!("a read finds a damaged log entry");
                 (segment, offset, id, what)
             }
         };

@@ -170,7 +170,7 @@ impl ChunkReader {
     }
 
     fn wrong(&self, what: &str) -> io::Error {
-        lovebird_core::sometimes!("a damaged chunk of a snapshot is found when it is read");
+        lovebird_core::sometimes!("a read finds a damaged snapshot chunk");
         invalid(format!("its chunk at byte {} {what}", self.at))
     }
 

@@ -29,7 +29,7 @@ impl FileReceiver {
         let interrupted = lock(&files.transfer).take();
         lovebird_core::sometimes!(
             interrupted.as_ref().is_some_and(|transfer| transfer.id != id),
-            "what has arrived of a snapshot is given up for another one"
+            "a partly received snapshot is discarded for another snapshot"
         );
         let transfer = match interrupted.filter(|transfer| transfer.id == id) {
             Some(transfer) => transfer,

@@ -7,8 +7,8 @@
 //! handles them by these rules:
 //!
 //! - If a command of the client's own session may have entered the log, the task sends it again with its old number, before any new
-//!   command. A second copy is harmless, because the leader accepts each number only once and in order ([`crate::session`]). The retries end
-//!   when the deadline has passed and the caller no longer waits.
+//!   command. A second copy is harmless, because the leader accepts each number only once and in order ([`crate::session`]). The retries
+//!   end when the deadline has passed and the caller no longer waits.
 //! - Commands that certainly have not entered the log return to the queue. The client can use their numbers again.
 //! - Commands whose number was chosen by the caller are sent again with the same number.
 //! - Commands without a number are sent again only if they certainly have not entered the log. Otherwise, their callers get the error that

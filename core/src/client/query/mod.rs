@@ -23,13 +23,14 @@ impl<S: Service> Client<S> {
     /// Queries the state. Returns the answer, and the log index at which the state was read. `read` says how fresh the state must be. If in
     /// doubt, use [`Read::Linearizable`].
     ///
-    /// If a node does not answer, the client asks the next one. You can drop the future at any time.
+    /// One replica runs the query on its own thread, between two commands. If a node does not answer, the client asks the next one. You can
+    /// drop the future at any time.
     ///
     /// # Errors
     /// - [`QueryError::Unavailable`]: no node gave a fresh enough answer before the timeout, or this client's queue of queries is full. Ask
     ///   again. Without a majority of the members, only [`Read::Stale`] and [`Read::AtLeast`] can succeed.
-    /// - [`QueryError::Codec`]: client and replica use different types, or the query or the answer has more than 16 MiB. Asking again does not
-    ///   help.
+    /// - [`QueryError::Codec`]: client and replica use different types, or the query or the answer has more than 16 MiB. Asking again does
+    ///   not help.
     /// - [`QueryError::Panicked`]: the state machine panicked on this query. The same query fails again until you correct the state
     ///   machine.
     pub async fn query(&self, query: S::Query, read: Read) -> Result<Answered<S::Answer>, QueryError> {

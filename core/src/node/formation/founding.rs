@@ -29,14 +29,15 @@ const SLOW_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// members of that cluster can elect a new leader. The new leader tries to reach every member.
 const LISTEN_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// A founder without other initial members waits for at least this many election timeouts. The wait is never shorter than [`LISTEN_TIME_MIN`].
+/// A founder without other initial members waits for at least this many election timeouts. The wait is never shorter than
+/// [`LISTEN_TIME_MIN`].
 const LISTEN_ELECTION_TIMEOUTS: u32 = 3;
 
 /// When founders outbid each other, their claim numbers stay below this limit.
 const OUTBIDDING_MAX: u64 = 1 << 32;
 
-/// Timeout for contacting the founder at its own address. Must be shorter than [`super::REPLY_TIMEOUT`], because the founder meanwhile waits for
-/// this node's answer.
+/// Timeout for contacting the founder at its own address. Must be shorter than [`super::REPLY_TIMEOUT`], because the founder meanwhile
+/// waits for this node's answer.
 const VERIFY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Marks a leader's request that may write the first entry of the log. This value is created when the request is checked. It is dropped

@@ -204,8 +204,8 @@ impl Formation {
         StartError::OldCopy { node: self.identity.id.node, reason }
     }
 
-    /// Asks the other nodes until every member has answered. Starts no new round after the timeout [`REPLY_TIMEOUT`]. Several rounds are useful
-    /// because some nodes start a little later than others after a power cut.
+    /// Asks the other nodes until every member has answered. Starts no new round after the timeout [`REPLY_TIMEOUT`]. Several rounds are
+    /// useful because some nodes start a little later than others after a power cut.
     async fn ask_all(&self, consensus: &Consensus, peers: &Peers) -> Result<Vec<HelloReply>, StartError> {
         let until = Instant::now() + REPLY_TIMEOUT;
         loop {

@@ -12,7 +12,8 @@
 //! answered by further jobs. At most [`JOBS_MAX`] jobs are queued at a time. So the replica can apply new commands between two jobs, even
 //! if there are many queries.
 //!
-//! While a message waits, the node sends the client a heartbeat at the interval [`HEARTBEAT_INTERVAL`]. So the client knows that the node is still alive.
+//! While a message waits, the node sends the client a heartbeat at the interval [`HEARTBEAT_INTERVAL`]. So the client knows that the node
+//! is still alive.
 //!
 //! Waiting queries and unread answers use memory of the client's [`Account`]. If the account has too little memory left, the node refuses
 //! new queries, and the client sends them again later.

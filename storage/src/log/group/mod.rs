@@ -299,7 +299,7 @@ impl GroupState {
                 let has_later_entries = last.raft_index + 1 < self.end();
                 lovebird_core::sometimes!(
                     has_later_entries,
-                    "a follower truncates what contradicts its leader"
+                    "a follower truncates entries that conflict with the leader's log"
                 );
                 Ok(has_later_entries.then_some(Operation::TruncateAfter(Some(point))))
             }
@@ -343,7 +343,7 @@ impl GroupState {
             }
             Some(stored) => stored.numbering.or(installed),
             None if self.is_empty() || upto.raft_index >= self.end() => {
-                lovebird_core::sometimes!("the log is purged beyond its end, to go on from a snapshot");
+                lovebird_core::sometimes!("the log is purged beyond its end to install a snapshot");
                 installed
             }
             None if upto.raft_index + 1 == self.first => self.floor(),

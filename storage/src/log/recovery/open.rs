@@ -53,7 +53,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
         ),
     };
     for name in spares {
-        lovebird_core::sometimes!("a segment that was only being made ready is removed at open");
+        lovebird_core::sometimes!("a leftover spare segment is removed at open");
         disk.remove(&dir.join(name))?;
     }
     let Some((replay, last)) = replayed else {
@@ -137,7 +137,7 @@ fn repair_tail(segment: &Segment, scan: &Scan, stream: u64) -> io::Result<()> {
     }
     let unproven = stream.saturating_sub(scan.durable);
     let mut at = scan.end.saturating_sub(unproven).max(SEGMENT_HEADER_BYTES as u64);
-    lovebird_core::sometimes!(at < scan.end, "what is not known to be durable is written again at open");
+    lovebird_core::sometimes!(at < scan.end, "frames that may not be durable are rewritten at open");
     let mut bytes = vec![0; REPAIR_BYTES];
     while at < scan.end {
         let part = bytes.len().min((scan.end - at) as usize);

@@ -63,7 +63,7 @@ pub(crate) fn replay(
         let sealed = match (check, footer_state.for_segment(&header)) {
             (Check::LastSegment, Some(footer)) => replay.load_footer(&segment, &header, footer)?,
             (Check::LastSegment, None) => {
-                lovebird_core::sometimes!("a segment that has no good footer is read as a whole");
+                lovebird_core::sometimes!("a segment without a valid footer is scanned in full");
                 tracing::warn!(segment = %segment.path.display(), "the segment has no valid footer: reading all of it");
                 false
             }

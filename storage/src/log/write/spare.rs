@@ -118,7 +118,7 @@ fn make(
     match fill(&*file) {
         Ok(bytes) => Ok(Spare { path, file, bytes }),
         Err(e) => {
-            lovebird_core::sometimes!("the next segment cannot be made ready");
+            lovebird_core::sometimes!("preparing a spare segment fails");
             if let Err(error) = disk.remove(&path) {
                 // The remaining file is harmless, because it has a temporary name. The log removes the file the next time it opens.
                 tracing::warn!(path = %path.display(), %error, "could not remove a spare segment");
