@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use lovebird::{Context, PrimaryBackup, Snapshot, StateMachine};
 
+use crate::gate::Gate;
+
 /// A state machine that adds numbers.
 #[derive(Default)]
 pub struct Sum(u64);
@@ -84,6 +86,16 @@ pub struct HookedSum {
 }
 
 impl HookedSum {
+    /// Returns a factory for services that wait at `gate` in this call.
+    pub fn blocked_in(blocked: ServiceCall, gate: &Gate) -> impl Fn(u64) -> HookedSum + use<> {
+        let gate = gate.clone();
+        HookedSum::factory(move |_, call| {
+            if call == blocked {
+                gate.pass();
+            }
+        })
+    }
+
     /// Returns a function that creates the service of each node. `hook` gets the node's id and the call.
     pub fn factory(hook: impl Fn(u64, ServiceCall) + Send + Sync + 'static) -> impl Fn(u64) -> HookedSum {
         let hook = Arc::new(hook);

@@ -10,7 +10,8 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::*;
 
-use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
+use lovebird_tests::fake_node::empty_append;
+use lovebird_tests::in_memory::{Cluster, Sum, increment, parts, quick, until};
 
 const UNKNOWN: RaftId = RaftId { node: 99, incarnation: 1 };
 
@@ -123,4 +124,26 @@ async fn a_leader_steps_down_after_a_false_vote_request_in_its_name() {
     cluster.client().propose(1).await.unwrap();
     cluster.applied(2).await;
     cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_a_follower_rejects_does_not_count_as_installed() {
+    let options = Options { snapshot_records: 10, keep_records: 0, ..Options::default() };
+    let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    cluster.make_leader(1).await;
+    increment(&cluster, &[1], 1).await;
+    cluster.applied(1).await;
+    cluster.isolate(3);
+    cluster.node(1).hand_over(Some(2)).await.unwrap();
+    increment(&cluster, &[2], 50).await;
+    until("the log is purged", || (cluster.node(2).status().first > 10).then_some(())).await;
+    let vote = Vote { term: cluster.node(2).status().term, node: UNKNOWN, committed: true };
+    let appends = stream::iter([empty_append(vote)]).boxed();
+    cluster.node(3).endpoint().append(route(&cluster, 3), appends).await.unwrap().next().await;
+    cluster.heal_all();
+    // The real leader offers its snapshot during this time.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    cluster.kill(3).await;
+    // If the leader counts the snapshot, node 3 takes its own directory for an older copy.
+    cluster.restart(3).await;
 }

@@ -192,9 +192,13 @@ impl<S: Service> Subscription<S> {
             // future and calls again.
             let left = Instant::now().until(self.last_reply + self.message_timeout);
             let reply = runtime::timeout(left, stream.next()).await;
+            let is_progress = matches!(
+                reply,
+                Ok(Some(Ok(SubscribeReply::Entries(_) | SubscribeReply::State { last: true, .. })))
+            );
             if reply.is_err() {
                 self.message_timeout = (self.message_timeout * 2).min(MESSAGE_TIMEOUT_MAX);
-            } else if self.last_reply.until(Instant::now()) < SILENCE_MAX / 2 {
+            } else if is_progress && self.last_reply.until(Instant::now()) < SILENCE_MAX / 2 {
                 self.message_timeout = SILENCE_MAX;
             }
             self.last_reply = Instant::now();

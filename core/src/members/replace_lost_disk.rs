@@ -44,8 +44,13 @@ fn is_done(own: RaftId, membership: &Membership) -> bool {
 
 /// Whether this node is replacing an earlier incarnation that is still a member.
 pub(crate) fn is_replacing(own: RaftId, membership: &Membership) -> bool {
-    let earlier = membership.replaces.get(&own);
-    earlier.is_some_and(|earlier| earlier.iter().any(|id| membership.members.contains_key(id)))
+    if let Some(earlier) = membership.replaces.get(&own) {
+        return earlier.iter().any(|id| membership.members.contains_key(id));
+    }
+    // Before the first version entry, a membership records no replacements. But a replaced voter never becomes a learner. So if one
+    // incarnation votes and the other does not, the learner is the new one.
+    let is_learner = membership.members.contains_key(&own) && !membership.is_voter(own);
+    is_learner && membership.members.keys().any(|id| id.node == own.node && membership.is_voter(*id))
 }
 
 /// Asks other nodes to replace the old incarnation. Retries until the change is done.
@@ -92,5 +97,19 @@ async fn ask(endpoint: &dyn Endpoint, request: ChangeRequest) -> Result<(), Stri
             Some(Err(error)) => return Err(error.to_string()),
             None => return Err("the replies ended without a result".to_owned()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_record_only_the_learner_beside_a_voter_replaces() {
+        let (old, new, other) = (RaftId::new(1, 9), RaftId::new(1, 5), RaftId::new(2, 1));
+        let members = [old, new, other].map(|id| (id, String::new())).into();
+        let membership = Membership { voters: vec![[old].into()], members, ..Membership::default() };
+        let replacing = [old, new, other, RaftId::new(1, 7)].map(|id| is_replacing(id, &membership));
+        assert_eq!(replacing, [false, true, false, false]);
     }
 }

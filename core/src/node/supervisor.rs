@@ -93,7 +93,8 @@ impl Supervisor {
         loop {
             let membership = self.consensus.membership();
             self.peers.update_addresses(&membership);
-            if !replaces_disk && is_replacing(self.peers.local(), &membership) {
+            if !replaces_disk && self.formation.takes_part() && is_replacing(self.peers.local(), &membership)
+            {
                 crate::sometimes!("a disk replacement continues after a restart");
                 replaces_disk = true;
                 runtime::spawn(replace_lost_disk(self.consensus.clone(), self.peers.clone(), self.group));

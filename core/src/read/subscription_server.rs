@@ -77,22 +77,28 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Waits until the replica has applied this record. Fails if this node reaches no leader, so that the subscriber tries another node.
+    /// Waits until the replica has applied this record. Fails if this node reaches no leader, or if its service is stuck. The subscriber
+    /// then tries another node.
     async fn wait_for_record(&self, index: u64) -> TransportResult<()> {
-        let cut_off = async {
+        let failure = async {
+            let mut committed = None;
             loop {
+                let reached = self.replica.reached();
                 runtime::sleep(LEADER_CHECK_INTERVAL).await;
-                if let Err(reason) =
-                    self.reads.read_index(runtime::Instant::now() + LEADER_CHECK_INTERVAL).await
-                {
-                    return TransportError::Refused(format!("this node reaches no leader: {reason}"));
+                let applied = self.replica.position().last.map(|last| last.raft_index);
+                if applied < committed && self.replica.reached() == reached {
+                    return "this node applies no records".to_owned();
+                }
+                match self.reads.read_index(runtime::Instant::now() + LEADER_CHECK_INTERVAL).await {
+                    Ok(raft_index) => committed = Some(raft_index),
+                    Err(reason) => return format!("this node reaches no leader: {reason}"),
                 }
             }
         };
         tokio::select! {
             biased;
             () = self.replica.wait_index(index) => Ok(()),
-            error = cut_off => Err(error),
+            reason = failure => Err(TransportError::Refused(reason)),
         }
     }
 }
@@ -240,11 +246,16 @@ impl Feed {
         // Log indexes begin at 1. A subscriber that asks for 0 wants the state.
         if self.next > 0 {
             let held = self.subscriber.wait(self.source.others.holding(self.next)).await?;
-            for holder in held.holders {
-                if self.send_from(&holder).await? {
+            for holder in &held.holders {
+                if self.send_from(holder).await? {
                     crate::sometimes!("a subscriber is sent records that only another node still holds");
                     return Ok(());
                 }
+            }
+            if !held.holders.is_empty() && if_purged == IfPurged::Tell {
+                return Err(
+                    TransportError::Refused("cannot fetch the record from another node".to_owned()).into()
+                );
             }
             first = held.first.map_or(first, |other| first.min(other));
         }

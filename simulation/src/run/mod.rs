@@ -125,6 +125,10 @@ impl Run {
     }
 }
 
+/// A plan begins this long after the nodes have started. The founder listens for a former cluster until then, so the first faults meet a
+/// cluster that is just forming.
+const PLAN_DELAY: Duration = Duration::from_millis(750);
+
 async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     checker.start();
     let cluster = Cluster::<S>::start(&plan, checker.clone());
@@ -136,6 +140,7 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     if !plan.has_drift() && !plan.has_changes() {
         checker.watch_log_time(plan.nodes);
     }
+    runtime::sleep(PLAN_DELAY).await;
     let clients = Clients::start::<S>(&plan, &network, &checker);
     let subscribers = Subscribers::start::<S>(&plan, &network, &checker);
     let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));

@@ -1,14 +1,15 @@
-//! A command or a reply that a node refuses must not block the other commands of its client.
+//! One failed command must not block a client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lovebird::{ClientOptions, Limits, NodeBuilder, connect};
 
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick};
-use lovebird_tests::network::faulty_network;
+use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_invalid_commands_are_refused_in_one_round() {
@@ -53,4 +54,30 @@ async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
     client.with_timeout(Duration::from_secs(1)).propose(Sizes::command(3 << 20)).await.unwrap_err();
     client.propose(Sizes::command(0)).await.unwrap();
     node.shutdown().await;
+}
+
+/// The runtime has one thread, so all commands share one message.
+#[tokio::test]
+async fn abandoned_commands_cost_no_round_each() {
+    let (firewall, network) = Firewall::closed(Fault::Reset, |message| message.kind == "propose");
+    firewall.open();
+    let cluster = Cluster::start_on(network, 1, quick(), |_| Sizes).await;
+    let patient = cluster.client();
+    patient.propose(Sizes::command(0)).await.unwrap();
+    let clients = [patient.with_timeout(Duration::from_millis(300)), patient];
+    firewall.close();
+    let mut attempts: Vec<_> =
+        (1..8_000).map(|i| clients[i % 2].attempt(Sizes::command(0)).unwrap()).collect();
+    for attempt in &mut attempts {
+        assert!(attempt.outcome().now_or_never().is_none());
+    }
+    let awaited: Vec<_> = attempts.into_iter().step_by(2).collect();
+    tokio::time::sleep(Duration::from_millis(600)).await;
+    firewall.open();
+    let outcomes = async {
+        for mut attempt in awaited {
+            attempt.outcome().await.unwrap();
+        }
+    };
+    tokio::time::timeout(LONG / 2, outcomes).await.unwrap();
 }

@@ -34,6 +34,7 @@ async fn a_command_counts_once_if_the_leader_dies_between_append_and_replication
     // The leader is cut off, so only its own log gets the command.
     until("the leader appends", || (cluster.node(leader).status().last > last).then_some(())).await;
     cluster.kill(leader).await;
+    cluster.rejoin(leader);
     let committed = proposing.await.unwrap().unwrap();
     assert_eq!((committed.index, committed.reply), (2, 2));
     cluster.restart(leader).await;

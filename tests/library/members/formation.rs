@@ -264,3 +264,15 @@ async fn a_dropped_leader_stops_although_its_client_exists() {
     network.unregister(&members[&leader]);
     nodes.values().next().unwrap().client().with_timeout(LONG).propose(1).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_founder_that_is_outbid_while_it_listens_claims_again() {
+    let cluster = Cluster::start_with(3, lovebird::Options::default(), |_| Sum::default()).await;
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let id = cluster.node(2).status().cluster.id;
+    let hello = Hello { cluster: id, from: RaftId::new(1, 100), claim: 5, ..Hello::default() };
+    for member in [2, 3] {
+        cluster.node(member).endpoint().hello(hello.clone()).await.unwrap();
+    }
+    cluster.client().propose(1).await.unwrap();
+}

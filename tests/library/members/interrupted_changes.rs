@@ -1,16 +1,14 @@
 //! A change of the members meets a handover, a power failure or lost disks.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use lovebird::{Change, Options, Standing};
+use lovebird::{Change, Standing};
 use lovebird_core::node::formation::IfEmpty;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use lovebird_tests::in_memory::{
     ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, steady, until,
 };
-use lovebird_tests::network::{Fault, Firewall};
 
 async fn add(cluster: &mut Cluster<Sum>, node: u64, standing: Standing) {
     cluster.join(node).await;
@@ -68,30 +66,23 @@ async fn a_majority_serves_after_a_power_failure_during_a_replacement() {
     futures_util::future::join_all(rounds).await;
 }
 
-/// Nodes 1 and 2 formed the cluster, which has grown to five voters. Both lose their disks, while the other three serve.
+/// Nodes 1 and 2 formed the cluster, which has grown to five voters. Both lose their disks, while node 1 leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initial_members_with_lost_disks_form_no_second_cluster() {
-    let (firewall, network) =
-        Firewall::closed(Fault::Reset, |message| message.from == "node-3" && message.to == "node-1");
-    firewall.open();
-    let options = Options { heartbeat: Duration::from_millis(40), ..steady() };
-    let mut cluster = Cluster::start_on(network, 2, options, |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(2, steady(), |_| Sum::default()).await;
     for node in [3, 4, 5] {
         add(&mut cluster, node, Standing::Voter).await;
     }
-    cluster.make_leader(3).await;
+    cluster.make_leader(1).await;
     cluster.client().propose(5).await.unwrap();
     for id in [1, 2] {
         cluster.kill(id).await;
         cluster.lose_disk(id);
     }
-    // The leader needs a moment to reach the founder again.
-    firewall.close();
+    // The others stay silent until their election timeouts end.
     for id in [2, 1] {
         cluster.start_again(id, IfEmpty::Form).await.unwrap();
     }
-    sleep(Duration::from_millis(100)).await;
-    firewall.open();
     let stopped = timeout(LONG, cluster.node(1).stopped()).await.unwrap();
     assert!(stopped.to_string().contains("--replace"), "{stopped}");
     assert_eq!(cluster.client_at("client", &[1, 3]).propose(1).await.unwrap().reply, 6);

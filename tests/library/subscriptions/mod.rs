@@ -3,4 +3,4 @@
 mod delivery;
 mod purged_records;
 mod whole_state;
-mod partition;
+mod failover;

@@ -1,8 +1,10 @@
 //! A subscriber gets the error "purged" only if no reachable node still has the requested record in its log.
 
 use lovebird::{Client, Event, Options, Service, SubscribeError};
+use lovebird_transport::MemoryNetwork;
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
+use lovebird_tests::network::{Fault, Firewall};
 
 /// Checks that a subscription from `next` fails, and that the error names the first record that one of the nodes `ids` holds.
 async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, next: u64, ids: &[u64]) {
@@ -15,9 +17,9 @@ async fn assert_purged<S: Service>(cluster: &Cluster<S>, reader: &Client<S>, nex
 
 /// Returns a cluster in which one follower's log begins later than the logs of the other nodes. This follower was cut off, and then got a
 /// snapshot.
-async fn cluster_with_a_short_log() -> (Cluster<Sum>, u64) {
+async fn cluster_with_a_short_log(network: MemoryNetwork) -> (Cluster<Sum>, u64) {
     let options = Options { snapshot_records: 20, keep_records: 60, ..quick() };
-    let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    let cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     let writer = cluster.client_at("writer", &cluster.others(follower));
@@ -36,7 +38,7 @@ async fn cluster_with_a_short_log() -> (Cluster<Sum>, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_one_node_has_purged_come_from_another() {
-    let (mut cluster, follower) = cluster_with_a_short_log().await;
+    let (mut cluster, follower) = cluster_with_a_short_log(MemoryNetwork::new()).await;
     let from = cluster.node(follower).status().first - 20;
     let reader = cluster.client_at("reader", &[follower]);
     // The second subscriber accepts the whole state if the records are purged. But another node still has the records, so both subscribers
@@ -52,7 +54,7 @@ async fn records_that_one_node_has_purged_come_from_another() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
-    let (mut cluster, follower) = cluster_with_a_short_log().await;
+    let (mut cluster, follower) = cluster_with_a_short_log(MemoryNetwork::new()).await;
     let reader = cluster.client_at("reader", &[follower]);
     assert_purged(&cluster, &reader, 1, &cluster.ids()).await;
 
@@ -84,4 +86,14 @@ async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
     assert_purged(&cluster, &cluster.client_at("reader", &[leader]), 5, &[leader, other]).await;
     drop(closed);
     cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_is_not_purged_just_because_its_transfer_between_nodes_fails() {
+    let (_firewall, network) =
+        Firewall::closed(Fault::Reset, |message| message.kind == "subscribe reply" && message.to != "reader");
+    let (cluster, follower) = cluster_with_a_short_log(network).await;
+    let from = cluster.node(follower).status().first - 20;
+    let reader = cluster.client_at("reader", &[vec![follower], cluster.others(follower)].concat());
+    reader.subscribe(from).next().await.unwrap();
 }

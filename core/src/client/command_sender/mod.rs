@@ -153,6 +153,7 @@ impl CommandSender {
     /// Sends to one node until something fails.
     async fn serve(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<(), ()> {
         let mut stream = self.open(endpoint).await?;
+        self.drop_abandoned();
         if let (Some(session), false) = (self.session, self.in_flight.is_empty()) {
             crate::sometimes!("a client retries unanswered commands");
             self.send_again(&mut stream, session);

@@ -76,7 +76,6 @@ impl CommandSender {
                 }
             }
         } else {
-            self.drop_abandoned();
             let mut certain = Vec::new();
             let used_up = self.used_up;
             let is_certain = |sequence: u64, last: &Command| !last.in_doubt && sequence > used_up;
@@ -91,11 +90,12 @@ impl CommandSender {
 
     /// Stops retrying commands whose deadline has passed and whose callers no longer wait. Otherwise, a command that can never succeed
     /// would block the client for ever. A late copy can take effect only before the session's next command, so the order is kept.
-    fn drop_abandoned(&mut self) {
+    ///
+    /// Drops only the oldest commands, because each gap between two commands would cost a round trip.
+    pub(super) fn drop_abandoned(&mut self) {
         let now = Instant::now();
-        let is_abandoned =
-            |command: &Command| command.in_doubt && command.deadline <= now && command.done.is_closed();
-        let abandoned = self.in_flight.iter().filter(|(_, command)| is_abandoned(command));
+        let is_abandoned = |command: &Command| command.deadline <= now && command.done.is_closed();
+        let abandoned = self.in_flight.iter().take_while(|(_, command)| is_abandoned(command));
         for sequence in abandoned.map(|(sequence, _)| sequence).collect::<Vec<_>>() {
             self.in_flight.remove(sequence);
             self.used_up = self.used_up.max(sequence);

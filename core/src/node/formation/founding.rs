@@ -25,13 +25,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A node that does not form a cluster itself waits this long before it asks the other nodes again.
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A founder without other initial members first waits at least this long for messages from a former cluster. During this time, the other
-/// members of that cluster can elect a new leader. The new leader tries to reach every member.
+/// Before a founder forms a cluster, it listens this many election timeouts for messages from a former cluster. Within this time, the
+/// members of that cluster begin an election and contact every voter.
+const LISTEN_ELECTION_TIMEOUTS: u32 = 3;
+
+/// A founder without other initial members listens at least this long.
 const LISTEN_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// A founder without other initial members waits for at least this many election timeouts. The wait is never shorter than
-/// [`LISTEN_TIME_MIN`].
-const LISTEN_ELECTION_TIMEOUTS: u32 = 3;
+/// A founder with other initial members listens at most this long, because they rarely all lose their disks.
+const LISTEN_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// When founders outbid each other, their claim numbers stay below this limit.
 const OUTBIDDING_MAX: u64 = 1 << 32;
@@ -177,14 +179,16 @@ impl Formation {
 
     /// Asks the other nodes until the cluster is formed. If this node is the founder, it forms the cluster.
     pub(super) async fn form(&self, consensus: &Consensus, peers: &Peers) -> Result<(), Stopped> {
+        let listens_until = runtime::Instant::now() + self.listen_time();
         while !self.is_formed() {
             let number = self.claim_number();
             let answers = self.ask(consensus, peers, false).await;
             let answers = answers.map_err(|error| Stopped::Refused(error.to_string()))?;
             if number > 0
                 && let Some(members) = self.found(number, &answers, peers)
+                && runtime::Instant::now() >= listens_until
             {
-                self.listen(members.len()).await?;
+                self.check_no_former_cluster()?;
                 tracing::info!(cluster = %self.identity.cluster_name, ?members, "forming the cluster");
                 return match consensus.initialize(members).await {
                     Err(error) if !self.is_formed() => {
@@ -202,16 +206,18 @@ impl Formation {
         Ok(())
     }
 
+    fn listen_time(&self) -> Duration {
+        let time = self.election * LISTEN_ELECTION_TIMEOUTS;
+        match self.identity.initial_members.len() {
+            1 => time.max(LISTEN_TIME_MIN),
+            _ => time.min(LISTEN_TIME_MAX),
+        }
+    }
+
     /// Detects that all initial members have lost their disks. They know no other node that they could ask. But if their cluster has grown,
     /// the other members still send messages to the founder. So the founder waits a moment for such messages. It cannot notice members
     /// that start later.
-    async fn listen(&self, members: usize) -> Result<(), Stopped> {
-        let time = match members {
-            1 => LISTEN_TIME_MIN.max(self.election * LISTEN_ELECTION_TIMEOUTS),
-            // Several disks are rarely lost together, and every new cluster must wait for this time.
-            _ => LISTEN_TIME_MIN.min(self.election * 2),
-        };
-        runtime::sleep(time).await;
+    fn check_no_former_cluster(&self) -> Result<(), Stopped> {
         let Some(member) = *lock(&self.existing_member) else { return Ok(()) };
         crate::sometimes!("a founder hears from the cluster that it has founded before");
         let Identity { cluster_name, id, .. } = &self.identity;

@@ -340,6 +340,10 @@ impl Connection {
                 }
             };
             let received = match reply {
+                // openraft would treat this rejection as a success, because the vote is not higher than its own.
+                SnapshotReply::Done(vote) if vote.term == offer.vote.term && vote.node != offer.vote.node => {
+                    return Err(self.error(TransportError::Refused("it follows another leader".to_owned())));
+                }
                 SnapshotReply::Done(vote) => {
                     let vote = self.check_term(offer.vote.term, vote)?;
                     return Ok(SnapshotResponse::new(to_raft_vote(vote)));

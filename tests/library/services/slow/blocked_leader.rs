@@ -108,12 +108,7 @@ async fn writes_continue_after_one_request_has_blocked_every_primary() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_stops_retrying_a_request_that_never_returns() {
     let gate = Gate::default();
-    let (shared, _closed) = (gate.clone(), gate.close());
-    let make = HookedSum::factory(move |_, call| {
-        if call == ServiceCall::Execute(13) {
-            shared.pass();
-        }
-    });
+    let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Execute(13), &gate), gate.close());
     let cluster = Cluster::start_with(3, quick(), move |node| Primary(make(node))).await;
     let client = cluster.client();
     client.propose(1).await.unwrap();
@@ -124,12 +119,7 @@ async fn a_client_stops_retrying_a_request_that_never_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_blocked_nodes_of_five_hand_over_to_a_healthy_node() {
     let gate = Gate::default();
-    let (shared, _closed) = (gate.clone(), gate.close());
-    let make = HookedSum::factory(move |_, call| {
-        if call == ServiceCall::Query {
-            shared.pass();
-        }
-    });
+    let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Query, &gate), gate.close());
     let cluster = Cluster::start_with(5, Options::default(), make).await;
     cluster.make_leader(1).await;
     cluster.client().propose(1).await.unwrap();
@@ -152,4 +142,21 @@ async fn a_leader_that_cannot_clone_its_state_steps_down() {
     let cluster = Cluster::start_with(3, Options::default(), move |node| Primary(make(node))).await;
     cluster.make_leader(2).await;
     cluster.client().propose(1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abandoned_request_does_not_block_a_restarted_node() {
+    let gate = Gate::default();
+    let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Execute(13), &gate), gate.close());
+    let mut cluster = Cluster::start_with(1, quick(), move |node| Primary(make(node))).await;
+    let client = cluster.client();
+    client.propose(1).await.unwrap();
+    let impatient = client.with_timeout(Duration::from_secs(2));
+    let kill = async {
+        gate.until_blocking().await;
+        cluster.kill(1).await;
+    };
+    tokio::join!(impatient.propose(13), kill).0.unwrap_err();
+    cluster.restart(1).await;
+    assert_eq!(client.propose(1).await.unwrap().reply, 2);
 }

@@ -1,0 +1,37 @@
+//! A subscriber must not stay on a node that gets no new records.
+
+use lovebird::Read;
+use tokio::time::timeout;
+
+use lovebird_tests::in_memory::{
+    ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, increment, quick, three_nodes,
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscriber_leaves_a_node_that_is_cut_off_from_its_cluster() {
+    let cluster = three_nodes::<Sum>(quick()).await;
+    let reader = cluster.client_at("reader", &ALL);
+    let mut subscription = reader.subscribe(1);
+    increment(&cluster, &ALL, 1).await;
+    subscription.next().await.unwrap();
+    cluster.isolate(1);
+    increment(&cluster, &[2, 3], 1).await;
+    timeout(LONG, subscription.next()).await.expect("two reachable nodes have the record").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscriber_leaves_a_follower_whose_service_is_blocked() {
+    let gate = Gate::default();
+    let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Query, &gate), gate.close());
+    let cluster = Cluster::start_with(3, quick(), make).await;
+    cluster.make_leader(2).await;
+    let (writer, reader) = (cluster.client_at("writer", &[2]), cluster.client_at("reader", &ALL));
+    writer.propose(1).await.unwrap();
+    let mut subscription = reader.subscribe(1);
+    subscription.next().await.unwrap();
+    let blocker = cluster.client_at("blocker", &[1]);
+    tokio::spawn(async move { blocker.query((), Read::Stale).await });
+    gate.until_blocking().await;
+    writer.propose(1).await.unwrap();
+    timeout(LONG, subscription.next()).await.expect("two nodes have applied the record").unwrap();
+}
