@@ -1,6 +1,6 @@
 //! A replicated arithmetic service. Clients change and read variables over HTTP, on any node. Each variable starts at zero.
 //!
-//! `cargo run --release --example arithmetic` starts three nodes on this machine. With the command `node`, the same program runs one node.
+//! `cargo run --example arithmetic` starts three nodes on this machine. With the command `node`, the same program runs one node.
 //! To write your own service, begin with `service.rs`, which holds the state machine. Replication needs no other code from you.
 //!
 //! A command passes through these steps:

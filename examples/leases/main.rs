@@ -1,6 +1,6 @@
 //! Leases and a lottery, on three nodes in one process. The example shows a state machine that needs a clock and random numbers.
 //!
-//! `cargo run --release --example leases` prints a few commands and their replies, deletes its data and exits. `service.rs` holds the
+//! `cargo run --example leases` prints a few commands and their replies, deletes its data and exits. `service.rs` holds the
 //! service.
 
 #![forbid(unsafe_code)]

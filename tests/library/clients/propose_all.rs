@@ -41,13 +41,13 @@ async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_i
 struct Counter(u64);
 
 impl StateMachine for Counter {
-    type Command = Vec<u8>;
+    type Command = String;
     type Reply = u64;
     type Query = ();
     type Answer = u64;
     type Snapshot = u64;
 
-    fn apply(&mut self, _: &Context, _: Vec<u8>) -> u64 {
+    fn apply(&mut self, _: &Context, _: String) -> u64 {
         self.0 += 1;
         self.0
     }
@@ -70,14 +70,14 @@ async fn nothing_is_sent_if_commands_proposed_together_are_too_large() {
     let mut cluster = Cluster::<Counter>::start_with(1, quick(), |_| Counter::default()).await;
     cluster.leader().await;
     let client = cluster.client_at("client", &[1]).without_session();
-    let one_too_long = [vec![1], vec![0; (16 << 20) + 1]];
-    let too_many = vec![vec![0; 1 << 20]; 33];
+    let one_too_long = ["c".to_owned(), "c".repeat((16 << 20) + 1)];
+    let too_many = vec!["c".repeat(1 << 20); 33];
     for proposals in [&one_too_long[..], &too_many] {
         let error = client.propose_all(proposals).await.unwrap_err();
         assert!(matches!(error, ProposeError::NotCommitted { .. }), "{error}");
     }
     assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 0);
-    let just_small_enough = vec![vec![0; 1 << 20]; 31];
+    let just_small_enough = vec!["c".repeat(1 << 20); 31];
     let outcomes = client.propose_all(&just_small_enough).await.unwrap();
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     cluster.kill_all().await;

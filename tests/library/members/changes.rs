@@ -274,7 +274,7 @@ async fn a_majority_of_lost_disks_stops_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_finishes_a_change_that_was_interrupted() {
-    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     for id in [4, 5] {
@@ -304,6 +304,7 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
     }
     let client = cluster.client_at("client", &[4, 5]);
     client.propose(1).await.unwrap();
+    cluster.rejoin(leader);
     cluster.restart(leader).await;
     until("the old leader follows", || (cluster.node(leader).status().applied >= 1).then_some(())).await;
     cluster.kill_all().await;

@@ -85,7 +85,7 @@ async fn a_membership_change_is_not_forwarded_to_another_cluster() {
     let removed = other.others(their_leader)[0];
     cluster.kill(leader).await;
     cluster.network.register(&cluster.address(leader), other.node(their_leader).endpoint());
-    let operator = operator(&cluster, &[follower]);
+    let operator = operator(&cluster, &[follower]).with_timeout(std::time::Duration::from_secs(3));
     let done = operator.change(Change::Remove { node: removed }, None, |_| {}).await;
     let theirs = other.node(their_leader).status().members.len();
     assert_eq!(theirs, 4, "the other cluster has lost node {removed}: {done:?}");
