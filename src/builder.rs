@@ -293,7 +293,7 @@ impl Settings {
                 (None, _) if joins || replaces => Origin::FromDirectory,
                 (None, _) => Origin::Initial(members.keys().copied().collect()),
             };
-            let expected = ExpectedIdentity { cluster_name: cluster, node: id, model: model, origin };
+            let expected = ExpectedIdentity { cluster_name: cluster, node: id, model, origin };
             let incarnation = runtime::random_u64();
             let storage =
                 move || open_storage(&data_dir, &expected, incarnation, cluster_key, self.snapshot_options);

@@ -19,7 +19,7 @@ const THREAD_NAME: &str = "lovebird-execute";
 /// Maximum number of threads that a node abandons in requests that do not return. Each keeps a working copy of the state.
 const ABANDONED_THREADS_MAX: usize = 4;
 
-/// Makes a [`Plan`] for each batch. On a primary, planning runs the user's code. So a primary plans on a separate thread.
+/// Makes a [`Plan`] for each batch. On a primary, planning runs the user's code. This code gets a separate thread.
 pub(crate) struct Planner {
     /// `None` in the state machine model.
     executor: Option<Mutex<Executor>>,

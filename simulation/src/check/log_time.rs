@@ -15,7 +15,7 @@ use crate::service::{ApplyResult, Stamp};
 const MILLI: i128 = 1_000_000;
 
 /// Log time may be ahead of true time by this constant plus 1/500 of the elapsed time. Each leader slowly moves log time towards its own
-/// wall clock. So log time can run up to 1/1,000 faster than true time. The checker allows 1/500, which is twice as much.
+/// wall clock. So log time can run up to 0.1 % too fast. The checker allows twice as much.
 const AHEAD_MAX: i128 = 20 * MILLI;
 
 /// In each new term, log time may fall behind true time by at most this duration. A new leader continues with the log time from the last

@@ -65,7 +65,7 @@ fn expired() -> ProposeResult {
     Err(ProposeError::Expired { reason: String::new() })
 }
 
-/// Sends a command that is acknowledged at a log index.
+/// Reports a command and its acknowledgement to the checker.
 fn acknowledged(checker: &Checker, number: u64, index: u64) {
     checker.on_send(name(number), ProposeMode::Session(SESSION), String::new);
     checker.on_result(name(number), full_wait(), &Ok((index, encode(&0_u64))));

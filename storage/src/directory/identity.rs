@@ -26,7 +26,7 @@
 //! | `checksum` | CRC-32C of all lines before it | hexadecimal |
 //!
 //! At first, a cluster's id is computed from its name and its initial members. If a cluster was rescued or was created from a snapshot, it
-//! has a random id. So a reader cannot check the id against the other lines, and accepts every id.
+//! has a random id. So every id is valid.
 //!
 //! The file has format 2 during a rescue, and during an import from a snapshot ([`crate::rescue`]). After the rescue or the import, the
 //! file gets format 1 again. As long as the file has format 2, the directory is incomplete, and no node starts from it. Older builds do not

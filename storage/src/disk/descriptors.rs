@@ -1,7 +1,7 @@
 //! Keeps some file descriptors in reserve.
 //!
-//! A process has only a limited number of file descriptors, and its network connections may use all of them. If the log gets no descriptor
-//! for its next segment, the node stops. So this module keeps some descriptors open. If the process needs a descriptor and has no free one,
+//! A process has only a limited number of file descriptors, and its network connections may use all of them. If the log cannot open
+//! its next segment, the node stops. So this module keeps some descriptors open. If the process needs a descriptor and has no free one,
 //! the module releases one of them.
 
 use std::fs::File;

@@ -27,7 +27,7 @@ pub(crate) trait Wire: Sized + Send + 'static {
     /// The protobuf form.
     type Proto: Message + Default + 'static;
 
-    /// Converts to protobuf. This never fails for a valid message. The conversion panics if a part of an outcome contains parts. The
+    /// Converts to protobuf. This never fails for a valid message. The conversion panics if `Outcome::Parts` is nested. The
     /// contract forbids this, and protobuf cannot express it.
     fn into_proto(self) -> Self::Proto;
 

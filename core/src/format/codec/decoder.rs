@@ -37,7 +37,7 @@ impl de::Error for Error {
     }
 }
 
-/// The remaining input and its limits. All levels of a value share them.
+/// The remaining input and its limits. Nested values count towards the same limits.
 pub(super) struct Input<'de> {
     rest: &'de [u8],
     length: usize,

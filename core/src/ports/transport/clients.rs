@@ -95,7 +95,7 @@ pub enum Outcome {
         /// The command's log index; 0 if the node no longer knows it.
         index: u64,
     },
-    /// The records have different outcomes. The outcome of a part is never `Parts`.
+    /// The records have different outcomes. `Parts` is never nested.
     Parts(Vec<Part>),
 }
 

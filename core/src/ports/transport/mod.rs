@@ -222,7 +222,7 @@ pub struct HelloReply {
     /// In its latest term as the leader, the asking node had all entries up to this one. The replying node knows this from the append
     /// requests of that term.
     pub held: Option<Acknowledged>,
-    /// The claim that the replying node has accepted. Only set if the asking node has made a claim and the replying node's log is empty.
+    /// The replying node's accepted claim. `None` if the request had no claim, or if the replying node takes no claims any more.
     pub claim: Option<Claim>,
 }
 

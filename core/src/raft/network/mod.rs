@@ -306,6 +306,19 @@ impl Connection {
         }
     }
 
+    /// Checks the peer's vote at the end of a snapshot transfer, and converts it for openraft.
+    fn to_snapshot_response(
+        &self,
+        own: Vote,
+        vote: Vote,
+    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        // openraft would treat this rejection as a success, because the vote is not higher than its own.
+        if vote.term == own.term && vote.node != own.node {
+            return Err(self.error(TransportError::Refused("it follows another leader".to_owned())));
+        }
+        Ok(SnapshotResponse::new(to_raft_vote(self.check_term(own.term, vote)?)))
+    }
+
     async fn send_snapshot(
         &self,
         vote: VoteOf<Types>,
@@ -340,14 +353,7 @@ impl Connection {
                 }
             };
             let received = match reply {
-                // openraft would treat this rejection as a success, because the vote is not higher than its own.
-                SnapshotReply::Done(vote) if vote.term == offer.vote.term && vote.node != offer.vote.node => {
-                    return Err(self.error(TransportError::Refused("it follows another leader".to_owned())));
-                }
-                SnapshotReply::Done(vote) => {
-                    let vote = self.check_term(offer.vote.term, vote)?;
-                    return Ok(SnapshotResponse::new(to_raft_vote(vote)));
-                }
+                SnapshotReply::Done(vote) => return self.to_snapshot_response(offer.vote, vote),
                 SnapshotReply::Received(offset) => offset,
             };
             let progress = SnapshotProgress { sent: received, length: offer.id.length };

@@ -19,7 +19,7 @@
 //! - The last segment may grow during a read. The read may then find a new frame, but miss the frame before it. The new frame proves that
 //!   the earlier frame had been synced, so the earlier frame seems to be damaged. The second read finds both frames, unless there is real
 //!   damage.
-//! - A node overwrites a mark with the next frame. A read may find the old mark and then a part of the new frame, which looks like damage.
+//! - A node overwrites a mark with the next frame. A concurrent read may see a mix of both. This mix looks like damage.
 //!   The second read finds the whole frame.
 //! - A footer proves that a next segment exists. If the next segment got its name during a read, the read may find only the footer. The
 //!   second read finds the segment, too.

@@ -81,8 +81,8 @@ pub(crate) fn scan(bytes: &Bytes, expected: SegmentBounds) -> Scan {
             break;
         }
         if frame.is_mark() && !frames.is_empty() {
-            // The log overwrites a mark with the next frame, so a valid log has no frame after a mark. If there is a frame after this mark,
-            // the disk has lost the frame that should be in the mark's place.
+            // The log overwrites a mark with the next frame, so a valid log has no frame after a mark. If a frame follows anyway, the disk
+            // has lost a write.
             durable = durable.max(frame.header.durable);
             mark = true;
             break;
