@@ -184,24 +184,7 @@ impl Scenario {
             }
             (Event::RemoveFollower, Some(gone), _) if many => self.remove(gone),
             (Event::RemoveLeader, ..) if many => self.remove(leader),
-            (Event::LoseDisk, Some(lost), _) => {
-                self.cluster.node(lost).kill();
-                let running = self.running();
-                let node = self.cluster.node(lost);
-                // The nodes in the old arguments may all have left the cluster.
-                if !node.peers.iter().any(|(_, address)| running.contains(address)) {
-                    (node.peers, node.joins) = (Vec::new(), running);
-                }
-                fs::remove_dir_all(&node.data).unwrap();
-                node.flags.push("--replace".to_owned());
-                node.start();
-                until("the new disk is a voter", || {
-                    let now = self.cluster.nodes[lost as usize - 1].status()?;
-                    (now.voters.contains(&lost) && !now.joint && now.learners == status.learners)
-                        .then_some(())
-                });
-                self.cluster.node(lost).flags.retain(|flag| flag != "--replace");
-            }
+            (Event::LoseDisk, Some(lost), _) => self.lose_disk(lost, &status),
             (Event::ReplaceByAnother, Some(old), Some(new)) => {
                 self.start_new(new);
                 if self.change(Change::Replace { old, node: new, address: self.address(new) }) {
@@ -237,6 +220,24 @@ impl Scenario {
             _ => return false,
         }
         true
+    }
+
+    fn lose_disk(&mut self, lost: u64, status: &Status) {
+        self.cluster.node(lost).kill();
+        let running = self.running();
+        let node = self.cluster.node(lost);
+        // The nodes in the old arguments may all have left the cluster.
+        if !node.peers.iter().any(|(_, address)| running.contains(address)) {
+            (node.peers, node.joins) = (Vec::new(), running);
+        }
+        fs::remove_dir_all(&node.data).unwrap();
+        node.flags.push("--replace".to_owned());
+        node.start();
+        until("the new disk is a voter", || {
+            let now = self.cluster.nodes[lost as usize - 1].status()?;
+            (now.voters.contains(&lost) && !now.joint && now.learners == status.learners).then_some(())
+        });
+        self.cluster.node(lost).flags.retain(|flag| flag != "--replace");
     }
 }
 
