@@ -52,7 +52,7 @@ pub enum Verdict {
     /// A frame of a later version is at this offset.
     Later(u64),
     /// Acknowledged data is damaged. If the value is an offset, the frame at this offset proves that the damaged data had been synced. If
-    /// the value is `None`, the next segment is the proof. In this case, the argument `end` of [`scan`] was the position of the next
+    /// the value is `None`, the next segment is the proof. In this case, the argument `end` of `scan` was the position of the next
     /// segment.
     Damaged(Option<u64>),
 }

@@ -400,6 +400,7 @@ async fn until_refused(operator: &Operator, change: Change) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_without_an_error_at_a_client() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    cluster.leader().await;
     let load = Load::start(&cluster, &[1, 2, 3]);
     // A client without a session does not retry a command with an unknown outcome. So the test sees each failure.
     let plain = cluster.client_with("plain", &[1, 2, 3], ClientOptions::default()).without_session();

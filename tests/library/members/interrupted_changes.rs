@@ -1,10 +1,11 @@
 //! A change of the members meets a handover, a power failure or lost disks.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use lovebird::{Change, Standing};
 use lovebird_core::node::formation::IfEmpty;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use lovebird_tests::in_memory::{
     ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, steady, until,
@@ -69,6 +70,11 @@ async fn a_majority_serves_after_a_power_failure_during_a_replacement() {
 /// Nodes 1 and 2 formed the cluster, which has grown to five voters. Both lose their disks, while node 1 leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initial_members_with_lost_disks_form_no_second_cluster() {
+    tokio::join!(lose_initial_disks(None), lose_initial_disks(Some(Duration::from_secs(4))));
+}
+
+/// After its start, the founder has no network for the time `offline`.
+async fn lose_initial_disks(offline: Option<Duration>) {
     let mut cluster = Cluster::start_with(2, steady(), |_| Sum::default()).await;
     for node in [3, 4, 5] {
         add(&mut cluster, node, Standing::Voter).await;
@@ -79,9 +85,19 @@ async fn initial_members_with_lost_disks_form_no_second_cluster() {
         cluster.kill(id).await;
         cluster.lose_disk(id);
     }
+    if offline.is_some() {
+        cluster.isolate(1);
+    }
     // The others stay silent until their election timeouts end.
     for id in [2, 1] {
         cluster.start_again(id, IfEmpty::Form).await.unwrap();
+    }
+    if let Some(offline) = offline {
+        sleep(offline).await;
+        cluster.heal(1, 2);
+        cluster.heal(2, 1);
+        sleep(Duration::from_millis(1_200)).await;
+        cluster.heal_all();
     }
     let stopped = timeout(LONG, cluster.node(1).stopped()).await.unwrap();
     assert!(stopped.to_string().contains("--replace"), "{stopped}");

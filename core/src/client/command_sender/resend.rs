@@ -18,6 +18,9 @@ use crate::ports::transport::{Outcome, ProposalKind};
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(32);
 
+/// Maximum number of gaps that dropped commands may leave between the sequence numbers. Beyond it, only the oldest commands are dropped.
+const GAPS_MAX: usize = 16;
+
 impl CommandSender {
     /// Sends all commands in flight again, in order. This must happen before any new command is sent.
     pub(super) fn send_again(&mut self, stream: &mut Stream, session: u64) {
@@ -90,13 +93,18 @@ impl CommandSender {
 
     /// Stops retrying commands whose deadline has passed and whose callers no longer wait. Otherwise, a command that can never succeed
     /// would block the client for ever. A late copy can take effect only before the session's next command, so the order is kept.
-    ///
-    /// Drops only the oldest commands, because each gap between two commands would cost a round trip.
     pub(super) fn drop_abandoned(&mut self) {
         let now = Instant::now();
         let is_abandoned = |command: &Command| command.deadline <= now && command.done.is_closed();
-        let abandoned = self.in_flight.iter().take_while(|(_, command)| is_abandoned(command));
-        for sequence in abandoned.map(|(sequence, _)| sequence).collect::<Vec<_>>() {
+        let all: Vec<_> =
+            self.in_flight.iter().map(|(sequence, command)| (sequence, is_abandoned(command))).collect();
+        let gaps = all.chunk_by(|a, b| a.1 == b.1).filter(|commands| commands[0].1);
+        // Each gap between two commands costs a round trip. If there would be many gaps, retrying is cheaper.
+        let count = match gaps.clone().count() {
+            count @ ..=GAPS_MAX => count,
+            _ => usize::from(all[0].1),
+        };
+        for &(sequence, _) in gaps.take(count).flatten() {
             self.in_flight.remove(sequence);
             self.used_up = self.used_up.max(sequence);
         }

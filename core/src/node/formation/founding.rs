@@ -14,8 +14,7 @@ use crate::format::identity::{Identity, Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Claim;
-use crate::ports::runtime;
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{Hello, HelloReply, Route, TransportError, TransportResult};
 use crate::raft::{Consensus, STOPPED};
 
@@ -179,14 +178,15 @@ impl Formation {
 
     /// Asks the other nodes until the cluster is formed. If this node is the founder, it forms the cluster.
     pub(super) async fn form(&self, consensus: &Consensus, peers: &Peers) -> Result<(), Stopped> {
-        let listens_until = runtime::Instant::now() + self.listen_time();
+        // The time counts from the first answers of all initial members. Before that, this node's network may not work yet.
+        let mut reached_all = None;
         while !self.is_formed() {
             let number = self.claim_number();
             let answers = self.ask(consensus, peers, false).await;
             let answers = answers.map_err(|error| Stopped::Refused(error.to_string()))?;
             if number > 0
                 && let Some(members) = self.found(number, &answers, peers)
-                && runtime::Instant::now() >= listens_until
+                && reached_all.get_or_insert_with(Instant::now).until(Instant::now()) >= self.listen_time()
             {
                 self.check_no_former_cluster()?;
                 tracing::info!(cluster = %self.identity.cluster_name, ?members, "forming the cluster");

@@ -105,15 +105,19 @@ async fn writes_continue_after_one_request_has_blocked_every_primary() {
     assert_eq!(gate.waiting(), 3);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// The runtime has one thread, so the request shares a message with a good one.
+#[tokio::test]
 async fn a_client_stops_retrying_a_request_that_never_returns() {
     let gate = Gate::default();
     let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Execute(13), &gate), gate.close());
     let cluster = Cluster::start_with(3, quick(), move |node| Primary(make(node))).await;
     let client = cluster.client();
     client.propose(1).await.unwrap();
-    client.with_timeout(Duration::from_millis(500)).propose(13).await.unwrap_err();
-    assert_eq!(client.propose(1).await.unwrap().reply, 2);
+    let impatient = client.with_timeout(Duration::from_millis(500));
+    let (good, blocked) = tokio::join!(biased; client.propose(1), impatient.propose(13));
+    blocked.unwrap_err();
+    assert_eq!(good.unwrap().reply, 2);
+    assert_eq!(client.propose(1).await.unwrap().reply, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
