@@ -79,7 +79,7 @@ fn invalid_file_from_a_peer_is_refused() {
             (
                 b"LBIRDSNOW and so on, for more than a footer".to_vec(),
                 ErrorKind::InvalidData,
-                "no snapshot file",
+                "not a snapshot file",
             ),
         ];
         for (bytes, kind, words) in table {
