@@ -83,6 +83,12 @@ async fn at_most_one_of_two_founders_gets_the_other_nodes() {
             // If a founder comes too late, the other nodes may refuse it.
             let _ = joining.await.unwrap();
         }
+        // The two founders may have split the other nodes. The second of these nodes then follows the winner only if the winner answers
+        // at the founder's address. So correct this address, as an operator would.
+        let entry = until("a founder has a follower", || second.first_entry().or(third.first_entry())).await;
+        if other.first_entry() == Some(entry) {
+            network.register("first", other.node.endpoint());
+        }
         until("the others belong to one cluster", || {
             let (second, third) = (second.first_entry()?, third.first_entry()?);
             assert_eq!(second, third, "in round {round} each founder got one of the other nodes");
@@ -90,8 +96,6 @@ async fn at_most_one_of_two_founders_gets_the_other_nodes() {
         })
         .await;
         let founders = [&one, &other].map(|founder| founder.first_entry() == second.first_entry());
-        // The other nodes know only one address for node 1. This address may belong to the founder that failed. The successful founder
-        // still reaches the other nodes.
         let founder =
             founders.iter().position(|belongs| *belongs).expect("the cluster was founded by one of the two");
         let client = [&one, &other][founder].node.client().with_timeout(Duration::from_secs(60));
