@@ -29,7 +29,7 @@ pub struct ParseError {
     pub position: usize,
     /// The input that would be valid at this place.
     pub expected: &'static str,
-    /// The actual input at this place.
+    /// The text that the parser found instead.
     pub found: String,
 }
 

@@ -45,7 +45,7 @@ impl<S: Service<Proposal = String, Reply = u64, Query = (), Answer = u64> + Defa
         victim
     }
 
-    /// Makes the calls of one input, and checks the cluster.
+    /// Sends the requests that `input` describes. Then checks the cluster.
     pub async fn attack(&mut self, input: &[u8]) {
         let (facts, mut input, mut open) = (self.facts().await, Input(input), JoinSet::new());
         while !input.0.is_empty() && open.len() < CALLS_MAX {

@@ -116,7 +116,7 @@ impl Wiring {
         handler
     }
 
-    /// Creates the part that changes the members, hands leadership over, and upgrades the versions in force.
+    /// Creates the [`Changer`], which handles members, handovers and version upgrades.
     fn changer(&self, pause: Arc<ProposalPause>, version_upgrade: Arc<VersionUpgrade>) -> Arc<Changer> {
         let election = self.options.election;
         let hand_over = Arc::new(HandOver {

@@ -53,7 +53,7 @@ async fn node_that_has_not_applied_the_log_is_not_made_leader() {
     cluster.kill_all().await;
 }
 
-/// Writes at a follower just after the old leader has vanished. Returns the time from the election of the new leader to the acknowledgement
+/// Sends a command to a follower just after the leader has failed. Returns the time from the election of the new leader to the acknowledgement
 /// of the write. The follower has not forwarded any write before, so it has no stream to the new leader yet.
 async fn delay_after_election() -> Duration {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
