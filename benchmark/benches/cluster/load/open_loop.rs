@@ -39,10 +39,16 @@ pub(crate) async fn paced<C: Client>(
         lanes.push(tokio::spawn(call(caller, lane, begins, load)));
     }
     let mut all = Latencies::new();
-    for (key, lane) in lanes.into_iter().enumerate() {
+    let mut callers = Vec::with_capacity(lanes.len());
+    for lane in lanes {
         let (caller, took) = lane.await??;
         took.into_iter().for_each(|took| all.record(took));
-        acknowledged[key] = caller.check().await?;
+        callers.push(caller);
+    }
+    // The checks run at the same time. One after another, they can take more than a minute on a slow machine.
+    let checks: Vec<_> = callers.into_iter().map(|caller| tokio::spawn(caller.check())).collect();
+    for (key, check) in checks.into_iter().enumerate() {
+        acknowledged[key] = check.await??;
     }
     Ok(all)
 }
