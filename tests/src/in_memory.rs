@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub use lovebird::testing::{Cluster, parts, quick};
-use lovebird::{Operator, Options, Service};
+use lovebird::{Node, Operator, Options, Service, Stopped};
 
 pub use crate::gate::{Gate, GateGuard};
 pub use crate::services::{HookedSnapshot, HookedSum, List, ServiceCall, Sizes, Sum};
@@ -45,6 +45,12 @@ pub async fn increment(cluster: &Cluster<Sum>, ids: &[u64], count: u64) {
     for _ in 0..count {
         client.propose(1).await.unwrap();
     }
+}
+
+/// Waits until the node stops by itself, and returns the reason. Panics after [`LONG`].
+pub async fn stop_reason<S: Service>(node: &Node<S>) -> Stopped {
+    let stopped = tokio::time::timeout(LONG, node.stopped()).await;
+    stopped.unwrap_or_else(|_| panic!("timed out, waiting until the node stops: {:?}", node.status()))
 }
 
 /// Waits until `condition` returns a value, and returns this value.

@@ -14,7 +14,7 @@ use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::*;
 use lovebird_storage::disk::Fault;
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, Sum, quick};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, Sum, quick, stop_reason};
 
 fn one_command(command: u64) -> ProposeRequest {
     let mut batch = BytesMut::new();
@@ -81,7 +81,7 @@ async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));
     let requests = stream::iter([one_command(13)]).chain(stream::pending()).boxed();
     let mut received = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];
-    let reason = cluster.node(1).stopped().await;
+    let reason = stop_reason(cluster.node(1)).await;
     assert!(matches!(&reason, Stopped::StateMachine { panic, .. } if panic.contains("Alice")), "{reason}");
     received.extend(answers(stranger).await);
     for text in &received {
@@ -104,7 +104,7 @@ async fn only_the_operator_sees_the_details_of_a_disk_failure() {
     cluster.disk(1).fail_within(Path::new("log"), Fault::Write, 1, ErrorKind::Other);
     let requests = stream::iter([one_command(1)]).chain(stream::pending()).boxed();
     let mut received = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];
-    let Stopped::Storage(text) = cluster.node(1).stopped().await else { panic!("another reason") };
+    let Stopped::Storage(text) = stop_reason(cluster.node(1)).await else { panic!("another reason") };
     assert!(text.contains(".segment"), "{text}");
     received.extend(answers(stranger).await);
     for text in &received {

@@ -13,7 +13,7 @@ use lovebird::{
 };
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady, until};
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady, stop_reason, until};
 
 /// A short timeout for requests that must fail.
 const SHORT: Duration = Duration::from_millis(1500);
@@ -88,7 +88,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     // Removes the leader itself and another node.
     for gone in [leader, others[0]] {
         change(&cluster, &all, Change::Remove { node: gone }).await;
-        assert!(matches!(cluster.node(gone).stopped().await, Stopped::Removed(_)));
+        assert!(matches!(stop_reason(cluster.node(gone)).await, Stopped::Removed(_)));
     }
     let left = &others[1..];
     let expected: BTreeSet<u64> = left.iter().copied().collect();
@@ -300,7 +300,7 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
         .await;
     }
     for id in others {
-        assert!(matches!(cluster.node(id).stopped().await, Stopped::Removed(_)));
+        assert!(matches!(stop_reason(cluster.node(id)).await, Stopped::Removed(_)));
     }
     let client = cluster.client_at("client", &[4, 5]);
     client.propose(1).await.unwrap();
@@ -365,7 +365,7 @@ async fn a_change_that_is_based_on_another_membership_is_refused() {
     assert!(refused.to_string().contains("is based on membership"), "{refused}");
     let now = cluster.node(leader).status().version;
     operator(&cluster, &[leader]).change(remove, now, |_| {}).await.unwrap();
-    assert!(matches!(cluster.node(4).stopped().await, Stopped::Removed(_)));
+    assert!(matches!(stop_reason(cluster.node(4)).await, Stopped::Removed(_)));
     cluster.kill_all().await;
 }
 

@@ -9,7 +9,7 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::{LogOptions, MemoryDisk};
 
-use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, until};
+use lovebird_tests::in_memory::{Cluster, Sum, parts, quick, stop_reason, until};
 use lovebird_tests::network::{Fault, Firewall};
 
 /// A new disk for a node, with its own address.
@@ -93,7 +93,7 @@ async fn old_process_is_replaced_by_the_new_disk_and_does_not_rejoin() {
         (incarnations(&cluster, leader, replaced) == [700]).then_some(())
     })
     .await;
-    let reason = cluster.node(replaced).stopped().await;
+    let reason = stop_reason(cluster.node(replaced)).await;
     assert!(matches!(&reason, Stopped::Removed(text) if text.contains("another disk")), "{reason}");
     node.abort().await;
 }

@@ -14,7 +14,7 @@ use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::Space;
 
 use lovebird_tests::fake_node::empty_append;
-use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, until};
+use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, stop_reason, until};
 
 /// Returns three nodes that have applied `writes` records. Also returns the ids of the leader and of one follower.
 async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
@@ -115,7 +115,7 @@ async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
         cluster.isolate(follower);
         cluster.restart(follower).await;
         cluster.rejoin(follower);
-        let reason = cluster.node(follower).stopped().await;
+        let reason = stop_reason(cluster.node(follower)).await;
         assert!(matches!(&reason, Stopped::Refused(text) if text.contains("older copy")), "{reason}");
         increment(&cluster, &[leader], 1).await;
     }

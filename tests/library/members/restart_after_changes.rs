@@ -7,7 +7,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::MemoryDisk;
 
 use lovebird_tests::harness::ports;
-use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, until};
+use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, stop_reason, until};
 
 async fn change(cluster: &Cluster<Sum>, change: Change) {
     operator(cluster, &cluster.ids()).change(change, None, |_| {}).await.unwrap();
@@ -32,7 +32,7 @@ async fn node_that_founded_alone_does_not_found_again_on_an_empty_disk() {
     cluster.lose_disk(1);
     // The settings of node 1 contain no other member, so node 1 does not know whom to ask.
     cluster.start_again(1, IfEmpty::Form).await.unwrap();
-    let stopped = cluster.node(1).stopped().await;
+    let stopped = stop_reason(cluster.node(1)).await;
     assert!(matches!(&stopped, Stopped::Refused(text) if text.contains("formed already")), "{stopped}");
     let others = cluster.client_at("client", &[2, 3]);
     assert_eq!(others.query((), Read::Linearizable).await.unwrap().answer, 5);
@@ -52,7 +52,7 @@ async fn lone_founder_does_not_found_again_after_a_power_cut() {
     for node in [2, 3] {
         cluster.start_again(node, IfEmpty::Wait).await.unwrap();
     }
-    let stopped = cluster.node(1).stopped().await;
+    let stopped = stop_reason(cluster.node(1)).await;
     assert!(matches!(&stopped, Stopped::Refused(text) if text.contains("formed already")), "{stopped}");
     let others = cluster.client_at("client", &[2, 3]);
     assert_eq!(others.query((), Read::Linearizable).await.unwrap().answer, 5);

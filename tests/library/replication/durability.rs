@@ -13,7 +13,7 @@ use lovebird::{Node, Options, ProposeError, Read, Stopped};
 use lovebird_core::format::identity::RaftId;
 use lovebird_storage::disk::{Call, Fault};
 use lovebird_storage::{Disk, LogOptions, MemoryDisk};
-use lovebird_tests::in_memory::{Gate, Sum, until};
+use lovebird_tests::in_memory::{Gate, Sum, stop_reason, until};
 use lovebird_transport::MemoryNetwork;
 
 /// During this time, the tests check that no acknowledgement comes. An acknowledgement that does not wait for the disk would come much
@@ -129,7 +129,7 @@ async fn a_leader_whose_disk_fails_stops_and_loses_no_acknowledged_command() {
         matches!(failed, Err(ProposeError::Unknown { .. })),
         "the outcome is unknown, because the followers may have the command: {failed:?}"
     );
-    let stopped = nodes[leader].stopped().await;
+    let stopped = stop_reason(&nodes[leader]).await;
     assert!(matches!(&stopped, Stopped::Storage(text) if text.contains("log")), "{stopped:?}");
     let refused = client.propose(4).await;
     assert!(matches!(refused, Err(ProposeError::NotCommitted { .. })), "{refused:?}");

@@ -16,7 +16,7 @@ use lovebird_transport::MemoryNetwork;
 use super::single_node::{GatedSum, NodeSetup, add, block_with_command, block_with_query};
 use lovebird_tests::fake_node::empty_append;
 use lovebird_tests::in_memory::parts;
-use lovebird_tests::in_memory::{LONG, until};
+use lovebird_tests::in_memory::{LONG, stop_reason, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handles_of_an_ended_node_return_errors_and_hold_no_resources() {
@@ -129,7 +129,7 @@ async fn a_state_machine_that_has_panicked_is_dropped_with_its_node() {
     let node = setup.node(machine).start().await.unwrap();
     assert_eq!(add(&node, 1).await, 1);
     node.client().propose(u64::MAX).await.unwrap_err();
-    let stopped = node.stopped().await;
+    let stopped = stop_reason(&node).await;
     assert!(matches!(stopped, Stopped::StateMachine { index: 2, .. }), "{stopped}");
     node.shutdown().await;
     assert!(alive.upgrade().is_none(), "the state must be dropped");

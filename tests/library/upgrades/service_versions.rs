@@ -13,7 +13,7 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::{LogOptions, MemoryDisk};
-use lovebird_tests::in_memory::{Cluster, parts, quick, until};
+use lovebird_tests::in_memory::{Cluster, parts, quick, stop_reason, until};
 use lovebird_tests::network::{Fault, Firewall};
 use lovebird_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
@@ -175,7 +175,7 @@ async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_k
     cluster.stop(3, three).await;
     match cluster.start(3, Older::default()).await {
         Ok(three) => {
-            let stopped = three.stopped().await;
+            let stopped = stop_reason(&three).await;
             assert!(matches!(stopped, Stopped::Outdated(_)), "{stopped}");
             assert!(stopped.to_string().ends_with("this build supports 1: upgrade this node"), "{stopped}");
             cluster.stop(3, three).await;
@@ -197,7 +197,7 @@ async fn a_replica_stops_at_a_committed_command_that_it_cannot_decode() {
     let client = cluster.client::<SameVersion>(&[1, 2]);
     client.propose(SameVersionCommand::Add(5)).await.unwrap();
     client.propose(SameVersionCommand::Set(10)).await.unwrap();
-    let stopped = three.stopped().await.to_string();
+    let stopped = stop_reason(&three).await.to_string();
     assert!(
         stopped.contains("cannot decode record 2") && stopped.ends_with("upgrade this node"),
         "{stopped}"

@@ -91,6 +91,7 @@ fn a_second_change_is_refused_while_the_first_one_reports_its_progress() {
     );
     // The first change is still waiting. It succeeds when the node is back.
     cluster.node(id).start();
+    until("the first command ends", || first.try_wait().unwrap());
     assert!(first.wait().unwrap().success());
     assert_eq!(json_lines(&fs::read_to_string(&output).unwrap()).pop().unwrap()["done"], "promote");
 }

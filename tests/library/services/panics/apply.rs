@@ -8,7 +8,7 @@ use futures_util::future::select_all;
 use lovebird::{ProposeError, Read, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 
-use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, quick, until};
+use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, ServiceCall, quick, stop_reason, until};
 
 /// The command on which `apply` panics.
 const POISON: u64 = 13;
@@ -29,7 +29,7 @@ async fn start() -> (Cluster<HookedSum>, Arc<AtomicU64>) {
 
 /// Waits until one of the nodes stops, and returns the reason.
 async fn first_reason(cluster: &Cluster<HookedSum>) -> Stopped {
-    select_all(ALL.map(|id| Box::pin(cluster.node(id).stopped()))).await.0
+    select_all(ALL.map(|id| Box::pin(stop_reason(cluster.node(id))))).await.0
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +39,7 @@ async fn a_leader_steps_down_if_only_its_state_machine_panics() {
     panics.store(leader, Ordering::SeqCst);
     let client = cluster.client_at("client", &ALL);
     assert_eq!(client.propose(POISON).await.unwrap().reply, POISON, "the other nodes must apply the command");
-    let reason = cluster.node(leader).stopped().await;
+    let reason = stop_reason(cluster.node(leader)).await;
     let Stopped::StateMachine { index: 1, panic } = reason else { panic!("{reason:?}") };
     assert!(panic.contains("out of luck with 13"), "{panic}");
     // The failed node is not shut down, but another node must still become the leader.
