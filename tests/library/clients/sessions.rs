@@ -328,9 +328,9 @@ async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() {
-    let mut cluster = three_nodes::<List>(quick()).await;
+    let mut cluster = three_nodes::<List>(steady()).await;
+    cluster.client().without_session().propose(0).await.unwrap();
     let old = cluster.leader().await;
-    cluster.node(old).client().without_session().propose(0).await.unwrap();
     cluster.isolate(old);
     cluster.leader_among(&cluster.others(old)).await;
     // Opens a session that the old leader does not know.

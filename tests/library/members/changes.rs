@@ -73,7 +73,7 @@ impl Load {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
-    let mut cluster = Cluster::start_with(1, quick(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1]);
     for id in 2..=5 {
         cluster.join(id).await;
@@ -360,6 +360,9 @@ async fn a_change_that_is_based_on_another_membership_is_refused() {
     let before = cluster.node(leader).status().version;
     cluster.join(4).await;
     change(&cluster, &[leader], add(&cluster, 4, Standing::Learner)).await;
+    // Node 4 notices its removal only if it knows that its addition was committed.
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
     let remove = Change::Remove { node: 4 };
     let refused = operator(&cluster, &[leader]).change(remove.clone(), before, |_| {}).await.unwrap_err();
     assert!(refused.to_string().contains("is based on membership"), "{refused}");

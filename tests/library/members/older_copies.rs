@@ -14,15 +14,15 @@ use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::Space;
 
 use lovebird_tests::fake_node::empty_append;
-use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, stop_reason, until};
+use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, steady, stop_reason, until};
 
 /// Returns three nodes that have applied `writes` records. Also returns the ids of the leader and of one follower.
 async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
     let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
+    increment(&cluster, &cluster.ids(), writes).await;
+    cluster.applied(writes).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
-    increment(&cluster, &[leader], writes).await;
-    cluster.applied(writes).await;
     (cluster, leader, follower)
 }
 
@@ -68,7 +68,7 @@ async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowl
 /// directly which entries are in its own log. So the other nodes can also detect an older copy of a leader's disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
-    let (mut cluster, leader, _) = cluster(quick(), 2).await;
+    let (mut cluster, leader, _) = cluster(steady(), 2).await;
     let copy = cluster.disk(leader).copy();
     increment(&cluster, &[leader], 3).await;
     cluster.applied(5).await;
@@ -99,8 +99,9 @@ async fn nobody_votes_for_an_older_copy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
-    for from_earlier_run in [false, true] {
-        let (mut cluster, leader, follower) = cluster(quick(), 2).await;
+    // Only the leader can detect a copy from the same run, and only until the next election.
+    for (from_earlier_run, options) in [(false, steady()), (true, quick())] {
+        let (mut cluster, leader, follower) = cluster(options, 2).await;
         if from_earlier_run {
             cluster.kill(follower).await;
         }

@@ -142,9 +142,9 @@ async fn all_have(cluster: &Cluster<Primary<Sum>>, index: u64, value: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leadership_lost_and_won_again_between_execute_and_append_corrupts_nothing() {
     let (mut cluster, gate) = start(quick()).await;
-    let first = cluster.leader().await;
     let client = cluster.client_at("client", &[1, 2, 3]);
     assert_eq!(client.propose(5).await.unwrap().reply, 5);
+    let first = cluster.leader().await;
     // The primary executes a request and is blocked inside `execute`.
     gate.hold(Some(7));
     let proposing = tokio::spawn(async move { client.propose(7).await });

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird::{
-    Change, Client, Context, Node, Operator, ProposeError, Read, Service, Standing, StartError, StateMachine,
-    Stopped, Versions,
+    Change, Client, Context, Node, Operator, Options, ProposeError, Read, Service, Standing, StartError,
+    StateMachine, Stopped, Versions,
 };
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::log::IfMissing;
 use lovebird_storage::{LogOptions, MemoryDisk};
-use lovebird_tests::in_memory::{Cluster, parts, quick, stop_reason, until};
+use lovebird_tests::in_memory::{Cluster, parts, quick, steady, stop_reason, until};
 use lovebird_tests::network::{Fault, Firewall};
 use lovebird_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
@@ -86,17 +86,19 @@ fn same_version(sum: u64, _: u32, command: SameVersionCommand) -> u64 {
 struct MixedCluster {
     network: MemoryNetwork,
     disks: BTreeMap<u64, MemoryDisk>,
+    options: Options,
     starts: u32,
 }
 
 impl MixedCluster {
+    /// Uses a long election timeout, because the answer to a command depends on the build of the leader.
     fn new() -> MixedCluster {
-        MixedCluster::on(MemoryNetwork::new())
+        MixedCluster::on(MemoryNetwork::new(), steady())
     }
 
-    fn on(network: MemoryNetwork) -> MixedCluster {
+    fn on(network: MemoryNetwork, options: Options) -> MixedCluster {
         let disks = (1..=3).map(|id| (id, MemoryDisk::new())).collect();
-        MixedCluster { network, disks, starts: 0 }
+        MixedCluster { network, disks, options, starts: 0 }
     }
 
     async fn start<S: Service>(&mut self, id: u64, machine: S) -> Result<Node<S>, StartError> {
@@ -107,7 +109,7 @@ impl MixedCluster {
         let mut parts = parts(&self.network, disk, RaftId::new(id, id), members, &options);
         self.starts += 1;
         parts.identity.starts = self.starts;
-        let node = Node::open(machine, parts, quick()).await?;
+        let node = Node::open(machine, parts, self.options).await?;
         self.network.register(&format!("node-{id}"), node.endpoint());
         node.join().await?;
         Ok(node)
@@ -244,7 +246,7 @@ async fn a_version_that_was_refused_once_takes_effect_later() {
         sending.kind.starts_with("append") || sending.kind.contains("vote")
     });
     firewall.open();
-    let mut cluster = MixedCluster::on(network);
+    let mut cluster = MixedCluster::on(network, quick());
     let one = cluster.start(1, Newer::default()).await.unwrap();
     let two = cluster.start(2, Older::default()).await.unwrap();
     let three = cluster.start(3, Older::default()).await.unwrap();
