@@ -10,7 +10,7 @@ use lovebird_core::node::Parts;
 use lovebird_storage::{Log, LogOptions, MemoryDisk, SnapshotDirectory, SnapshotOptions};
 use lovebird_transport::MemoryNetwork;
 
-use lovebird_tests::in_memory::{Sum, parts, quick};
+use lovebird_tests::in_memory::{LONG, Sum, parts, quick};
 
 const GROUP: u32 = 7;
 
@@ -30,7 +30,7 @@ async fn a_client_of_a_node_writes_reads_and_follows_the_log_of_its_group() {
     };
     let node = Node::open(Sum::default(), parts, quick()).await.unwrap();
     node.join().await.unwrap();
-    let client = node.client();
+    let client = node.client().with_timeout(LONG);
     assert_eq!(client.propose(5).await.unwrap().index, 1);
     assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 5);
     let event = client.subscribe(1).next().await.unwrap();

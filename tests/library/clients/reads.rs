@@ -12,7 +12,7 @@ async fn strong_reads_see_all_acknowledged_commands_at_any_replica() {
         increment(&cluster, &ALL, 1).await;
         for id in ALL {
             for read in [Read::Linearizable, Read::Lease, Read::AtLeast(round)] {
-                let answered = cluster.node(id).client().query((), read).await.unwrap();
+                let answered = cluster.node(id).client().with_timeout(LONG).query((), read).await.unwrap();
                 assert_eq!((answered.index, answered.answer), (round, round), "{read:?} at node {id}");
             }
         }

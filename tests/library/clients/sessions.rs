@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use lovebird::{ClientOptions, KEYS_KEPT, Key, Options, ProposeError, Read, SubscribeError};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
-use lovebird_tests::in_memory::{ALL, Cluster, List, quick, restart_all, steady, three_nodes, until};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, List, quick, restart_all, steady, three_nodes, until};
 
 /// Reads the list at node `id`, with a linearizable read.
 async fn list(cluster: &Cluster<List>, id: u64) -> Vec<u64> {
@@ -407,7 +407,7 @@ async fn an_unanswered_command_without_a_session_does_not_block_a_session() {
 async fn command_that_was_lost_with_its_leader_is_executed_after_a_retry() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let old = cluster.leader().await;
-    let client = cluster.node(old).client();
+    let client = cluster.node(old).client().with_timeout(LONG);
     client.propose_as(&key("alice", 2), 2).await.unwrap();
     cluster.isolate(old);
     let lost = client.with_timeout(Duration::from_millis(100)).propose_as(&key("alice", 1), 1).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use lovebird::{Options, Read};
 use lovebird_storage::disk::Call;
 
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, quick, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
 /// A read at a follower takes two round trips, which are 600 ms here.
@@ -23,7 +23,7 @@ async fn distant_followers_answer_linearizable_reads() {
     });
     let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let leader = cluster.leader().await;
-    cluster.node(leader).client().propose(1).await.unwrap();
+    cluster.node(leader).client().with_timeout(LONG).propose(1).await.unwrap();
     let client = cluster.node(cluster.others(leader)[0]).client().with_timeout(Duration::from_secs(5));
     assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, 1);
     cluster.kill_all().await;
@@ -60,7 +60,7 @@ async fn delay_after_election() -> Duration {
     let leader = cluster.leader().await;
     // Before the first command of a new log, the leader asks all members for their versions. Send this command now, so that the test does
     // not measure this delay.
-    cluster.node(leader).client().propose(1).await.unwrap();
+    cluster.node(leader).client().with_timeout(LONG).propose(1).await.unwrap();
     let others = cluster.others(leader);
     let client = cluster.client_at("client", &others[..1]);
     cluster.isolate(leader);

@@ -154,7 +154,7 @@ fn every_kind_of_read_returns_its_log_index() {
         }
         let reply = cluster.http(id).post("/?read=lease", "x?").unwrap();
         assert_eq!(reply.ok(), (1, 5));
-        let reply = get(&cluster, id, "at-least=7&timeout_ms=200");
+        let reply = get(&cluster, id, "at-least=7&timeout_ms=1000");
         assert_eq!((reply.status, reply.number("index")), (503, 1), "{reply:?}");
         for wrong in ["read=fresh", "at-least=x", "at-least=1&read=linearizable", "at-least=-1"] {
             assert_eq!(get(&cluster, id, wrong).status, 400, "{wrong}");

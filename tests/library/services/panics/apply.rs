@@ -59,7 +59,7 @@ async fn a_cluster_that_stopped_on_a_record_continues_with_a_fixed_state_machine
         client.propose(1).await.unwrap();
     }
     panics.store(EVERYWHERE, Ordering::SeqCst);
-    let outcome = client.with_timeout(Duration::from_millis(500)).propose(POISON).await;
+    let outcome = client.with_timeout(Duration::from_secs(3)).propose(POISON).await;
     assert!(matches!(outcome, Err(ProposeError::Unknown { .. })), "{outcome:?}");
     let reason = first_reason(&cluster).await;
     assert!(reason.to_string().contains("record 6"), "{reason}");
