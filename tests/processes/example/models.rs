@@ -12,7 +12,7 @@ const REQUEST: Duration = Duration::from_secs(10);
 const MODES: [&str; 2] = ["state-machine", "primary-backup"];
 
 fn start(mode: &str) -> Cluster {
-    Cluster::start(3, &["--mode", mode])
+    Cluster::start_light(3, &["--mode", mode])
 }
 
 /// Returns the index and the text of each record from index `from` on. Reads the records from node `id`.

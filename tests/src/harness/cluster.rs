@@ -1,7 +1,7 @@
 //! A cluster of node processes.
 
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -13,21 +13,26 @@ use super::process::Process;
 use super::program;
 use super::wait::until;
 
-/// Each cluster holds this lock as long as the cluster exists. So only one cluster runs at a time.
-static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
+/// Each cluster holds this lock as long as the cluster exists. Only clusters from [`Cluster::start_light`] share it.
+static CLUSTER_LOCK: RwLock<()> = RwLock::new(());
 
 /// Nodes 1 to n of one cluster.
 pub struct Cluster {
     pub nodes: Vec<Node>,
     directory: TempDir,
-    _guard: MutexGuard<'static, ()>,
+    /// A read guard or a write guard of `CLUSTER_LOCK`.
+    _guard: Box<dyn Sync>,
 }
 
 impl Cluster {
     /// Creates a cluster of `size` nodes without starting them. Each node gets `flags` in addition to its usual arguments.
     pub fn stopped(size: u64, flags: &[&str]) -> Cluster {
         // A failed test poisons this lock, but leaves no processes behind. So the next test can safely use the lock.
-        let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = CLUSTER_LOCK.write().unwrap_or_else(PoisonError::into_inner);
+        Cluster::with_guard(size, flags, Box::new(guard))
+    }
+
+    fn with_guard(size: u64, flags: &[&str], guard: Box<dyn Sync>) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         let rafts: Vec<(u64, String)> = (1..=size).map(|id| (id, ports::free_address())).collect();
         let nodes = rafts.iter().map(|(id, raft)| Node {
@@ -48,10 +53,19 @@ impl Cluster {
 
     /// Starts a cluster of `size` nodes and waits until it has a leader.
     pub fn start(size: u64, flags: &[&str]) -> Cluster {
-        let mut cluster = Cluster::stopped(size, flags);
-        cluster.start_all();
-        cluster.leader();
-        cluster
+        Cluster::stopped(size, flags).started()
+    }
+
+    /// Like [`Cluster::start`], but other light clusters may run at the same time. For tests that cause no load and tolerate an election.
+    pub fn start_light(size: u64, flags: &[&str]) -> Cluster {
+        let guard = CLUSTER_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+        Cluster::with_guard(size, flags, Box::new(guard)).started()
+    }
+
+    fn started(mut self) -> Cluster {
+        self.start_all();
+        self.leader();
+        self
     }
 
     /// Returns a copy of node `id`, without starting the copy. The copy uses the same directory, but has its own ports.

@@ -2,7 +2,7 @@
 //!
 //! A [`Cluster`] runs node processes on loopback. When a cluster is dropped, it kills its processes and deletes their data. Tests wait for
 //! conditions ([`wait`]), not for a fixed time, unless the test is about time. Each test binary runs only one cluster at a time. Several
-//! clusters at the same time would slow each other down. This would cause elections.
+//! clusters at the same time would slow each other down. This would cause elections. The exception is [`Cluster::start_light`].
 
 pub mod cluster;
 pub mod http;
