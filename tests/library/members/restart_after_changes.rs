@@ -118,11 +118,15 @@ async fn cluster_with_new_members() -> (Cluster<Sum>, MemoryDisk) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_copy_is_refused_by_members_that_joined_later() {
     let (mut cluster, copy) = cluster_with_new_members().await;
-    cluster.kill(2).await;
+    cluster.kill_all().await;
     cluster.put_disk(2, copy);
+    // The next leader does not know what node 2 has acknowledged. So it sends the log, with the addresses of the new members.
+    for node in [4, 5] {
+        cluster.start_again(node, IfEmpty::Wait).await.unwrap();
+    }
     let refused = match cluster.start_again(2, IfEmpty::Form).await {
         Err(error) => error.to_string(),
-        Ok(()) => cluster.node(2).stopped().await.to_string(),
+        Ok(()) => stop_reason(cluster.node(2)).await.to_string(),
     };
     assert!(refused.contains("older copy"), "{refused}");
     cluster.kill_all().await;
