@@ -7,29 +7,32 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
-use lovebird_core::client::operator::Operator;
-use lovebird_core::client::{Client, ClientOptions};
+use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
-use lovebird_core::format::identity::{ClusterName, NodeId};
+use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::{Node, Options, Parts};
+use lovebird_core::ports::access::{Action, Authorizer, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{ClusterInfo, Endpoint};
+use lovebird_core::ports::transport::{ClusterInfo, Endpoint, Health};
 use lovebird_core::service::{Model, Service};
 use lovebird_storage::{
     Compression, DataDirectory, ExpectedIdentity, Log, LogOptions, Origin, RealDisk, SnapshotDirectory,
     SnapshotOptions,
 };
-use lovebird_transport::{GrpcTransport, serve};
+use lovebird_transport::{GrpcTransport, Security, Tls, serve};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use crate::contacts;
+use crate::{contacts, security};
 
 /// Id of the group. Each node from this builder has only one group.
 const GROUP: u32 = 0;
+
+/// Interval between two measurements of the free disk space.
+const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Configures a node and starts it.
 ///
@@ -37,8 +40,8 @@ const GROUP: u32 = 0;
 /// start them in any order:
 ///
 /// ```no_run
-/// # use lovebird::{NodeBuilder, Service, StartError};
-/// # async fn example<S: Service>(make: fn() -> S, id: u64) -> Result<(), StartError> {
+/// # use lovebird::{NodeBuilder, Service, Tls};
+/// # async fn example<S: Service>(make: fn() -> S, id: u64) -> Result<(), Box<dyn std::error::Error>> {
 /// let addresses = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001"];
 /// let node = NodeBuilder::new(make)
 ///     .cluster("orders")
@@ -47,6 +50,7 @@ const GROUP: u32 = 0;
 ///     .member(2, addresses[1])
 ///     .member(3, addresses[2])
 ///     .listen("0.0.0.0:7001")
+///     .tls(Tls::from_files("ca.pem", format!("node-{id}.pem"), format!("node-{id}.key"))?)
 ///     .data_dir("/var/lib/orders")
 ///     .start()
 ///     .await?;
@@ -76,6 +80,9 @@ struct Settings {
     contacts: Vec<String>,
     replaces: bool,
     listen: String,
+    tls: Option<Tls>,
+    is_insecure: bool,
+    rules: Option<Authorizer>,
     data_dir: PathBuf,
     snapshot_options: SnapshotOptions,
     options: Options,
@@ -136,9 +143,42 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Sets the address on which this node listens to other nodes, clients and operators.
+    /// Sets the address on which this node listens to other nodes, clients and operators. Any address beyond loopback needs
+    /// [`NodeBuilder::tls`] or [`NodeBuilder::insecure`].
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.settings.listen = address.into();
+        self
+    }
+
+    /// Encrypts all connections, and requires a certificate of this cluster from every caller. The certificate in `tls` must name this
+    /// cluster and this node. Keep a clone of `tls` to [reload](Tls::reload) the files. [`crate::security`] explains the certificates.
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.settings.tls = Some(tls);
+        self
+    }
+
+    /// Accepts connections without TLS on any address. **Anybody who reaches the port can then read and destroy the data.**
+    ///
+    /// Together with [`NodeBuilder::tls`], the node uses both kinds of connections. Use this only while you switch a running cluster to TLS.
+    pub fn insecure(mut self) -> Self {
+        self.settings.is_insecure = true;
+        self
+    }
+
+    /// Replaces [`default_rules`](crate::security::default_rules), which decide what clients and operators may do. Give all nodes the same
+    /// rules, because only the first node on the way checks a request. [`crate::security`] has an example.
+    ///
+    /// The node calls `rules` before it reads the body of a call. A client sends many commands in one long call, so a changed verdict
+    /// applies only to its next call. `rules` runs on the runtime's threads, for several callers at once, and must not block. If it
+    /// panics, the call is refused.
+    ///
+    /// The node does not call `rules` for [`Node::client`], or for nodes with a certificate. Without TLS, other nodes are anonymous
+    /// callers like everybody else, and your rules must let them pass.
+    pub fn authorize(
+        mut self,
+        rules: impl Fn(&Caller, &Action) -> Result<(), Denied> + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.rules = Some(Arc::new(rules));
         self
     }
 
@@ -236,15 +276,25 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     async fn start_here(self) -> Result<Node<S>, StartError> {
-        let (listen, options) = (self.settings.listen.clone(), self.settings.options);
+        let Settings { listen, options, rules, data_dir, .. } = self.settings.clone();
+        let security = self.settings.security();
         let (parts, listener) = self.settings.open(S::MODEL).await?;
         let node = Node::open((self.make)(), parts, options).await?;
-        let (endpoint, served) = (node.endpoint(), node.clone());
+        let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
+        let (served, measured) = (node.clone(), node.clone());
+        node.attach(runtime::spawn(async move {
+            while measured.health() != Health::Stopped {
+                measured.set_free_disk_bytes(free_disk_bytes(data_dir.clone()).await);
+                runtime::sleep(DISK_INTERVAL).await;
+            }
+        }));
         node.attach(runtime::spawn(async move {
             let stopped = Box::pin(async {
                 served.stopped().await;
             });
-            if let Err(error) = serve_boxed(listener, endpoint, options.limits.connections, stopped).await {
+            if let Err(error) =
+                serve_boxed(listener, endpoint, security, options.limits.connections, stopped).await
+            {
                 served.fail(format!("it can no longer listen on {listen}: {error}"));
             }
         }));
@@ -257,9 +307,18 @@ impl<S: Service> NodeBuilder<S> {
 }
 
 impl Settings {
+    fn security(&self) -> Security {
+        match (self.tls.clone(), self.is_insecure) {
+            (None, _) => Security::Plaintext,
+            (Some(tls), true) => Security::Mixed(tls),
+            (Some(tls), false) => Security::Tls(tls),
+        }
+    }
+
     /// Opens the socket and the data directory. The future is boxed, so that the user's crate need not compile it.
     fn open(self, model: Model) -> BoxFuture<'static, Result<(Parts, TcpListener), StartError>> {
         Box::pin(async move {
+            let transport = Arc::new(GrpcTransport::with_security(self.security()));
             let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;
             check(&cluster, &data_dir, id, &members, &contacts)?;
             let if_empty = match (replaces, contacts.is_empty()) {
@@ -267,7 +326,6 @@ impl Settings {
                 (false, true) => IfEmpty::Form,
                 (false, false) => IfEmpty::Wait,
             };
-            let transport = Arc::new(GrpcTransport::new());
             let joins = !contacts.is_empty();
             if joins {
                 members.entry(id).or_insert_with(|| listen.clone());
@@ -279,6 +337,17 @@ impl Settings {
             let listener = TcpListener::bind(&listen)
                 .await
                 .map_err(|source| StartError::Listen { address: listen.clone(), source })?;
+            if let Some(tls) = &self.tls {
+                security::check_owner(tls, &cluster, id)?;
+            } else if !self.is_insecure {
+                security::check_loopback(&listener, &listen)?;
+            }
+            if self.is_insecure {
+                tracing::warn!(
+                    node = id,
+                    "anybody who reaches {listen} can read and change everything, because TLS is not required"
+                );
+            }
             let path = data_dir.clone();
             let is_new = !runtime::blocking(move || DataDirectory::exists(&RealDisk, &path)).await?;
             let told = match is_new && if_empty != IfEmpty::Form {
@@ -319,10 +388,17 @@ impl Settings {
 fn serve_boxed(
     listener: TcpListener,
     endpoint: Arc<dyn Endpoint>,
+    security: Security,
     connections_max: usize,
     shutdown: BoxFuture<'_, ()>,
 ) -> BoxFuture<'_, io::Result<()>> {
-    Box::pin(serve(listener, endpoint, connections_max, shutdown))
+    Box::pin(serve(listener, endpoint, security, connections_max, shutdown))
+}
+
+/// Free space on the disk of a directory. `None` if the system does not tell.
+async fn free_disk_bytes(directory: PathBuf) -> Option<u64> {
+    let disk = runtime::blocking(move || rustix::fs::statvfs(directory)).await.ok()?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 // `derive` would require `S: Clone`.
@@ -412,42 +488,6 @@ fn open_storage(
         .map_err(StartError::Storage)?;
     directory.count_start()?;
     Ok((directory, log, snapshots))
-}
-
-/// Creates an operator's handle, which shows and changes the members of the cluster. `addresses` contains the addresses of some nodes.
-///
-/// Call this within a tokio runtime.
-///
-/// # Panics
-/// If `addresses` is empty.
-pub fn operate(addresses: impl IntoIterator<Item = String>) -> Operator {
-    Operator::over(&GrpcTransport::new(), addresses)
-}
-
-/// Creates a client of the cluster with this name. `addresses` contains the addresses of some or all nodes.
-///
-/// The client begins with a random node, so that many clients spread over the nodes. If that node fails, the client tries the next one.
-/// Nodes of a cluster with another name refuse the client.
-///
-/// ```no_run
-/// # use lovebird::{Client, ProposeError, Service};
-/// # async fn example<S: Service<Proposal = u64>>() -> Result<(), ProposeError> {
-/// let addresses = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.3:7001"].map(str::to_owned);
-/// let client: Client<S> = lovebird::connect("orders", addresses);
-/// client.propose(5).await?;
-/// # Ok(())
-/// # }
-/// ```
-///
-/// Call this within a tokio runtime. The function returns at once. The client opens a connection when you first use the client.
-///
-/// # Panics
-/// If `addresses` is empty.
-pub fn connect<S: Service>(cluster: &str, addresses: impl IntoIterator<Item = String>) -> Client<S> {
-    let mut addresses: Vec<String> = addresses.into_iter().collect();
-    addresses.sort_by_cached_key(|_| runtime::random_u64());
-    let options = ClientOptions { cluster: ClusterName::of(cluster), ..ClientOptions::default() };
-    Client::over_with(&GrpcTransport::new(), addresses, options)
 }
 
 /// Deletes a node's data for good.

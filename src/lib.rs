@@ -70,10 +70,12 @@
 //! |---|---|
 //! | write a service | [`StateMachine`], [`Context`]; [`PrimaryBackup`] if a command needs a clock, random numbers or other services |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
-//! | propose commands and ask queries | [`Client`], [`connect`], [`Read`], [`ProposeError`] |
+//! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
 //! | follow the log | [`Client::subscribe`] |
 //! | test | [`testing`] |
 //! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
+//! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
+//! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`] |
 //! | know the limits | [`limits`] |
 //!
 //! # The crates behind it
@@ -90,12 +92,18 @@ mod builder;
 #[cfg(not(madsim))]
 mod contacts;
 #[cfg(not(madsim))]
+mod connect;
+#[cfg(not(madsim))]
+pub mod security;
+#[cfg(not(madsim))]
 pub mod testing;
 
 pub mod limits;
 
 #[cfg(not(madsim))]
-pub use builder::{NodeBuilder, connect, operate, remove_data};
+pub use builder::{NodeBuilder, remove_data};
+#[cfg(not(madsim))]
+pub use connect::{connect, connect_tls, operate, operate_tls};
 pub use limits::Limits;
 pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
 pub use lovebird_core::client::subscription::{Event, Logged, Subscription};
@@ -104,10 +112,11 @@ pub use lovebird_core::error::{ProposeError, QueryError, StartError, Stopped, Su
 pub use lovebird_core::format::codec::Data;
 pub use lovebird_core::format::identity::NodeId;
 pub use lovebird_core::format::versions::Versions;
+pub use lovebird_core::monitoring::{NodeState, NodeWatch};
 pub use lovebird_core::node::{Node, Options};
 pub use lovebird_core::ports::transport::{
-    Change, ClockReading, ClusterInfo, FollowerProgress, Member, MembershipVersion, Read, Role,
-    SnapshotProgress, Standing, Status, TransportError,
+    Change, ClockReading, ClusterInfo, FollowerProgress, Health, Measurements, Member, MembershipVersion,
+    NodeEvent, Read, Report, Role, SnapshotProgress, Standing, Status, Timings, TransportError,
 };
 pub use lovebird_core::service::context::{Context, Random};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
@@ -115,3 +124,5 @@ pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 pub use lovebird_core::service::{Model, Service};
 pub use lovebird_core::session::NAME_BYTES_MAX;
 pub use lovebird_storage::Compression;
+#[cfg(not(madsim))]
+pub use security::{Action, Caller, CallerRole, Denied, Tls, TlsError};

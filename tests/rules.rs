@@ -72,6 +72,16 @@ const DRIVERS: &[Driver] = &[
         reason: "reads and writes the operator's own files, not a node's",
     },
     Driver {
+        file: "tool/src/online/backups.rs",
+        names: &["std::fs"],
+        reason: "the operator's directory of backups",
+    },
+    Driver {
+        file: "tool/src/certificates.rs",
+        names: &["std::fs"],
+        reason: "the operator's directory of certificates",
+    },
+    Driver {
         file: "tool/src/output.rs",
         names: &["Instant::now"],
         reason: "limits how often the tool reports progress",
@@ -139,9 +149,21 @@ fn only_drivers_use_clocks_threads_files_and_random_numbers() {
 }
 
 /// The folders of core, in order. Each folder may import only from earlier folders.
-const FOLDERS: [&str; 13] = [
-    "format", "session", "ports", "error", "service", "replica", "peers", "raft", "members", "client",
-    "write", "read", "node",
+const FOLDERS: [&str; 14] = [
+    "format",
+    "session",
+    "ports",
+    "monitoring",
+    "error",
+    "service",
+    "replica",
+    "peers",
+    "raft",
+    "members",
+    "client",
+    "write",
+    "read",
+    "node",
 ];
 
 #[test]

@@ -104,7 +104,7 @@ pub enum SubscribeError {
     },
     /// The subscription cannot continue. If the client comes from [`crate::node::Node::client`], the subscription ends when that node
     /// stops. Every subscription ends when the async runtime of its client ends. Subscribe through another node, starting at
-    /// [`crate::client::subscription::Subscription::next_index`].
+    /// [`crate::client::subscription::Subscription::next_index`]. A subscription also ends if most nodes deny its client access.
     #[error("the subscription has ended: {reason}")]
     Ended {
         /// The reason, as a sentence.

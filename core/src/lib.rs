@@ -16,6 +16,7 @@
 //! | `raft` | the adapters for openraft; log time; taking and receiving snapshots |
 //! | `members` | changes of the members, and handing over leadership |
 //! | [`node`] | builds, starts and stops a node; forms a cluster |
+//! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
 //! | [`mod@error`] | the errors that users see |
 //!
 //! A folder imports only from folders that come earlier in the list in `tests/rules.rs`. This crate does not use files and sockets itself:
@@ -77,6 +78,7 @@ mod peers;
 mod raft;
 mod members;
 pub mod node;
+pub mod monitoring;
 pub mod error;
 
 // For the simulator: `sometimes` marks situations that the simulated runs should reach. `planted` contains bugs that the simulator must

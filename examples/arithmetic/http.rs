@@ -22,15 +22,15 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use lovebird::{
-    Client, Key, Member, NAME_BYTES_MAX, Node, Primary, ProposeError, QueryError, Read, Role, Service,
-    Standing,
+    Client, Key, Member, NAME_BYTES_MAX, Node, Primary, ProposeError, QueryError, Read, Service, Standing,
 };
+use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::log;
 use crate::parse::{self, ParseError, Statement};
 use crate::service::{Arithmetic, Command};
+use crate::{log, monitoring};
 
 /// Maximum size of a statement.
 const BODY_BYTES_MAX: usize = 4 << 10;
@@ -94,18 +94,21 @@ impl Parameters {
 }
 
 /// Routes HTTP requests to `node`.
-pub fn router<S: Calculator>(node: Node<S>) -> Router {
-    Router::new()
+pub fn router<S: Calculator>(node: Node<S>, metrics: PrometheusHandle) -> Router {
+    monitoring::routes(metrics)
         .route("/", post(statement::<S>))
         .route("/variables/{name}", get(variable::<S>))
         .route("/status", get(status::<S>))
         .route("/log", get(log::log::<S>))
         .route("/snapshot", get(log::snapshot::<S>))
         .fallback(|| async {
-            failure(StatusCode::NOT_FOUND, "unknown path: use /, /variables/x, /log, /snapshot or /status")
+            failure(
+                StatusCode::NOT_FOUND,
+                "unknown path: use /, /variables/x, /log, /snapshot, /status, /metrics, /health or /ready",
+            )
         })
         .method_not_allowed_fallback(|| async {
-            let text = "wrong method: use POST for /, and GET for /variables/x, /log, /snapshot and /status";
+            let text = "wrong method: use POST for /, and GET for all other paths";
             failure(StatusCode::METHOD_NOT_ALLOWED, text)
         })
         .layer(DefaultBodyLimit::max(BODY_BYTES_READ))
@@ -246,12 +249,7 @@ async fn query<S: Calculator>(client: Client<S>, name: String, read: Read) -> Re
 
 async fn status<S: Calculator>(State(node): State<Node<S>>) -> Response {
     let status = node.status();
-    let role = match status.role {
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
-        Role::Learner => "learner",
-    };
+    let role = status.role.to_string();
     let standing = |member: &Member| match member.standing {
         Standing::Voter => "voter",
         Standing::Joining => "joining",

@@ -134,6 +134,8 @@ impl Nodes {
         let mut child = Command::new(program)
             .args(options.node_arguments(id))
             .arg("--until-stdin-ends")
+            // The three nodes share this terminal, so they log only errors by default.
+            .env("RUST_LOG", std::env::var_os("RUST_LOG").unwrap_or_else(|| "error".into()))
             .stdin(Stdio::piped())
             .kill_on_drop(true)
             .spawn()

@@ -21,18 +21,17 @@ mod http;
 mod launch;
 mod listener;
 mod log;
+mod monitoring;
 mod node;
 mod parse;
 mod peer;
 mod primary;
 mod service;
+mod tls;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 
 /// A replicated arithmetic service. Without a command, starts three nodes on this machine.
 #[derive(Parser)]
@@ -47,20 +46,16 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Mode {
     /// Runs one node.
-    Node(node::Options),
+    Node(Box<node::Options>),
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // By default, logs only errors that an operator must know. A peer that is briefly unreachable is no error.
-    let asked = std::env::var("RUST_LOG").ok().and_then(|filter| filter.parse::<Targets>().ok());
-    let filter = asked.unwrap_or_else(|| Targets::new().with_target("lovebird", LevelFilter::ERROR));
-    let output = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-    tracing_subscriber::registry().with(output).with(filter).init();
+    monitoring::start_logging();
     let outcome = match arguments.mode {
         None => launch::run(arguments.launch).await,
-        Some(Mode::Node(options)) => node::run(options).await,
+        Some(Mode::Node(options)) => node::run(*options).await,
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use lovebird::{ClientOptions, Node, NodeBuilder, Primary, Stopped};
+use lovebird::{ClientOptions, Node, NodeBuilder, Primary, Stopped, Tls};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::net::unix::pipe;
@@ -15,8 +15,10 @@ use tokio::time::timeout;
 
 use crate::http::{self, Calculator};
 use crate::listener::LimitedListener;
+use crate::monitoring;
 use crate::peer::Peer;
 use crate::service::Arithmetic;
+use crate::tls::TlsOptions;
 
 /// Default name of the cluster.
 pub const CLUSTER: &str = "arithmetic";
@@ -62,6 +64,11 @@ pub struct Options {
     /// under its old id.
     #[arg(long)]
     pub replace: bool,
+    #[command(flatten)]
+    pub tls: TlsOptions,
+    /// Accept connections without TLS on any --raft address. Anybody who reaches it can then read and destroy the data.
+    #[arg(long)]
+    pub insecure: bool,
     /// Name of the cluster, the same on all nodes.
     #[arg(long, value_name = "NAME", default_value = CLUSTER)]
     pub cluster: String,
@@ -108,6 +115,8 @@ pub async fn run(options: Options) -> Result<(), Box<dyn Error>> {
 }
 
 async fn run_service<S: Calculator>(service: fn() -> S, options: Options) -> Result<(), Box<dyn Error>> {
+    let tls = options.tls.load()?;
+    let metrics = monitoring::start_metrics()?;
     if options.fresh && options.data.try_exists()? {
         lovebird::remove_data(&options.data)?;
     }
@@ -118,11 +127,11 @@ async fn run_service<S: Calculator>(service: fn() -> S, options: Options) -> Res
         format!("cannot listen on {}: {error}; free it or choose another --http", options.http)
     })?;
     let node = tokio::select! {
-        node = start(service, &options) => node?,
+        node = start(service, &options, tls) => node?,
         () = &mut stop_request => return Ok(()),
     };
     let (end_http, http_ends) = tokio::sync::oneshot::channel::<()>();
-    let router = http::router(node.clone());
+    let router = http::router(node.clone(), metrics);
     let http = axum::serve(LimitedListener::new(listener), router).with_graceful_shutdown(async move {
         // Nobody sends a value to `http_ends`. When the sender is dropped, `http_ends` returns an error, and the HTTP server shuts down.
         let _ = http_ends.await;
@@ -157,6 +166,7 @@ async fn run_service<S: Calculator>(service: fn() -> S, options: Options) -> Res
 async fn start<S: Calculator>(
     service: fn() -> S,
     options: &Options,
+    tls: Option<Tls>,
 ) -> Result<Node<S>, lovebird::StartError> {
     let client_options = ClientOptions {
         key_expiry: Duration::from_millis(options.key_expiry_ms),
@@ -179,6 +189,12 @@ async fn start<S: Calculator>(
     builder = builder.join(&options.join);
     if options.replace {
         builder = builder.replace();
+    }
+    if let Some(tls) = tls {
+        builder = builder.tls(tls);
+    }
+    if options.insecure {
+        builder = builder.insecure();
     }
     builder.start().await
 }

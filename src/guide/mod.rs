@@ -12,6 +12,8 @@
 //! | 5. [Members](members) | to add and remove nodes, replace a lost disk, and make backups |
 //! | 6. [Upgrades](upgrades) | to change the service while it runs |
 //! | 7. [Limits](limits) | what happens when a limit is exceeded |
+//! | 8. [Security](crate::security) | to encrypt connections, and to decide who may do what |
+//! | 9. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
 //!
 //! # The words
 //!
@@ -40,3 +42,4 @@ pub mod retries;
 pub mod members;
 pub mod upgrades;
 pub mod limits;
+pub mod monitoring;

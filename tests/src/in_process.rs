@@ -11,7 +11,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::runtime;
 use lovebird_storage::{Log, LogOptions, MetadataFile, RealDisk, SnapshotDirectory, SnapshotOptions};
-use lovebird_transport::{GrpcTransport, serve};
+use lovebird_transport::{GrpcTransport, Security, serve};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
@@ -93,7 +93,7 @@ impl<S: Service + Default> Cluster<S> {
             let stopped = async move {
                 until.stopped().await;
             };
-            serve(listener, endpoint, 1_000, stopped).await.unwrap();
+            serve(listener, endpoint, Security::Plaintext, 1_000, stopped).await.unwrap();
         }));
         node.join().await.unwrap();
         self.members[id as usize - 1] = Some(Member { node, log: group });

@@ -1091,6 +1091,69 @@ pub struct ExportPiece {
     #[prost(bytes = "bytes", tag = "3")]
     pub bytes: ::prost::bytes::Bytes,
 }
+/// A node's report for dashboards.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportReply {
+    /// Role, log indexes and members.
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<StatusReply>,
+    /// Whether the node can serve its clients.
+    #[prost(enumeration = "Health", tag = "2")]
+    pub health: i32,
+    /// Time from the arrival of commands until their reply, during the last second.
+    #[prost(message, optional, tag = "3")]
+    pub reply: ::core::option::Option<Timings>,
+    /// Time until new log entries were durable, during the last second.
+    #[prost(message, optional, tag = "4")]
+    pub sync: ::core::option::Option<Timings>,
+    /// Commands in the node's queue.
+    #[prost(uint64, tag = "5")]
+    pub queued_commands: u64,
+    /// Commands that have no reply yet.
+    #[prost(uint64, tag = "6")]
+    pub in_flight_commands: u64,
+    /// Size of the entries in the log's files.
+    #[prost(uint64, tag = "7")]
+    pub log_bytes: u64,
+    /// Free space on the node's disk; absent if unknown.
+    #[prost(uint64, optional, tag = "8")]
+    pub free_disk_bytes: ::core::option::Option<u64>,
+    /// One sentence for each current trouble.
+    #[prost(string, repeated, tag = "9")]
+    pub troubles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The latest events, oldest first.
+    #[prost(message, repeated, tag = "10")]
+    pub events: ::prost::alloc::vec::Vec<NodeEvent>,
+}
+/// A summary of measured durations.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Timings {
+    /// Number of durations.
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// Their sum in microseconds.
+    #[prost(uint64, tag = "2")]
+    pub total_us: u64,
+    /// The longest one in microseconds.
+    #[prost(uint64, tag = "3")]
+    pub longest_us: u64,
+}
+/// Something that an operator should know.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeEvent {
+    /// Identifies the event among those of its node.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// Milliseconds since the event.
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    /// Whether the event is the beginning of a trouble.
+    #[prost(bool, tag = "3")]
+    pub is_warning: bool,
+    /// The event as a sentence.
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+}
 /// The service model, which decides what the log holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1293,6 +1356,43 @@ impl Standing {
             "STANDING_JOINING" => Some(Self::Joining),
             "STANDING_LEAVING" => Some(Self::Leaving),
             "STANDING_LEARNER" => Some(Self::Learner),
+            _ => None,
+        }
+    }
+}
+/// Whether a node can serve its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Health {
+    /// The node has no leader.
+    NoLeader = 0,
+    /// The node has a leader and is caught up.
+    Ready = 1,
+    /// The node has a leader, but an old state.
+    CatchingUp = 2,
+    /// The node has stopped.
+    Stopped = 3,
+}
+impl Health {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::NoLeader => "HEALTH_NO_LEADER",
+            Self::Ready => "HEALTH_READY",
+            Self::CatchingUp => "HEALTH_CATCHING_UP",
+            Self::Stopped => "HEALTH_STOPPED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HEALTH_NO_LEADER" => Some(Self::NoLeader),
+            "HEALTH_READY" => Some(Self::Ready),
+            "HEALTH_CATCHING_UP" => Some(Self::CatchingUp),
+            "HEALTH_STOPPED" => Some(Self::Stopped),
             _ => None,
         }
     }
@@ -2740,6 +2840,28 @@ pub mod operators_client {
                 .insert(GrpcMethod::new("lovebird.v1.Operators", "Export"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns the node's health, measurements and latest events.
+        pub async fn report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StatusRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReportReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/lovebird.v1.Operators/Report",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("lovebird.v1.Operators", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2793,6 +2915,11 @@ pub mod operators_server {
             &self,
             request: tonic::Request<super::ExportRequest>,
         ) -> std::result::Result<tonic::Response<Self::ExportStream>, tonic::Status>;
+        /// Returns the node's health, measurements and latest events.
+        async fn report(
+            &self,
+            request: tonic::Request<super::StatusRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReportReply>, tonic::Status>;
     }
     /// Calls from operators to nodes. Nodes also use them to forward these requests to the leader.
     #[derive(Debug)]
@@ -3049,6 +3176,49 @@ pub mod operators_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/lovebird.v1.Operators/Report" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportSvc<T: Operators>(pub Arc<T>);
+                    impl<T: Operators> tonic::server::UnaryService<super::StatusRequest>
+                    for ReportSvc<T> {
+                        type Response = super::ReportReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operators>::report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

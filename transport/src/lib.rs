@@ -4,7 +4,7 @@
 //! remote node. The proxy implements `Endpoint`, too. This crate has two transports, which pass the same test suite:
 //!
 //! - gRPC: [`GrpcTransport`] for callers, [`serve`] for nodes. One HTTP/2 connection to a node carries all calls and streams of
-//!   all groups.
+//!   all groups. With [`Tls`], both sides prove who they are.
 //! - [`MemoryNetwork`]: a network inside the process, for tests. It can cut a link in one direction, and [`Conditions`] can delay, lose or
 //!   repeat messages. A build with `--cfg madsim` has only this transport.
 //! - `conformance` (feature `testing`): the test suite, which can also test other transports.
@@ -29,6 +29,7 @@
 //! |---|---|---|
 //! | `Unreachable` | no connection within the connect timeout, or an invalid address | none: the request was never sent |
 //! | `Refused` | the node refused the request, or the request is over the size limit | `FAILED_PRECONDITION` |
+//! | `Denied` | the caller may not make the call, or a certificate was not accepted | `PERMISSION_DENIED`, or none after a failed handshake |
 //! | `Malformed` | the node could not decode the request | `INVALID_ARGUMENT` |
 //! | `Broken` | any other error, for example a reply that is too large or cannot be decoded | `UNAVAILABLE` from Lovebird, any other code from gRPC itself |
 //!
@@ -56,8 +57,7 @@
 //!
 //! # Not in this crate
 //!
-//! - TLS and authentication: the transport trusts the network between the nodes. It still limits the memory that a caller can
-//!   use; the crate `lovebird` lists these limits.
+//! - The rules for what a caller may do. The transport finds out who the caller is, and asks the node before each call.
 //! - Retries: a request may have arrived although its call failed. Only the caller knows whether such a request is safe to repeat.
 //! - Compression.
 //! - A check that a message has reached the right node: the node itself compares the route with its own identity.
@@ -68,6 +68,10 @@
 pub mod conformance;
 #[cfg(not(madsim))]
 mod grpc;
+#[cfg(not(madsim))]
+mod tls;
+#[cfg(not(madsim))]
+mod connection;
 pub mod limits;
 mod memory;
 mod proto;
@@ -78,6 +82,8 @@ mod wire;
 #[cfg(not(madsim))]
 pub use grpc::{GrpcTransport, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};
+#[cfg(not(madsim))]
+pub use tls::{Security, Tls, TlsError, certificate_uri};
 
 #[cfg(all(feature = "testing", not(madsim)))]
 #[doc(hidden)]

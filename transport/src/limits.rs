@@ -9,6 +9,9 @@ use prost::Message;
 /// Maximum size of a message: a log entry of the maximum size, plus 1 MiB for the other fields.
 pub const MESSAGE_BYTES_MAX: usize = BODY_BYTES_MAX + (1 << 20);
 
+/// Maximum size of an operator's request.
+pub const OPERATOR_MESSAGE_BYTES_MAX: usize = 1 << 20;
+
 /// Maximum length of an error text in a reply; longer texts are cut. gRPC sends error texts in HTTP/2 headers, which are limited to 16 KiB.
 /// gRPC also encodes the texts, and this may triple their length.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
@@ -24,6 +27,21 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time in which open calls and streams can finish when a server shuts down.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// Time within which a new connection must send its first byte and complete its TLS handshake.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of connections that are still silent or in their handshake.
+pub const NEW_CONNECTIONS_MAX: usize = 1024;
+
+/// Maximum number of connections from operators with a certificate.
+pub const OPERATOR_CONNECTIONS_MAX: usize = 64;
+
+/// Maximum number of connections that stay open only to learn why they are refused.
+pub const STRANGER_CONNECTIONS_MAX: usize = 64;
+
+/// Number of bytes that the server reads from such a connection.
+pub const STRANGER_BYTES_MAX: u64 = 64 << 10;
 
 /// Time within which a new connection must make its first call.
 pub const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 5 });

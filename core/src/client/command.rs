@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::client::queue::{Queued, too_late};
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
+use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::{not_committed, unknown};
@@ -82,6 +83,7 @@ pub(crate) struct Command {
     pub(crate) in_doubt: bool,
     /// The reason why the client's last attempt to reach a node failed.
     pub(crate) failure: Option<Arc<str>>,
+    pub(crate) span: Option<Box<ProposeSpan>>,
 }
 
 impl Command {
@@ -215,6 +217,7 @@ pub(super) mod tests {
             done,
             in_doubt: false,
             failure: None,
+            span: None,
         };
         (command, outcome)
     }

@@ -37,6 +37,7 @@ mod attempt;
 mod batch;
 mod key;
 mod shared;
+mod nodes;
 mod command;
 mod command_sender;
 mod options;
@@ -59,6 +60,7 @@ use crate::error::ProposeError;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{Reply, replies};
+use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
@@ -68,11 +70,12 @@ pub use attempt::Attempt;
 use attempt::PendingCommand;
 use command::{Command, Content, Numbering, Ticket};
 pub use key::{KEYS_KEPT, Key};
+use nodes::{Denials, Nodes};
 pub use options::ClientOptions;
 use outcomes::decode_reply;
 pub use outcomes::{Answered, Committed};
+pub(crate) use shared::Core;
 use shared::Shared;
-pub(crate) use shared::{Core, Nodes};
 
 /// After its deadline, a caller waits for this extra time, because the outcome may arrive a little late.
 const GRACE: Duration = Duration::from_millis(50);
@@ -157,9 +160,29 @@ impl<S: Service> Client<S> {
         addresses: impl IntoIterator<Item = String>,
         options: ClientOptions,
     ) -> Self {
-        let endpoints: Vec<_> = addresses.into_iter().map(|address| transport.endpoint(&address)).collect();
-        assert!(!endpoints.is_empty(), "a client needs the address of at least one node");
-        Client::of(Core::new(endpoints, options))
+        let nodes = addresses.into_iter().map(|address| (address.clone(), transport.endpoint(&address)));
+        Client::of(Core::new(nodes.collect(), options))
+    }
+
+    /// Like [`Client::over_with`], but the client also finds the other members, including those that are added later. It asks a node for
+    /// the members at once, and then once a second. `lovebird::connect` creates such a client.
+    ///
+    /// # Panics
+    /// Panics if `addresses` is empty.
+    pub fn discovering(
+        transport: Arc<dyn Transport>,
+        addresses: impl IntoIterator<Item = String>,
+        options: ClientOptions,
+    ) -> Self {
+        let client = Client::over_with(&*transport, addresses, options);
+        nodes::discover(client.core.nodes(), transport);
+        client
+    }
+
+    /// The addresses of the nodes that this client knows, the preferred one first. Empty for the client of a node.
+    pub fn addresses(&self) -> Vec<String> {
+        let addresses = self.core.nodes().all().into_iter().map(|(address, _)| address);
+        addresses.filter(|address| !address.is_empty()).collect()
     }
 
     /// Returns a handle with the given timeout for commands and queries. The new handle shares everything else with this handle.
@@ -266,6 +289,7 @@ impl<S: Service> Client<S> {
             done,
             in_doubt: false,
             failure: None,
+            span: ProposeSpan::prepare(),
         };
         let Shared { commands, plain_commands, .. } = &*self.core.shared;
         let channel = if command.is_repeatable() { commands } else { plain_commands };

@@ -26,7 +26,8 @@ use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, FollowerProgress, HandOverReply,
-    HandOverRequest, MembershipVersion, Replies, Role, Status, Transport, TransportError, TransportResult,
+    HandOverRequest, MembershipVersion, Replies, Report, Role, Status, Transport, TransportError,
+    TransportResult,
 };
 
 /// Timeout for one node's answer.
@@ -58,6 +59,7 @@ pub struct CatchingUp {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum OperatorError {
     /// The cluster refused the request. If you repeat the request, the cluster refuses it again until the reason for the refusal is gone.
+    /// Every call returns this error if most of the given nodes deny access.
     #[error("{0}")]
     Refused(String),
     /// No node confirmed the request in time. The cluster may have carried out the request. You can safely repeat it.
@@ -108,6 +110,14 @@ impl Operator {
         futures_util::future::join_all(asked).await
     }
 
+    /// Like [`Operator::statuses`], but each node also reports its health, its load and its latest events.
+    pub async fn reports(&self) -> Vec<(String, Result<Report, TransportError>)> {
+        let asked = self.nodes.iter().map(|(address, node)| async move {
+            (address.clone(), in_time(address, node.report(self.group)).await)
+        });
+        futures_util::future::join_all(asked).await
+    }
+
     /// The leader's status. Only the leader knows how much of the log each member holds. If there is no leader, waits for one. Changes
     /// nothing.
     ///
@@ -117,12 +127,13 @@ impl Operator {
         let deadline = Instant::now() + self.timeout;
         loop {
             let mut reason = "no node knows the leader".to_owned();
+            let mut denials = DenialCount::new(self.nodes.len());
             for (_, status) in self.statuses().await {
                 let status = match status {
                     Ok(status) if status.role == Role::Leader => return Ok(status),
                     Ok(status) => status,
                     Err(error) => {
-                        reason = error.to_string();
+                        reason = denials.check(&error)?;
                         continue;
                     }
                 };
@@ -161,6 +172,7 @@ impl Operator {
         let mut in_doubt = false;
         loop {
             let mut reason = String::new();
+            let mut denials = DenialCount::new(self.nodes.len());
             for (address, node) in &self.nodes {
                 let mut on_progress = |catching_up| {
                     // The change makes progress, so the timeout starts again.
@@ -168,6 +180,9 @@ impl Operator {
                     progress(catching_up);
                 };
                 let asked = in_time(address, node.change(request.clone())).await;
+                if let (Err(error), false) = (&asked, in_doubt) {
+                    denials.check(error)?;
+                }
                 match follow(address, asked, &mut on_progress).await {
                     // An earlier attempt got no answer, but may have made the change. Perhaps this is the reason for the refusal. So do not
                     // return the refusal, but ask again.
@@ -196,6 +211,7 @@ impl Operator {
         let deadline = Instant::now() + self.timeout;
         loop {
             let mut reason = String::new();
+            let mut denials = DenialCount::new(self.nodes.len());
             for (address, node) in &self.nodes {
                 match within(SILENCE_MAX, address, node.hand_over(request)).await {
                     Ok(HandOverReply::Done { leader }) => return Ok(leader),
@@ -203,7 +219,7 @@ impl Operator {
                         return Err(OperatorError::Refused(reason));
                     }
                     Ok(HandOverReply::Refused { reason: again, retry: true }) => reason = again,
-                    Err(error) => reason = error.to_string(),
+                    Err(error) => reason = denials.check(&error)?,
                 }
             }
             pause(deadline, reason).await?;
@@ -218,10 +234,11 @@ impl Operator {
     /// [`OperatorError::Unavailable`] if none of the nodes took a snapshot. The text has the error of the last node.
     pub async fn take_snapshot(&self) -> Result<u64, OperatorError> {
         let mut reason = String::new();
+        let mut denials = DenialCount::new(self.nodes.len());
         for (address, node) in &self.nodes {
             match within(Duration::MAX, address, node.take_snapshot(self.group)).await {
                 Ok(index) => return Ok(index),
-                Err(error) => reason = error.to_string(),
+                Err(error) => reason = denials.check(&error)?,
             }
         }
         Err(OperatorError::Unavailable(reason))
@@ -236,10 +253,11 @@ impl Operator {
     /// [`OperatorError::Unavailable`] if no node has sent a snapshot. The text has the error of the last node.
     pub async fn export(&self) -> Result<Export, OperatorError> {
         let mut reason = String::new();
+        let mut denials = DenialCount::new(self.nodes.len());
         for (address, node) in &self.nodes {
             match within(Duration::MAX, address, node.export(self.group)).await {
                 Ok(pieces) => return Ok(Export { pieces, received: 0 }),
-                Err(error) => reason = error.to_string(),
+                Err(error) => reason = denials.check(&error)?,
             }
         }
         Err(OperatorError::Unavailable(reason))
@@ -289,6 +307,27 @@ impl Export {
             }
             Err(error) => Err(OperatorError::Unavailable(error.to_string())),
         })
+    }
+}
+
+/// Counts the nodes that deny access during one round of attempts.
+struct DenialCount {
+    nodes: usize,
+    denials: usize,
+}
+
+impl DenialCount {
+    fn new(nodes: usize) -> Self {
+        DenialCount { nodes, denials: 0 }
+    }
+
+    /// Returns the text of a node's error. Fails once most nodes have denied access, because a retry would not help.
+    fn check(&mut self, error: &TransportError) -> Result<String, OperatorError> {
+        self.denials += usize::from(matches!(error, TransportError::Denied(_)));
+        match 2 * self.denials > self.nodes {
+            true => Err(OperatorError::Refused(error.to_string())),
+            false => Ok(error.to_string()),
+        }
     }
 }
 

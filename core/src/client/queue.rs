@@ -89,8 +89,8 @@ impl<T: Queued> Queue<T> {
         lock(&self.state)
     }
 
-    /// Adds an item. Refuses the item at once if the queue is full or closed.
-    pub(crate) fn push(&self, item: T) {
+    /// Adds an item. Refuses the item at once if the queue is full or closed. Returns whether the item was added.
+    pub(crate) fn push(&self, item: T) -> bool {
         let refusal = {
             let mut state = self.state();
             if let Some(reason) = &state.closed {
@@ -105,10 +105,11 @@ impl<T: Queued> Queue<T> {
                 state.items.push_back(item);
                 drop(state);
                 self.changed.notify_one();
-                return;
+                return true;
             }
         };
         item.refuse(refusal.as_deref().unwrap_or(T::FULL));
+        false
     }
 
     /// Puts items back at the front, in their order. Refuses them if the queue is closed.
@@ -209,16 +210,24 @@ impl<T: Queued> Queue<T> {
 
     /// Refuses all items in the queue, and all items that arrive later. If this is called twice, the queue keeps the first reason.
     pub(crate) fn close(&self, reason: &str) {
+        self.state().closed.get_or_insert_with(|| reason.to_owned());
+        self.refuse_all(reason);
+        self.changed.notify_one();
+    }
+
+    /// Refuses all items that are in the queue now.
+    pub(crate) fn refuse_all(&self, reason: &str) {
         let waiting = {
             let mut state = self.state();
-            state.closed.get_or_insert_with(|| reason.to_owned());
             state.weight = 0;
             std::mem::take(&mut state.items)
         };
-        for item in waiting {
-            item.refuse(reason);
-        }
-        self.changed.notify_one();
+        waiting.into_iter().for_each(|item| item.refuse(reason));
+    }
+
+    /// Sums a value over all items.
+    pub(crate) fn sum(&self, value: impl Fn(&T) -> u64) -> u64 {
+        self.state().items.iter().map(value).sum()
     }
 
     /// Whether the queue is closed.

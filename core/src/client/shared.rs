@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use super::command::Command;
 use super::command_sender::CommandSender;
+use super::nodes::{KnownNode, Nodes};
 use super::options::ClientOptions;
 use super::query::PendingQuery;
 use super::query::sender::QuerySender;
 use super::queue::{Queue, Queued};
-use crate::format::identity::{ClusterName, GroupId};
 use crate::ports::runtime::{self, Task};
-use crate::ports::transport::Endpoint;
 
 /// The part of a client that does not depend on the service's types.
 #[derive(Clone)]
@@ -92,11 +91,9 @@ impl<T: Queued> Drop for CloseOnDrop<T> {
 }
 
 impl Core {
-    /// Creates a client that uses the nodes behind `endpoints`. Must be called within a runtime.
-    pub(crate) fn new(endpoints: Vec<Arc<dyn Endpoint>>, options: ClientOptions) -> Self {
-        let (turn, end) = (AtomicUsize::new(0), OnceLock::new());
-        let ClientOptions { cluster, group, .. } = options;
-        let nodes = Arc::new(Nodes { cluster, group, endpoints, turn, end });
+    /// Creates a client that uses these nodes. Must be called within a runtime.
+    pub(crate) fn new(nodes: Vec<KnownNode>, options: ClientOptions) -> Self {
+        let nodes = Arc::new(Nodes::new(nodes, &options));
         let send = |waiting| CommandSender::new(waiting, nodes.clone(), options.session_expiry).run();
         let (commands, plain_commands) = (Channel::open(&nodes, send), Channel::open(&nodes, send));
         let queries = Channel::open(&nodes, |waiting| QuerySender::new(waiting, nodes.clone()).run());
@@ -126,45 +123,5 @@ impl Core {
     /// Whether a caller waits for the outcome of a command or a query.
     pub(crate) fn is_awaited(&self) -> bool {
         self.shared.calling.load(Ordering::SeqCst) > 0
-    }
-}
-
-/// The nodes that a client knows. `turn` selects the preferred node. It grows by one when the client switches to the next node.
-pub(crate) struct Nodes {
-    pub(crate) cluster: ClusterName,
-    pub(crate) group: GroupId,
-    endpoints: Vec<Arc<dyn Endpoint>>,
-    turn: AtomicUsize,
-    /// The reason why no node will ever answer again. Not set while a node may still answer.
-    end: OnceLock<String>,
-}
-
-impl Nodes {
-    /// Stores the reason why no node will ever answer again. Keeps the first reason if this is called twice.
-    fn end(&self, reason: &str) {
-        self.end.get_or_init(|| reason.to_owned());
-    }
-
-    /// The reason why no node will ever answer again. `None` while a node may still answer.
-    pub(crate) fn ended(&self) -> Option<&str> {
-        self.end.get().map(String::as_str)
-    }
-
-    /// Returns the current turn and the preferred node. Pass the turn to [`Nodes::try_next`] if the node fails.
-    pub(crate) fn preferred(&self) -> (usize, Arc<dyn Endpoint>) {
-        let turn = self.turn.load(Ordering::Relaxed);
-        (turn, self.endpoints[turn % self.endpoints.len()].clone())
-    }
-
-    /// Whether the client knows only one node.
-    pub(crate) fn is_single(&self) -> bool {
-        self.endpoints.len() == 1
-    }
-
-    /// Makes the next node the preferred node. Does nothing if another task has already changed the turn. Without this check, two tasks
-    /// could report the same failed node, and the client would skip a node.
-    pub(crate) fn try_next(&self, turn: usize) {
-        // An error means that another task has already changed `turn`.
-        let _ = self.turn.compare_exchange(turn, turn.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
     }
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 
-use crate::client::Nodes;
+use crate::client::{Denials, Nodes};
 use crate::error::SubscribeError;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryKind};
@@ -103,6 +103,7 @@ impl<S: Service> std::fmt::Debug for Event<S> {
 /// Store the log index of the last record that you have handled. After a crash, subscribe again from the next log index.
 pub struct Subscription<S: Service> {
     nodes: Arc<Nodes>,
+    denials: Denials,
     next: u64,
     if_purged: IfPurged,
     stream: Option<Replies<SubscribeReply>>,
@@ -139,6 +140,7 @@ impl<S: Service> Subscription<S> {
     pub(crate) fn new(nodes: Arc<Nodes>, from: u64) -> Self {
         Subscription {
             nodes,
+            denials: Denials::default(),
             next: from,
             if_purged: IfPurged::Tell,
             stream: None,
@@ -173,7 +175,7 @@ impl<S: Service> Subscription<S> {
     ///   to begin with the state.
     /// - [`SubscribeError::Codec`]: this build cannot decode the record. The next call continues with the following record.
     /// - [`SubscribeError::Ended`]: the node of this client has stopped, or the async runtime of this client has ended. Subscribe through
-    ///   another client.
+    ///   another client. The subscription also ends if most nodes deny this client access.
     /// - [`SubscribeError::OtherCluster`]: the nodes now belong to a new cluster, in which each log index refers to another record.
     ///   Subscribe again, and call [`Subscription::or_state`] to begin with the state.
     pub async fn next(&mut self) -> Result<Event<S>, SubscribeError> {
@@ -205,7 +207,8 @@ impl<S: Service> Subscription<S> {
             match reply {
                 Ok(Some(Ok(SubscribeReply::Entries(entries)))) => {
                     if !entries.into_iter().all(|entry| self.take(entry)) {
-                        tracing::warn!(
+                        crate::throttled!(
+                            warn,
                             next = self.next,
                             "a node sent records with a gap; the subscription tries another node"
                         );
@@ -251,10 +254,15 @@ impl<S: Service> Subscription<S> {
         }
         let left = Instant::now().until(self.last_reply + SILENCE_MAX);
         // `subscribe` and `status` reach the same node, unless the connection breaks between the two calls.
-        let opening =
-            async { Ok((endpoint.subscribe(request).await?, endpoint.status(self.nodes.group).await?)) };
+        let opening = async {
+            Ok::<_, TransportError>((
+                endpoint.subscribe(request).await?,
+                endpoint.status(self.nodes.group).await?,
+            ))
+        };
         match runtime::timeout(left, opening).await {
             Ok(Ok((stream, status))) => {
+                self.denials.clear();
                 if !self.knows_cluster(&status.cluster)? {
                     self.try_next_node().await;
                     return Ok(());
@@ -262,9 +270,11 @@ impl<S: Service> Subscription<S> {
                 (self.stream, self.last_reply) = (Some(stream), Instant::now());
             }
             Ok(Err(error)) => {
-                let error: TransportError = error;
                 tracing::debug!(%error, "a subscription goes on at another node");
                 self.try_next_node().await;
+                if self.denials.are_final(&self.nodes, &endpoint, &error) {
+                    return Err(SubscribeError::Ended { reason: error.to_string() });
+                }
             }
             Err(_) => self.try_next_node().await,
         }

@@ -22,7 +22,7 @@ use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, FollowerProgress, MembershipVersion, Replies, Role, Standing,
-    TransportResult,
+    TransportError, TransportResult,
 };
 use crate::raft::Refusal;
 use crate::raft::{Consensus, MembershipFailure, STOPPED};
@@ -275,10 +275,11 @@ impl Changer {
                 return Ok(None);
             }
         };
-        let endpoint = self.peers.endpoint(address);
+        let endpoint = self.peers.endpoint_at(node, address);
         let asked = endpoint.hello(self.peers.hello());
         let hello = match runtime::timeout(REPLY_TIMEOUT, asked).await {
             Ok(Ok(hello)) => hello,
+            Ok(Err(TransportError::Denied(reason))) => return Err(Refusal::permanent(reason)),
             Ok(Err(error)) => {
                 return Err(Refusal::permanent(format!(
                     "node {node} must run before it is added, and at {address} nothing answers: {error}"
@@ -459,7 +460,7 @@ impl Changer {
         let Goal { voters, members, replaces, .. } = Goal::of_joint(&now);
         let membership = Membership { voters: vec![voters], members, replaces };
         match self.commit_membership(|| self.consensus.change_membership(&membership, version)).await {
-            Ok(version) => tracing::info!(%version, "finished a change of the members"),
+            Ok(version) => tracing::debug!(%version, "finished a change of the members"),
             Err(refusal) => {
                 tracing::debug!(reason = refusal.reason, "cannot finish a change of the members yet")
             }

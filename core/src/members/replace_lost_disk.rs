@@ -66,7 +66,7 @@ pub(crate) async fn replace_lost_disk(consensus: Consensus, peers: Arc<Peers>, g
             match ask(&*peers.endpoint(&address), request.clone()).await {
                 Ok(()) => break,
                 Err(reason) => {
-                    tracing::info!(%address, reason, "this node has not replaced its lost disk in the cluster yet")
+                    crate::throttled!(info, %address, reason, "this node has not replaced its lost disk in the cluster yet")
                 }
             }
         }
@@ -90,7 +90,7 @@ async fn ask(endpoint: &dyn Endpoint, request: ChangeRequest) -> Result<(), Stri
             .map_err(|_| "the node has stopped answering".to_owned())?
         {
             Some(Ok(ChangeReply::CatchingUp { following, last, .. })) => {
-                tracing::info!(held = following.held, last, "this node catches up");
+                crate::throttled!(info, held = following.held, last, "this node catches up");
             }
             Some(Ok(ChangeReply::Done { .. })) => return Ok(()),
             Some(Ok(ChangeReply::Refused { reason, .. })) => return Err(reason),

@@ -5,25 +5,29 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::client::queue::Queue;
 use crate::error::Stopped;
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, Identity};
 use crate::members::changer::Changer;
+use crate::monitoring::{NodeState, Summary};
 use crate::node::formation::{FirstEntryGuard, Formation};
+use crate::node::permissions::{Origin, Permissions};
 use crate::node::supervisor::LeaderContact;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
-use crate::ports::budget::{Account, BUSY, Budget};
+use crate::ports::access::{Action, Caller, CallerRole, Rejection};
+use crate::ports::budget::{Account, Budget};
 use crate::ports::log_store::LogStore;
+use crate::ports::runtime::lock;
 use crate::ports::transport::{
-    Acknowledged, AppendReply, AppendRequest, ChangeReply, ChangeRequest, ClusterInfo, Confirm, Endpoint,
-    ExportPiece, HandOverReply, HandOverRequest, Hello, HelloReply, Member, ProposeOpen, ProposeReply,
-    ProposeRequest, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Route, SnapshotChunk,
-    SnapshotOffer, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
-    TransportResult, VoteReply, VoteRequest,
+    Acknowledged, AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm,
+    Endpoint, ExportPiece, HandOverReply, HandOverRequest, Health, Hello, HelloReply, Member, ProposeOpen,
+    ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report, Route,
+    SnapshotChunk, SnapshotOffer, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest,
+    TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use crate::raft::snapshots::{self, SnapshotInstaller};
 use crate::raft::{Consensus, check_candidate, check_entries, check_leader};
@@ -58,10 +62,13 @@ pub(crate) struct Handler {
     pub(crate) budget: Budget,
     /// Counts the memory that the caller's requests use.
     pub(crate) account: Account,
+    pub(crate) permissions: Permissions,
+    pub(crate) states: watch::Receiver<NodeState>,
 }
 
 impl Handler {
     fn admit(&self, route: &Route) -> TransportResult<()> {
+        self.permissions.check_sender(route.from.node)?;
         self.running()?;
         self.check_group(route.group)?;
         self.formation.check_route(&self.consensus, route).map_err(TransportError::Refused)?;
@@ -161,6 +168,10 @@ impl Handler {
         }
     }
 
+    pub(crate) fn health(&self) -> Health {
+        if self.stop.get().is_some() { Health::Stopped } else { self.states.borrow().health }
+    }
+
     fn cluster_info(&self) -> ClusterInfo {
         let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
         let key = self.peers.cluster().key();
@@ -170,9 +181,22 @@ impl Handler {
 
 #[async_trait]
 impl Endpoint for Handler {
-    fn connected(&self) -> Option<(Arc<dyn Endpoint>, Account)> {
-        let account = self.budget.account();
-        Some((Arc::new(Handler { account: account.clone(), ..self.clone() }), account))
+    fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
+        let mut handler = Handler { account: self.budget.account(), ..self.clone() };
+        let account = handler.account.clone();
+        if caller.node().is_some() {
+            account.trust();
+        }
+        handler.permissions.caller = caller;
+        Some((Arc::new(handler), account))
+    }
+
+    fn authorize(&self, action: Action) -> TransportResult<()> {
+        self.permissions.check(action)
+    }
+
+    fn count_rejection(&self, reason: Rejection, text: &str) {
+        self.replica.telemetry().reject(reason, 1, text);
     }
 
     async fn append(
@@ -183,6 +207,7 @@ impl Endpoint for Handler {
         self.admit(&route)?;
         let admission = Admission {
             route,
+            caller: self.permissions.caller.role,
             formation: self.formation.clone(),
             consensus: self.consensus.clone(),
             peers: self.peers.clone(),
@@ -231,6 +256,7 @@ impl Endpoint for Handler {
     }
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
+        self.permissions.check_sender(hello.from.node)?;
         self.running()?;
         let mut answer = self.formation.answer(&self.consensus, &self.peers, &hello).await?;
         if !self.peers.cluster().excludes(hello.cluster, hello.cluster_key) {
@@ -255,6 +281,7 @@ impl Endpoint for Handler {
         open: ProposeOpen,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
+        self.permissions.check_origin(Action::Propose, Origin::forwarded_if(open.forwarded))?;
         self.running()?;
         self.check_cluster(open.cluster)?;
         self.check_group(open.group)?;
@@ -264,7 +291,12 @@ impl Endpoint for Handler {
             self.account.trust();
         }
         let (queue, consensus) = (self.queue.clone(), self.consensus.clone());
-        let server = ProposeServer { queue, consensus, account: self.account.clone() };
+        let server = ProposeServer {
+            queue,
+            consensus,
+            account: self.account.clone(),
+            telemetry: self.replica.telemetry().clone(),
+        };
         Ok(server.serve(open, requests))
     }
 
@@ -280,6 +312,7 @@ impl Endpoint for Handler {
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
+        self.permissions.check_origin(Action::Subscribe, Origin::forwarded_if(request.incarnation != 0))?;
         self.running()?;
         self.check_cluster(request.cluster)?;
         self.check_group(request.group)?;
@@ -292,7 +325,25 @@ impl Endpoint for Handler {
         Ok(self.status_now())
     }
 
+    async fn report(&self, group: GroupId) -> TransportResult<Report> {
+        self.check_group(group)?;
+        let telemetry = self.replica.telemetry();
+        let Summary { measurements, troubles } = lock(&telemetry.summary).clone();
+        Ok(Report {
+            status: self.status_now(),
+            health: self.health(),
+            measurements,
+            troubles,
+            events: telemetry.events(),
+        })
+    }
+
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
+        let caller = self.permissions.caller.node();
+        let replaces_own_disk = matches!(request.change, Change::Replace { old, node, .. } if old == node && Some(node) == caller);
+        if !replaces_own_disk {
+            self.permissions.check_origin(Action::ChangeMembers, Origin::forwarded_if(request.forwarded))?;
+        }
         self.running()?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
@@ -300,6 +351,7 @@ impl Endpoint for Handler {
     }
 
     async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
+        self.permissions.check_origin(Action::HandOver, Origin::forwarded_if(request.forwarded))?;
         self.running()?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
@@ -316,7 +368,7 @@ impl Endpoint for Handler {
         self.running()?;
         self.check_group(group)?;
         let held = self.account.hold(snapshots::EXPORT_BYTES);
-        let held = held.ok_or_else(|| TransportError::Refused(BUSY.to_owned()))?;
+        let held = held.ok_or_else(|| TransportError::Refused(self.account.refuse()))?;
         Ok(snapshots::export(self.source.snapshots.snapshot_with(0).await?, held))
     }
 }
@@ -324,6 +376,7 @@ impl Endpoint for Handler {
 /// Checks every request of one stream of appends. One check at the start is not enough, because the stream stays open for long.
 struct Admission {
     route: Route,
+    caller: CallerRole,
     formation: Arc<Formation>,
     consensus: Consensus,
     peers: Arc<Peers>,
@@ -371,8 +424,10 @@ impl Admission {
         let entering = self.formation.enter(&self.consensus, &self.route).await.ok()?;
         if let Some(last) = *acknowledged {
             let acknowledged = Acknowledged { term: vote.term, last };
-            let follows =
-                self.formation.follows(&self.consensus, &self.peers, self.route.from, acknowledged).await;
+            let follows = self
+                .formation
+                .follows(&self.consensus, &self.peers, self.route.from, self.caller, acknowledged)
+                .await;
             let follows = follows.map_err(|copy| self.stop.set(Stopped::Refused(copy.to_string()))).ok()?;
             follows.then_some(())?;
         }
@@ -382,6 +437,7 @@ impl Admission {
         if self.consensus.follows(*vote) {
             self.consensus.clock().hear(vote.term, request.log_time_ns, vote.node, &self.peers);
             self.formation.remember_leader(request);
+            self.leader_contact.follow(request);
         }
         Some(entering)
     }

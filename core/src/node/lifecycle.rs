@@ -167,7 +167,7 @@ async fn open(Erased(machine): Erased, parts: Parts, options: Options) -> Result
         Wiring { identity, group, options, log, snapshots, peers, consensus, formation, replica, stop };
     let handler = wiring.start(model, &tasks);
     let endpoint: Arc<dyn Endpoint> = handler.clone();
-    let client = Core::new(vec![endpoint], ClientOptions { group, ..options.client });
+    let client = Core::new(vec![(String::new(), endpoint)], ClientOptions { group, ..options.client });
     tasks.add(runtime::spawn(watch(handler.clone(), client.clone())));
     let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
     let _alive = stop_on_drop(handler.consensus.clone());

@@ -7,8 +7,10 @@
 mod lifecycle;
 mod wiring;
 mod handler;
+mod permissions;
 pub mod formation;
 mod supervisor;
+mod monitor;
 mod shutdown;
 
 use std::any::Any;
@@ -20,13 +22,15 @@ use std::time::Duration;
 use crate::client::{Client, ClientOptions};
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
+use crate::monitoring::NodeWatch;
 use crate::node::formation::IfEmpty;
+use crate::ports::access::Authorizer;
 use crate::ports::limits::Limits;
 use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
-use crate::ports::runtime::{self, Task};
+use crate::ports::runtime::{self, Task, lock};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Endpoint, Status, Transport};
+use crate::ports::transport::{Endpoint, Health, Status, Transport};
 use crate::service::Service;
 use lifecycle::UntypedNode;
 
@@ -182,6 +186,13 @@ impl<S: Service> Node<S> {
         self.inner.handler.clone()
     }
 
+    /// Like [`Node::endpoint`], but `rules` decide what callers may do. `lovebird::NodeBuilder::authorize` describes such rules.
+    pub fn endpoint_with(&self, rules: Authorizer) -> Arc<dyn Endpoint> {
+        let mut handler = (*self.inner.handler).clone();
+        handler.permissions.rules = rules;
+        Arc::new(handler)
+    }
+
     /// Returns a client that uses this node, without the network. It works on every node: a follower forwards commands to the
     /// leader.
     ///
@@ -213,6 +224,21 @@ impl<S: Service> Node<S> {
     /// leader may have lost its connection to the other nodes, and notices that only after a while. Works on a stopped node, too.
     pub fn status(&self) -> Status {
         self.inner.handler.status_now()
+    }
+
+    /// Says whether the node can serve its clients. Use this for a readiness probe. The node updates its health four times a second.
+    pub fn health(&self) -> Health {
+        self.inner.handler.health()
+    }
+
+    /// Returns a watch that reports each change of the node's role, leader, members and health.
+    pub fn watch(&self) -> NodeWatch {
+        NodeWatch::new(self.inner.handler.states.clone())
+    }
+
+    /// Tells the node how much space its disk has left, for its metrics and warnings. `lovebird::NodeBuilder` calls this regularly.
+    pub fn set_free_disk_bytes(&self, bytes: Option<u64>) {
+        *lock(&self.inner.handler.replica.telemetry().free_disk_bytes) = bytes;
     }
 
     /// Waits until the node has stopped, by itself or by [`Node::shutdown`], and returns the reason. Several tasks may wait. You can

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::error::Stopped;
+use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
 use crate::members::changer::Changer;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
@@ -17,29 +18,46 @@ use crate::node::formation::Formation;
 use crate::peers::Peers;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::Role;
+use crate::ports::transport::{AppendRequest, Role};
 use crate::raft::Consensus;
 use crate::replica::stop::Stop;
 use crate::write::planner::Planner;
 
-/// The time of the last message from a leader.
+/// The last message from a leader.
 #[derive(Debug)]
-pub(crate) struct LeaderContact(Mutex<Instant>);
+pub(crate) struct LeaderContact {
+    heard: Mutex<Instant>,
+    /// The last message from the leader that this node follows: its arrival, its term, and the end of the leader's log.
+    followed: Mutex<Option<(Instant, u64, EntryId)>>,
+}
 
 impl Default for LeaderContact {
     fn default() -> Self {
-        LeaderContact(Mutex::new(Instant::now()))
+        LeaderContact { heard: Mutex::new(Instant::now()), followed: Mutex::default() }
     }
 }
 
 impl LeaderContact {
     /// Records that a message from a leader has just arrived.
     pub(crate) fn now(&self) {
-        *lock(&self.0) = Instant::now();
+        *lock(&self.heard) = Instant::now();
+    }
+
+    /// Records a message from the leader that this node follows.
+    pub(crate) fn follow(&self, request: &AppendRequest) {
+        if let Some(last) = request.held.max(request.committed) {
+            *lock(&self.followed) = Some((Instant::now(), request.vote.term, last));
+        }
+    }
+
+    /// The end of the leader's log. `None` if the leader of `term` has sent nothing within this time.
+    pub(crate) fn target(&self, term: u64, within: Duration) -> Option<EntryId> {
+        let (at, of_term, last) = (*lock(&self.followed))?;
+        (of_term == term && at.until(Instant::now()) <= within).then_some(last)
     }
 
     fn silence(&self) -> Duration {
-        lock(&self.0).until(Instant::now())
+        lock(&self.heard).until(Instant::now())
     }
 }
 
@@ -157,17 +175,20 @@ impl Supervisor {
     /// If another node still applies entries, hands over leadership to that node. If a command blocks all nodes, another leader would not
     /// help.
     async fn hand_over(&self, progress: &mut Progress) {
-        tracing::warn!(
+        crate::throttled!(
+            warn,
             "the state machine is stuck in a query, a command or a request: handing leadership over to another node"
         );
         match self.changer.hand_over.run(None).await {
             Ok(successor) => {
                 crate::sometimes!("a stuck leader hands over");
-                tracing::warn!(leader = successor.node, "handed leadership over to another node");
+                crate::throttled!(warn, leader = successor.node, "handed leadership over to another node");
                 progress.tolerance = (progress.tolerance * 2).min(TOLERANCE_MAX);
                 progress.handed_over = Instant::now();
             }
-            Err(refusal) => tracing::warn!(reason = refusal.reason, "no other node can take over leadership"),
+            Err(refusal) => {
+                crate::throttled!(warn, reason = refusal.reason, "no other node can take over leadership")
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tokio::sync::watch;
 
 use super::Options;
 use crate::client::queue::Queue;
@@ -15,8 +16,11 @@ use crate::format::identity::{GroupId, Identity};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
+use crate::monitoring::NodeState;
 use crate::node::formation::Formation;
 use crate::node::handler::Handler;
+use crate::node::monitor::Monitor;
+use crate::node::permissions::Permissions;
 use crate::node::shutdown::Tasks;
 use crate::node::supervisor::{LeaderContact, Supervisor};
 use crate::peers::Peers;
@@ -90,7 +94,10 @@ impl Wiring {
         // This account is for callers within this process, so it has no limit. Each connection from outside gets an account of its own.
         let account = budget.account();
         account.trust();
+        let (publisher, states) = watch::channel(NodeState::at_start());
         let handler = Arc::new(Handler {
+            permissions: Permissions::new(self.replica.telemetry().clone()),
+            states,
             identity: self.identity,
             group: self.group,
             formation: self.formation,
@@ -113,6 +120,7 @@ impl Wiring {
         });
         tasks.add(spawn_critical(&stop, snapshot_manager.run()));
         tasks.add(spawn_critical(&stop, supervisor(&handler, planner, election).run()));
+        tasks.add(runtime::spawn(Monitor::new(handler.clone(), publisher, election).run()));
         handler
     }
 

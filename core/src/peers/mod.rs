@@ -37,8 +37,11 @@ pub(crate) struct Peers {
     contacts: Vec<String>,
     book: Mutex<AddressBook>,
     /// The connections to other nodes, by address.
-    endpoints: Mutex<BTreeMap<String, Arc<dyn Endpoint>>>,
+    endpoints: Mutex<Endpoints>,
 }
+
+/// Proxies by address, and by the node that must answer there. `None` stands for any node.
+type Endpoints = BTreeMap<(String, Option<NodeId>), Arc<dyn Endpoint>>;
 
 /// Everything that this node has learned about the others.
 #[derive(Debug, Default)]
@@ -73,7 +76,7 @@ impl Peers {
         lock(&self.book)
     }
 
-    fn endpoints(&self) -> MutexGuard<'_, BTreeMap<String, Arc<dyn Endpoint>>> {
+    fn endpoints(&self) -> MutexGuard<'_, Endpoints> {
         lock(&self.endpoints)
     }
 
@@ -136,7 +139,7 @@ impl Peers {
     /// Stores the members' addresses from the log. Closes connections to addresses that no member uses any more.
     pub(crate) fn update_addresses(&self, membership: &Membership) {
         let others = self.others(membership);
-        self.endpoints().retain(|address, _| others.contains(address));
+        self.endpoints().retain(|(address, _), _| others.contains(address));
         let mut book = self.book();
         book.recorded.clone_from(&membership.members);
         book.by_log.retain(|id| membership.members.contains_key(id));
@@ -169,7 +172,7 @@ impl Peers {
     /// The proxy for a member.
     pub(crate) fn endpoint_of(&self, id: RaftId, membership: &Membership) -> Arc<dyn Endpoint> {
         let recorded = membership.members.get(&id).cloned().unwrap_or_default();
-        self.endpoint(&self.address(id, &recorded))
+        self.endpoint_at(id.node, &self.address(id, &recorded))
     }
 
     /// The status of a member. `None` if it does not answer within `timeout`, or if another node answers.
@@ -201,13 +204,30 @@ impl Peers {
     fn known_endpoint(&self, id: RaftId, membership: &Membership) -> Option<Arc<dyn Endpoint>> {
         let recorded = membership.members.get(&id).map_or("", String::as_str);
         let address = self.address(id, recorded);
-        (!address.is_empty()).then(|| self.endpoint(&address))
+        (!address.is_empty()).then(|| self.endpoint_at(id.node, &address))
     }
 
-    /// The proxy for an address.
+    /// The proxy for an address. If this node knows whose address it is, only that node may answer there.
     pub(crate) fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
+        let mut nodes: BTreeSet<NodeId> =
+            self.book().recorded.iter().filter(|(_, at)| *at == address).map(|(id, _)| id.node).collect();
+        nodes.extend(self.given.iter().filter(|(_, at)| *at == address).map(|(node, _)| *node));
+        if let (Some(node), 1) = (nodes.first(), nodes.len()) {
+            return self.endpoint_at(*node, address);
+        }
         let make = || self.transport.endpoint(address);
-        self.endpoints().entry(address.to_owned()).or_insert_with(make).clone()
+        self.endpoints().entry((address.to_owned(), None)).or_insert_with(make).clone()
+    }
+
+    /// The proxy for one particular node at an address.
+    pub(crate) fn endpoint_at(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+        let make = || self.transport.endpoint_of(node, address);
+        self.endpoints().entry((address.to_owned(), Some(node))).or_insert_with(make).clone()
+    }
+
+    /// The end of this node's certificate, in seconds since the Unix epoch.
+    pub(crate) fn certificate_expiry_s(&self) -> Option<u64> {
+        self.transport.certificate_expiry_s()
     }
 
     /// Stores the progress of a snapshot transfer to a member; `None` when the transfer has ended.

@@ -7,7 +7,7 @@
 //! Subscribers wait until memory is free. If any other request does not fit, the node refuses it with the error [`BUSY`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use futures_util::stream::{self, Stream};
 use tokio::sync::mpsc;
@@ -29,18 +29,24 @@ pub struct Budget(Arc<Total>);
 struct Total {
     bytes_max: usize,
     held: AtomicUsize,
+    refusals: AtomicU64,
 }
 
 impl Budget {
     /// Creates a budget of `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        Budget(Arc::new(Total { bytes_max, held: AtomicUsize::new(0) }))
+        Budget(Arc::new(Total { bytes_max, held: AtomicUsize::new(0), refusals: AtomicU64::new(0) }))
     }
 
     /// Creates the account of a new connection.
     pub fn account(&self) -> Account {
         let (held, is_trusted) = (AtomicUsize::new(0), AtomicBool::new(false));
         Account(Arc::new(Holder { total: self.0.clone(), held, is_trusted }))
+    }
+
+    /// Returns the number of requests that were refused since the last call.
+    pub(crate) fn take_refusals(&self) -> u64 {
+        self.0.refusals.swap(0, Ordering::Relaxed)
     }
 
     /// Number of bytes held for all connections.
@@ -80,6 +86,12 @@ impl Account {
     pub fn hold(&self, bytes: usize) -> Option<Reservation> {
         let mut held = Reservation { holder: self.0.clone(), bytes: 0 };
         held.grow(bytes).then_some(held)
+    }
+
+    /// Counts a request that did not fit, and returns the error text for its caller.
+    pub fn refuse(&self) -> String {
+        self.0.total.refusals.fetch_add(1, Ordering::Relaxed);
+        BUSY.to_owned()
     }
 
     /// Like [`Account::hold`], but ignores the limit. Use this for requests that the node can no longer refuse.

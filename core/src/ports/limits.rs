@@ -9,8 +9,8 @@ use crate::format::entry::BODY_BYTES_MAX;
 /// The limits that can be configured. All others are fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of connections from clients and operators. If the system lets the process open only a few files, the node accepts
-    /// fewer connections. This limit does not include connections from other nodes.
+    /// Maximum number of connections from clients. If the system lets the process open only a few files, the node accepts
+    /// fewer connections. This limit does not include connections from other nodes, and from operators with a certificate.
     pub connections: usize,
     /// Maximum number of bytes that the node holds for all callers together; see [`crate::ports::budget`]. Choose at least eight times the
     /// size of your largest command or reply. Otherwise such a command may always time out.

@@ -106,6 +106,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// The raft index of the entry that holds the record with this log index.
     fn find(&self, log_index: u64) -> Option<u64>;
 
+    /// Size of this group's entries on disk. Purged entries count until their file is no longer needed.
+    fn bytes(&self) -> u64;
+
     /// If the log is poisoned, returns the reason.
     fn failure(&self) -> Option<String>;
 

@@ -1,12 +1,15 @@
 //! The interfaces to time, tasks, randomness, disk and network. This crate uses all five only through these interfaces.
 //!
-//! Each interface has several implementations: the real one, one in memory, and one for the simulator. This module also contains the limits
-//! for callers.
+//! Each interface has several implementations: the real one, one in memory, and one for the simulator. This module also contains the rights
+//! and the limits of callers.
 
 pub mod runtime;
 pub mod log_store;
 pub mod snapshot_store;
 pub mod metadata_store;
 pub mod transport;
+pub mod access;
 pub mod limits;
 pub mod budget;
+#[doc(hidden)]
+pub mod throttle;

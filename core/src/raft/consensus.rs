@@ -159,9 +159,9 @@ impl Consensus {
         reconcile(&log, &snapshots).await.map_err(StartError::Storage)?;
         let id = peers.local();
         let former_lease = FormerLease::new(log.state().vote, id, Instant::now(), config.election);
-        let clock = Arc::new(LogClock::new(id.node, config.wall_clock, config.heartbeat));
-        let machine = MachineAdapter::new(replica, snapshots, log.clone());
-        let log = LogAdapter::new(log, group);
+        let clock = Arc::new(LogClock::new(config.wall_clock, config.heartbeat));
+        let machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
+        let log = LogAdapter::new(log, group, replica.telemetry().clone());
         let (followers, lease) = (Followers::default(), config.election);
         let network = Network::new(
             peers,
@@ -342,7 +342,7 @@ impl Consensus {
         entries: impl IntoIterator<Item = EntryId>,
     ) -> TransportResult<()> {
         terms::check(self.leadership().term, vote, entries).map_err(|reason| {
-            tracing::warn!(node = vote.node.node, reason, "refused a message");
+            crate::throttled!(warn, node = vote.node.node, reason, "refused a message");
             TransportError::Refused(reason)
         })
     }

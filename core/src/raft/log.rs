@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use super::types::{LogEntry, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::GroupId;
+use crate::monitoring::Telemetry;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
@@ -51,11 +52,12 @@ pub(crate) struct LogAdapter {
     log: Arc<dyn LogStore>,
     group: GroupId,
     durable: LastDurable,
+    telemetry: Arc<Telemetry>,
 }
 
 impl LogAdapter {
-    pub(crate) fn new(log: Arc<dyn LogStore>, group: GroupId) -> Self {
-        LogAdapter { log, group, durable: LastDurable::default() }
+    pub(crate) fn new(log: Arc<dyn LogStore>, group: GroupId, telemetry: Arc<Telemetry>) -> Self {
+        LogAdapter { log, group, durable: LastDurable::default(), telemetry }
     }
 
     pub(super) fn durable(&self) -> LastDurable {
@@ -232,9 +234,12 @@ impl RaftLogStorage<Types> for LogAdapter {
             return Ok(());
         }
         let (last, durable) = (entries.last().map(Entry::id), self.durable.clone());
+        let telemetry = self.telemetry.clone();
+        telemetry.begin_sync();
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 *lock(&durable.0) = last;
+                telemetry.end_sync();
             }
             callback.io_completed(result);
         };

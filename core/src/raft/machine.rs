@@ -56,9 +56,9 @@ impl MachineAdapter {
         };
         let Err(damage) = runtime::blocking(check).await else { return };
         crate::sometimes!("a damaged snapshot is replaced by a new one");
-        tracing::error!(error = %damage, "the newest snapshot is damaged: check this disk. The node takes a new one");
+        crate::throttled!(error, error = %damage, "the newest snapshot is damaged: check this disk. The node takes a new one");
         if let Err(error) = self.write_snapshot().await {
-            tracing::error!(%error, "could not take a new snapshot to replace the damaged one");
+            crate::throttled!(error, %error, "could not take a new snapshot to replace the damaged one");
         }
     }
 
@@ -67,6 +67,7 @@ impl MachineAdapter {
     /// # Errors
     /// Fails if [`Replica::capture`], the user's code or the disk fails. The node can continue.
     pub(super) async fn write_snapshot(&self) -> io::Result<SnapshotHandle> {
+        let began = runtime::Instant::now();
         let mut captured = self.replica.capture().await?;
         if planted::is(Bug::ApplyTwiceAfterRestart) {
             self.predate(&mut captured.meta);
@@ -77,7 +78,13 @@ impl MachineAdapter {
         let writer = runtime::Worker::try_start("lovebird-snapshot")?;
         writer.submit(move || drop(done.send(captured.write(&*snapshots))));
         let file = written.await.map_err(io::Error::other)??;
-        self.replica.snapshot_taken(file.meta().numbering.last_index, applied);
+        let index = file.meta().numbering.last_index;
+        self.replica.snapshot_taken(index, applied);
+        self.replica.telemetry().snapshot_written(
+            index,
+            file.id().length,
+            began.until(runtime::Instant::now()),
+        );
         Ok(file)
     }
 

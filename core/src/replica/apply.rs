@@ -18,6 +18,7 @@ use crate::format::identity::Membership;
 use crate::format::record::{RECORD_HEADER_BYTES, records_in};
 use crate::format::reply::push_reply;
 use crate::format::versions::{VersionEntry, unsupported_reason};
+use crate::monitoring::spans;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::service::context::Context;
@@ -195,9 +196,12 @@ impl Step {
         let Step { entry, after, version_entry, offset, next, replies, .. } = self;
         let (term, time, versions) =
             (entry.header.term, Duration::from_nanos(after.time), version_entry.versions);
+        let has_spans = spans::are_enabled();
         for record in records_in(&entry.body[*offset..]) {
             let record = record.unwrap_or_else(|e| panic!("invalid records in entry {}: {e}", entry.id()));
             let context = Context::new(applying.origin, *next, term, time).with_version(versions.service);
+            let span = has_spans.then(|| spans::apply(applying.telemetry.node, record.number, *next));
+            let _entered = span.flatten().map(tracing::Span::entered);
             match contain(|| machine.apply(&context, versions.library, record.payload, &mut replies.batch)) {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => undecodable(versions.library, *next, &error, &mut replies.batch),

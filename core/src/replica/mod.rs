@@ -39,6 +39,8 @@ use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
 use crate::format::record::Number;
 use crate::format::versions::{VersionEntry, Versions};
+use crate::monitoring::Telemetry;
+use crate::monitoring::metrics::Labels;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Worker};
 use crate::replica::progress::Progress;
@@ -74,6 +76,7 @@ pub(crate) struct Position {
 /// State that changes when the replica's thread applies entries.
 struct AppliedState {
     origin: ClusterId,
+    telemetry: Arc<Telemetry>,
     /// The versions that this build supports.
     supported: Versions,
     /// `None` after the node has ended.
@@ -157,6 +160,7 @@ impl Replica {
             worker: Mutex::new(Some(Worker::start("lovebird-apply"))),
             applying: Arc::new(AppliedState {
                 origin: identity.origin(),
+                telemetry: Arc::new(Telemetry::new(identity.id.node, Labels::of(identity))),
                 supported: Versions::supported(machine.version()),
                 machine: Mutex::new(Some(machine)),
                 position: Mutex::default(),
@@ -174,6 +178,16 @@ impl Replica {
             snapshot_index: AtomicU64::new(0),
             stop,
         }
+    }
+
+    /// The measurements and events of this replica's node.
+    pub(crate) fn telemetry(&self) -> &Arc<Telemetry> {
+        &self.applying.telemetry
+    }
+
+    /// Number of open sessions. Never waits: returns `None` while the sessions are in use.
+    pub(crate) fn session_count(&self) -> Option<u64> {
+        Some(self.applying.sessions.try_lock().ok()?.sessions().open_count() as u64)
     }
 
     /// The model of the state machine.

@@ -97,6 +97,7 @@ impl Replica {
 
     /// Replaces the replica's state, sessions and position with those of a snapshot.
     pub(crate) async fn restore(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
+        let bytes = file.id().length;
         let restored = self
             .run(move |machine, applying| {
                 let meta = file.meta().clone();
@@ -130,6 +131,7 @@ impl Replica {
         let index = restored.map_err(io::Error::other)??;
         self.snapshot_taken(index, self.growth.applied());
         self.publish();
+        self.telemetry().snapshot_restored(index, bytes);
         Ok(())
     }
 }

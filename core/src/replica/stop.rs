@@ -29,8 +29,9 @@ impl Stop {
             state.reason = Some(reason.clone());
             std::mem::take(&mut state.waiters)
         };
-        if reason != Stopped::Shutdown {
-            tracing::error!(%reason, "the node is stopping");
+        match reason {
+            Stopped::Shutdown | Stopped::Removed(_) => tracing::info!(target: "lovebird", "{reason}"),
+            _ => tracing::error!(target: "lovebird", %reason, "the node is stopping"),
         }
         for waiter in waiters {
             let _ = waiter.send(reason.clone());

@@ -158,7 +158,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         let command = decode_command::<S>(payload, library, context.version())?;
         let reply = self.machine.apply(context, command);
         if let Err(error) = push_reply_with(replies, |out| Bincode::encode_into(&reply, out)) {
-            tracing::error!(index = context.index(), %error, "the reply to a command cannot be encoded");
+            crate::throttled!(error, index = context.index(), %error, "the reply to a command cannot be encoded");
             push_reply(
                 replies,
                 Err(&format!("the command was carried out, but its reply cannot be encoded: {error}")),

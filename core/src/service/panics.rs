@@ -61,7 +61,7 @@ impl<T: Send> Drop for UserValue<T> {
     fn drop(&mut self) {
         runtime::on_large_stack(&mut || {
             if let Err(panic) = contain(|| drop(self.0.take())) {
-                tracing::error!(%panic, "`drop` of {} panicked; the node goes on", std::any::type_name::<T>());
+                crate::throttled!(error, %panic, "`drop` of {} panicked; the node goes on", std::any::type_name::<T>());
             }
         });
     }

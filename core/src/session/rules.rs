@@ -143,6 +143,11 @@ struct Keys {
 }
 
 impl Sessions {
+    /// Number of open sessions.
+    pub(crate) fn open_count(&self) -> usize {
+        self.live.len()
+    }
+
     /// Reads the sessions from a snapshot, and computes the derived fields.
     pub(super) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut sessions = Sessions::deserialize(deserializer)?;

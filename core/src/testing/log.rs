@@ -16,6 +16,7 @@ use crate::format::entry::{Entry, EntryId, EntryKind};
 use crate::format::fence::FenceState;
 use crate::format::identity::{ClusterId, Identity, Membership, RaftId};
 use crate::format::versions::VersionEntry;
+use crate::monitoring::Telemetry;
 use crate::ports::log_store::LogStore;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta, SnapshotStore};
 use crate::raft::{
@@ -62,7 +63,7 @@ async fn nothing_is_sent_from_behind_a_gap(Storage { log, guard, .. }: Storage) 
     {
         panic!("cannot fill the log: {error}");
     }
-    let mut reader = LogAdapter::new(log, 0);
+    let mut reader = LogAdapter::new(log, 0, Arc::new(Telemetry::new(1, Default::default())));
     let held =
         async |reader: &mut LogAdapter, start, end| match reader.limited_get_log_entries(start, end).await {
             Ok(entries) => {
@@ -100,7 +101,11 @@ impl<F: Fn() -> Storage + Send + Sync>
         };
         let replica = Replica::new(&identity, 0, erase(Nothing), policy, Arc::default());
         let adapter = MachineAdapter::new(Arc::new(replica), snapshots.clone(), log.clone());
-        Ok((guard, LogAdapter::new(log, 0), SuiteMachine { adapter, snapshots }))
+        Ok((
+            guard,
+            LogAdapter::new(log, 0, Arc::new(Telemetry::new(1, Default::default()))),
+            SuiteMachine { adapter, snapshots },
+        ))
     }
 }
 

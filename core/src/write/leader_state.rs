@@ -261,7 +261,7 @@ impl LeaderState {
     /// Checks that all replicas can decode and apply a command.
     fn validate(&self, payload: &[u8]) -> Result<(), Decision> {
         let needed = contain(|| (self.validator)(payload)).unwrap_or_else(|panic| {
-            tracing::error!(%panic, "the service panicked while it decoded a command; the command is refused");
+            crate::throttled!(error, %panic, "the service panicked while it decoded a command; the command is refused");
             Err(CodecError("the service panicked while it decoded it; see the leader's log".to_owned()))
         });
         needed.and_then(|needed| check_version(needed, self.version_entry.versions.service)).map_err(
@@ -323,7 +323,7 @@ impl LeaderState {
             Err(panic) if planted::is(Bug::StopAtRequest) => panic!("{panic}"),
             Err(panic) => {
                 crate::sometimes!("a request makes the primary panic, and is refused");
-                tracing::error!(index, %panic, "the service panicked on a request; the request is refused, and the primary copies its state again");
+                crate::throttled!(error, index, %panic, "the service panicked on a request; the request is refused, and the primary copies its state again");
                 self.is_poisoned = true;
                 Err(Decision::Refused(final_refusal(
                     "the service panicked on the request; see the primary's log",

@@ -88,7 +88,8 @@ impl Planner {
             return;
         }
         if executor.abandoned.len() >= ABANDONED_THREADS_MAX {
-            return tracing::error!(
+            return crate::throttled!(
+                error,
                 "several requests have never returned, so this node cannot be the primary: restart it"
             );
         }
@@ -99,7 +100,7 @@ impl Planner {
                 executor.worker = worker;
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot replace the thread of a request that has not returned")
+                crate::throttled!(warn, %error, "cannot replace the thread of a request that has not returned")
             }
         }
     }

@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
 use crate::client::queue::{Queue, Queued, too_late};
+use crate::monitoring::InFlightCommands;
 use crate::ports::budget::{Account, Reservation};
 use crate::ports::limits::ITEM_BYTES;
 use crate::ports::runtime::Instant;
@@ -77,7 +78,7 @@ pub(crate) struct Sender {
     id: u64,
     replies: Option<mpsc::UnboundedSender<ProposeReply>>,
     /// The memory that the proposal holds until the sender gets a reply. After that, [`UnreadReplies`] counts the memory of the reply.
-    held: Option<(Reservation, Arc<UnreadReplies>)>,
+    held: Option<(Reservation, Arc<UnreadReplies>, InFlightCommands)>,
 }
 
 impl Sender {
@@ -85,16 +86,24 @@ impl Sender {
         Sender { id, replies: Some(replies), held: None }
     }
 
-    /// Sets the memory that the proposal holds, and the counter for the stream's unread replies.
-    pub(crate) fn holding(mut self, held: Reservation, unread: Arc<UnreadReplies>) -> Self {
-        self.held = Some((held, unread));
+    /// Sets the memory that the proposal holds, and the counters for the stream's unread replies and for commands in flight.
+    pub(crate) fn holding(
+        mut self,
+        held: Reservation,
+        unread: Arc<UnreadReplies>,
+        commands: InFlightCommands,
+    ) -> Self {
+        self.held = Some((held, unread, commands));
         self
     }
 
     fn reply(&mut self, outcome: Outcome) {
         if let Some(replies) = self.replies.take() {
             let outcome = match self.held.take() {
-                Some((held, unread)) => {
+                Some((held, unread, commands)) => {
+                    if matches!(outcome, Outcome::Committed { .. } | Outcome::Parts(_)) {
+                        commands.answered();
+                    }
                     // Releases the memory of the request, and reserves memory for the reply.
                     drop(held);
                     unread.add(outcome)

@@ -10,7 +10,9 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::client::queue::Queue;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, check_batch, records_in};
-use crate::ports::budget::{Account, BUSY};
+use crate::monitoring::{InFlightCommands, Telemetry};
+use crate::ports::access::Rejection;
+use crate::ports::budget::Account;
 use crate::ports::limits::{BATCH_BYTES_MAX, ITEM_BYTES, REQUEST_BYTES, REQUEST_RECORDS_MAX, capped_timeout};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::not_committed;
@@ -31,6 +33,7 @@ pub(crate) struct ProposeServer {
     pub(crate) consensus: Consensus,
     /// Counts and limits the memory of the proposals.
     pub(crate) account: Account,
+    pub(crate) telemetry: Arc<Telemetry>,
 }
 
 impl ProposeServer {
@@ -87,7 +90,10 @@ impl ProposeServer {
         replies: &mpsc::UnboundedSender<ProposeReply>,
         unread: &Arc<UnreadReplies>,
     ) -> Result<(), Outcome> {
-        let malformed = |reason: String| Outcome::NotCommitted { reason, retry: false };
+        let malformed = |reason: String| {
+            self.telemetry.reject(Rejection::Malformed, 1, &reason);
+            Outcome::NotCommitted { reason, retry: false }
+        };
         if request.codec != Bincode::ID {
             return Err(malformed(format!("this node does not support codec {}", request.codec)));
         }
@@ -118,16 +124,22 @@ impl ProposeServer {
         let bytes = REQUEST_BYTES + request.batch.len() + request.count as usize * ITEM_BYTES;
         let Some(held) = self.account.hold(bytes) else {
             crate::sometimes!("a caller's commands exceed its memory");
-            return Err(not_committed(BUSY));
+            return Err(not_committed(self.account.refuse()));
         };
-        self.queue.push(Proposal {
+        let now = Instant::now();
+        let commands =
+            InFlightCommands::new(self.telemetry.clone(), &request, (!open.forwarded).then_some(now));
+        let is_queued = self.queue.push(Proposal {
             kind: request.kind,
             batch: request.batch,
             count: request.count,
             codec: request.codec,
-            deadline: Instant::now() + capped_timeout(request.timeout_ms),
-            sender: Sender::new(request.id, replies.clone()).holding(held, unread.clone()),
+            deadline: now + capped_timeout(request.timeout_ms),
+            sender: Sender::new(request.id, replies.clone()).holding(held, unread.clone(), commands),
         });
+        if !is_queued && !self.queue.is_closed() {
+            self.telemetry.reject(Rejection::QueueFull, 1, "the queue of commands is full");
+        }
         Ok(())
     }
 }

@@ -19,6 +19,7 @@ use lovebird_core::client::Client;
 use lovebird_core::error::Stopped;
 use lovebird_core::node::Node;
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::access::{Caller, CallerRole};
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::runtime;
 use lovebird_storage::{Disk, MemoryDisk};
@@ -233,6 +234,17 @@ async fn reap<S: Subject>(cluster: Weak<Cluster<S>>, mut power_losses: mpsc::Unb
     }
 }
 
+/// In every second run, gives all processes their certificates, so that the nodes check each call as they do with TLS.
+fn certify(network: &MemoryNetwork, plan: &Plan) {
+    if plan.seed.is_multiple_of(2) {
+        let nodes = plan.all_nodes().into_iter().map(|id| (id, CallerRole::Node));
+        let clients = plan.client_addresses().into_iter().map(|id| (id, CallerRole::Client));
+        for (id, role) in nodes.chain(clients).chain([(members::OPERATOR, CallerRole::Operator)]) {
+            network.certify(&address(id), Caller::new(role, id));
+        }
+    }
+}
+
 impl<S: Subject> Cluster<S> {
     /// Starts all nodes of a plan. Must be called in the run's main task.
     pub(crate) fn start(plan: &Plan, checker: Checker) -> Arc<Cluster<S>> {
@@ -240,6 +252,7 @@ impl<S: Subject> Cluster<S> {
         let members = (1..=nodes).map(|id| (id, address(id))).collect();
         let links = Links::new();
         let network = MemoryNetwork::with_conditions(Arc::new(links.clone()));
+        certify(&network, plan);
         let changes = plan.has_changes();
         let contacts = if changes { plan.all_nodes().into_iter().collect() } else { Vec::new() };
         let env = Arc::new(Environment { seed, links, network, members, contacts, checker });

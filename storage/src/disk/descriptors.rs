@@ -28,7 +28,8 @@ pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T>
             return opened;
         }
         let Some(reserved) = lock(&RESERVE).pop() else { return opened };
-        tracing::warn!(
+        lovebird_core::throttled!(
+            warn,
             "this process has no file descriptors left: close some, or raise the limit (ulimit -n)"
         );
         // Another thread may take the released descriptor first. In that case, the loop releases another descriptor.

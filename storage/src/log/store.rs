@@ -215,6 +215,10 @@ impl LogStore for GroupLog {
         lock(&self.group.state).find(log_index)
     }
 
+    fn bytes(&self) -> u64 {
+        read(&self.group.disk_state).index().bytes()
+    }
+
     fn failure(&self) -> Option<String> {
         self.inner.shared.failure()
     }

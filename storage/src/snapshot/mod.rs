@@ -263,7 +263,7 @@ fn remove_old(disk: &dyn Disk, path: &Path) {
     if let Err(error) = disk.remove(path)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, "an old snapshot cannot be removed");
+        lovebird_core::throttled!(warn, %error, "an old snapshot cannot be removed");
     }
 }
 

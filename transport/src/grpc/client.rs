@@ -7,11 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt};
-use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Route, SnapshotChunk, SnapshotOffer, SnapshotReply,
+    QueryRequest, ReadIndex, Replies, Report, Route, SnapshotChunk, SnapshotOffer, SnapshotReply,
     Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport, TransportError,
     TransportResult, VoteReply, VoteRequest,
 };
@@ -21,14 +21,15 @@ use tonic::{Response, Status, Streaming};
 
 use super::status::from_status;
 use crate::limits::{
-    CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
-    STREAM_WINDOW_BYTES, check_size,
+    CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
+    MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, check_size,
 };
 use crate::proto::clients_client::ClientsClient;
 use crate::proto::operators_client::OperatorsClient;
 use crate::proto::peers_client::PeersClient;
 use crate::stream::{ErrorSlot, Frames, end_with_error, outgoing, read_reply};
 use crate::sync::lock;
+use crate::tls::{Connector, Security};
 use crate::wire::{
     ExportRequest, Frame, ReadIndexRequest, StatusRequest, TakeSnapshotReply, TakeSnapshotRequest, Wire,
 };
@@ -47,9 +48,13 @@ const CANCELLED_CALLS: usize = 4096;
 #[derive(Debug)]
 pub struct GrpcTransport {
     connect_timeout: Duration,
-    /// Proxies in use, by address.
-    proxies: Mutex<BTreeMap<String, Weak<Proxy>>>,
+    security: Security,
+    /// Proxies in use.
+    proxies: Mutex<BTreeMap<Target, Weak<Proxy>>>,
 }
+
+/// An address, and the node whose certificate must answer there. `None` stands for any node.
+type Target = (String, Option<NodeId>);
 
 impl GrpcTransport {
     /// Creates a transport with the connect timeout [`CONNECT_TIMEOUT`].
@@ -59,7 +64,31 @@ impl GrpcTransport {
 
     /// Creates a transport with this connect timeout, which includes the name look-up.
     pub fn with_connect_timeout(connect_timeout: Duration) -> Self {
-        GrpcTransport { connect_timeout, proxies: Mutex::default() }
+        GrpcTransport { connect_timeout, security: Security::Plaintext, proxies: Mutex::default() }
+    }
+
+    /// Creates a transport that uses TLS as `security` says. With TLS, the connect timeout is [`HANDSHAKE_TIMEOUT`].
+    pub fn with_security(security: Security) -> Self {
+        let timeout = if security.tls().is_some() { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
+        GrpcTransport { security, ..GrpcTransport::with_connect_timeout(timeout) }
+    }
+
+    fn proxy(&self, address: &str, expected: Option<NodeId>) -> Arc<Proxy> {
+        let tls = self.security.tls().cloned();
+        let target = (address.to_owned(), expected.filter(|_| tls.is_some()));
+        let mut proxies = lock(&self.proxies);
+        if let Some(proxy) = proxies.get(&target).and_then(Weak::upgrade) {
+            return proxy;
+        }
+        proxies.retain(|_, proxy| proxy.strong_count() > 0);
+        let (address, timeout) = (address.to_owned(), self.connect_timeout);
+        let allows_plaintext = matches!(self.security, Security::Mixed(_));
+        let connector =
+            tls.map(|tls| Connector { tls, address: address.clone(), expected, allows_plaintext, timeout });
+        let proxy =
+            Arc::new(Proxy { address, connect_timeout: timeout, connector, channel: OnceLock::new() });
+        proxies.insert(target, Arc::downgrade(&proxy));
+        proxy
     }
 }
 
@@ -71,14 +100,15 @@ impl Default for GrpcTransport {
 
 impl Transport for GrpcTransport {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        let mut proxies = lock(&self.proxies);
-        if let Some(proxy) = proxies.get(address).and_then(Weak::upgrade) {
-            return proxy;
-        }
-        proxies.retain(|_, proxy| proxy.strong_count() > 0);
-        let proxy = Arc::new(Proxy::new(address.to_owned(), self.connect_timeout));
-        proxies.insert(address.to_owned(), Arc::downgrade(&proxy));
-        proxy
+        self.proxy(address, None)
+    }
+
+    fn endpoint_of(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+        self.proxy(address, Some(node))
+    }
+
+    fn certificate_expiry_s(&self) -> Option<u64> {
+        Some(self.security.tls()?.expiry_s())
     }
 }
 
@@ -90,19 +120,17 @@ type ResponseFuture<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 struct Proxy {
     address: String,
     connect_timeout: Duration,
+    /// Opens TLS connections. Without TLS, tonic opens the connections itself.
+    connector: Option<Connector>,
     /// Creating the channel starts a task, which needs a runtime. So the first call creates the channel. The channel connects when needed,
     /// and reconnects after a failure.
     channel: OnceLock<Result<Channel, String>>,
 }
 
 impl Proxy {
-    fn new(address: String, connect_timeout: Duration) -> Self {
-        Proxy { address, connect_timeout, channel: OnceLock::new() }
-    }
-
     fn channel(&self) -> TransportResult<Channel> {
         self.channel
-            .get_or_init(|| open_channel(&self.address, self.connect_timeout))
+            .get_or_init(|| open_channel(&self.address, self.connect_timeout, self.connector.clone()))
             .clone()
             .map_err(|reason| TransportError::Unreachable { address: self.address.clone(), reason })
     }
@@ -182,14 +210,16 @@ impl Proxy {
 ///
 /// Keep-alive pings detect a dead connection, even if only one direction has failed. The connection and all its calls then fail
 /// within [`KEEPALIVE_INTERVAL`] + [`KEEPALIVE_TIMEOUT`].
-fn open_channel(address: &str, connect_timeout: Duration) -> Result<Channel, String> {
+fn open_channel(
+    address: &str,
+    connect_timeout: Duration,
+    connector: Option<Connector>,
+) -> Result<Channel, String> {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
         .ok()
         .filter(|endpoint| endpoint.uri().port_u16().is_some())
         .ok_or_else(|| format!("'{address}' is not an address of the form host:port"))?;
-    let channel = endpoint
-        .connect_timeout(connect_timeout)
-        .tcp_nodelay(true)
+    let endpoint = endpoint
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
@@ -200,9 +230,11 @@ fn open_channel(address: &str, connect_timeout: Duration) -> Result<Channel, Str
         // By default, the HTTP/2 library treats late replies to cancelled calls as errors, and closes the connection after about 1,000 such
         // errors. But late replies are normal here, because callers often cancel calls. The server is a Lovebird node and not an attacker,
         // so this client accepts any number of late replies.
-        .http2_max_local_error_reset_streams(usize::MAX)
-        .connect_lazy();
-    Ok(channel)
+        .http2_max_local_error_reset_streams(usize::MAX);
+    Ok(match connector {
+        Some(connector) => endpoint.connect_with_connector_lazy(connector),
+        None => endpoint.connect_timeout(connect_timeout).tcp_nodelay(true).connect_lazy(),
+    })
 }
 
 fn peers(channel: Channel) -> PeersClient<Channel> {
@@ -315,6 +347,13 @@ impl Endpoint for Proxy {
     async fn status(&self, group: GroupId) -> TransportResult<NodeStatus> {
         let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { clients(channel).status(request).await })
+        };
+        self.call(StatusRequest(group), send).await
+    }
+
+    async fn report(&self, group: GroupId) -> TransportResult<Report> {
+        let send = |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { operators(channel).report(request).await })
         };
         self.call(StatusRequest(group), send).await
     }

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use lovebird_core::ports::access::{Caller, Rejection};
 use lovebird_core::ports::budget::{Account, Budget, Reservation};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Endpoint;
@@ -28,15 +29,16 @@ pub(super) struct Registry {
 
 #[derive(Default)]
 struct Connections {
-    connections: BTreeMap<u64, Arc<Caller>>,
+    connections: BTreeMap<u64, Arc<Remote>>,
     next: u64,
-    /// True if the server has reached its limit before. The server logs a warning only when it reaches the limit for the first time.
-    was_full: bool,
 }
 
 /// The remote side of a connection.
-pub(super) struct Caller {
+pub(super) struct Remote {
     pub(super) services: Services,
+    pub(super) endpoint: Arc<dyn Endpoint>,
+    /// If the caller is a stranger, all its calls get this error.
+    pub(super) refusal: Option<String>,
     /// Memory that the node holds for this connection.
     pub(super) account: Account,
     calls: Mutex<Calls>,
@@ -58,12 +60,12 @@ struct Calls {
 pub(super) struct Registration {
     registry: Arc<Registry>,
     id: u64,
-    pub(super) caller: Arc<Caller>,
+    pub(super) remote: Arc<Remote>,
 }
 
 /// Handle for an open call. The call ends when the handle is dropped.
 pub(super) struct Call {
-    caller: Arc<Caller>,
+    remote: Arc<Remote>,
     _held: Reservation,
 }
 
@@ -73,29 +75,36 @@ impl Registry {
     }
 
     /// Registers a new connection, whose calls go to `endpoint`. Returns `None` if there are too many connections.
-    pub(super) fn register(self: &Arc<Self>, endpoint: &Arc<dyn Endpoint>) -> Option<Registration> {
+    /// For a stranger, `caller` is the reason for its refusal.
+    pub(super) fn register(
+        self: &Arc<Self>,
+        endpoint: &Arc<dyn Endpoint>,
+        caller: Result<Caller, String>,
+    ) -> Option<Registration> {
+        let refusal = caller.as_ref().err().cloned();
+        let connected = caller.ok().and_then(|caller| endpoint.connected(caller));
+        let (endpoint, account) =
+            connected.unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
         let mut open = lock(&self.open);
-        let others = || open.connections.values().filter(|caller| caller.counts());
+        let others = || open.connections.values().filter(|remote| remote.counts());
         let count = others().count();
         let mut is_over_limit = false;
-        if count >= self.connections_max {
-            let idle = others().filter_map(|caller| Some((caller.idle_since()?, caller)));
+        if count >= self.connections_max && !account.is_trusted() {
+            endpoint.count_rejection(
+                Rejection::Connections,
+                &format!("the limit of {} connections is reached", self.connections_max),
+            );
+            let idle = others().filter_map(|remote| Some((remote.idle_since()?, remote)));
             match idle.min_by_key(|(since, _)| *since) {
-                Some((_, caller)) => caller.close(),
+                Some((_, remote)) => remote.close(),
                 None if count >= self.connections_max + RESERVED_PEER_CONNECTIONS => return None,
                 None => is_over_limit = true,
             }
-            if !std::mem::replace(&mut open.was_full, true) {
-                tracing::warn!(
-                    connections = self.connections_max,
-                    "the connection limit is reached: closing idle connections to accept new ones"
-                );
-            }
         }
-        let (endpoint, account) =
-            endpoint.connected().unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
-        let caller = Arc::new(Caller {
-            services: Services::new(endpoint),
+        let remote = Arc::new(Remote {
+            services: Services::new(endpoint.clone()),
+            endpoint,
+            refusal,
             account,
             calls: Mutex::new(Calls { open: 0, any: false, ended: Instant::now() }),
             is_over_limit,
@@ -104,8 +113,8 @@ impl Registry {
         });
         let id = open.next;
         open.next += 1;
-        open.connections.insert(id, caller.clone());
-        Some(Registration { registry: self.clone(), id, caller })
+        open.connections.insert(id, remote.clone());
+        Some(Registration { registry: self.clone(), id, remote })
     }
 }
 
@@ -115,7 +124,7 @@ impl Drop for Registration {
     }
 }
 
-impl Caller {
+impl Remote {
     /// True if this connection counts towards the limit.
     fn counts(&self) -> bool {
         !self.account.is_trusted() && !self.is_closing.load(Ordering::Relaxed)
@@ -138,7 +147,7 @@ impl Caller {
         let mut calls = lock(&self.calls);
         calls.open += 1;
         calls.any = true;
-        Some(Arc::new(Call { caller: self.clone(), _held: held }))
+        Some(Arc::new(Call { remote: self.clone(), _held: held }))
     }
 
     /// Resolves when the connection must close.
@@ -154,7 +163,7 @@ impl Caller {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let mut calls = lock(&self.caller.calls);
+        let mut calls = lock(&self.remote.calls);
         calls.open -= 1;
         calls.ended = Instant::now();
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use lovebird_core::ports::budget::{Account, BUSY, Reservation};
+use lovebird_core::ports::budget::{Account, Reservation};
 use lovebird_core::ports::transport::TransportError;
 use tonic::Status;
 use tonic::body::Body;
@@ -24,6 +24,7 @@ pub(super) struct CountedBody {
     message: Message,
     /// Memory held for the incomplete message.
     held: Reservation,
+    account: Account,
 }
 
 /// Progress of a message that is still arriving.
@@ -63,7 +64,12 @@ impl Message {
 
 impl CountedBody {
     pub(super) fn new(body: Body, account: &Account) -> Self {
-        CountedBody { body, message: Message::default(), held: account.hold_unchecked(0) }
+        CountedBody {
+            body,
+            message: Message::default(),
+            held: account.hold_unchecked(0),
+            account: account.clone(),
+        }
     }
 }
 
@@ -82,7 +88,7 @@ impl HttpBody for CountedBody {
             self.message.take(data);
             let bytes = self.message.bytes;
             if !self.held.resize(bytes) {
-                return Poll::Ready(Some(Err(to_status(TransportError::Refused(BUSY.to_owned())))));
+                return Poll::Ready(Some(Err(to_status(TransportError::Refused(self.account.refuse())))));
             }
         }
         Poll::Ready(frame)

@@ -107,8 +107,9 @@ impl HttpBody for RequestBody {
 /// # Panics
 /// Panics if the server does not know the method.
 pub async fn call(endpoint: Arc<dyn Endpoint>, method: &str, body: RequestBody) -> BoxStream<'static, ()> {
-    let connection = Registry::new(1).register(&endpoint).expect("the registry is empty");
-    let request = http::Request::post(format!("/lovebird.v1.{method}")).extension(connection.caller.clone());
+    let connection =
+        Registry::new(1).register(&endpoint, Ok(Default::default())).expect("the registry is empty");
+    let request = http::Request::post(format!("/lovebird.v1.{method}")).extension(connection.remote.clone());
     let Ok(response) = Router.call(request.body(Body::new(body)).expect("the path is valid")).await;
     let code = tonic::Status::from_header_map(response.headers()).map(|status| status.code());
     assert_ne!(code, Some(tonic::Code::Unimplemented), "unknown method {method}");

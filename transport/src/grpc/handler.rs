@@ -15,9 +15,9 @@ use crate::proto::peers_server::Peers;
 use crate::proto::{
     AppendMessage, AppendReply, ChangeReply, ChangeRequest, ExportPiece, ExportRequest, HandOverReply,
     HandOverRequest, HelloReply, HelloRequest, ProposeMessage, ProposeReply, QueryMessage, QueryReply,
-    ReadIndexReply, ReadIndexRequest, SnapshotMessage, SnapshotReply, StatusReply, StatusRequest,
-    SubscribeReply, SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest, TransferReply, TransferRequest,
-    VoteReply, VoteRequest,
+    ReadIndexReply, ReadIndexRequest, ReportReply, SnapshotMessage, SnapshotReply, StatusReply,
+    StatusRequest, SubscribeReply, SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest, TransferReply,
+    TransferRequest, VoteReply, VoteRequest,
 };
 use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming};
 use crate::wire::{self, Frame, Wire};
@@ -175,6 +175,10 @@ impl Clients for Handler {
 impl Operators for Handler {
     type ChangeStream = ReplyStream<ChangeReply>;
     type ExportStream = ReplyStream<ExportPiece>;
+
+    async fn report(&self, request: Request<StatusRequest>) -> GrpcResult<ReportReply> {
+        call(request, |wire::StatusRequest(group)| self.0.report(group)).await
+    }
 
     async fn change(&self, request: Request<ChangeRequest>) -> GrpcResult<Self::ChangeStream> {
         server_stream(request, |request| self.0.change(request)).await

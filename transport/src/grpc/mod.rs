@@ -2,7 +2,7 @@
 
 mod counted_body;
 mod client;
-mod connection;
+mod accept;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod handler;

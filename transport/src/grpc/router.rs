@@ -1,22 +1,22 @@
-//! Checks that the node has memory for each call, and routes the call to its gRPC service.
+//! Checks that the caller may make a call, and that the node has memory for it. Then routes the call to its gRPC service.
 
 use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use lovebird_core::ports::budget::BUSY;
-use lovebird_core::ports::transport::{Endpoint, TransportError};
+use lovebird_core::ports::access::Action;
+use lovebird_core::ports::transport::{Endpoint, TransportError, TransportResult};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::codegen::{BoxFuture, Service};
 use tonic::server::NamedService;
 
-use super::connection_limit::Caller;
+use super::connection_limit::{Call, Remote};
 use super::counted_body::CountedBody;
 use super::handler::Handler;
 use super::status::to_status;
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::limits::{MESSAGE_BYTES_MAX, OPERATOR_MESSAGE_BYTES_MAX};
 use crate::proto::clients_server::ClientsServer;
 use crate::proto::operators_server::OperatorsServer;
 use crate::proto::peers_server::PeersServer;
@@ -39,13 +39,13 @@ impl Services {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let operators = OperatorsServer::new(handler)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_decoding_message_size(OPERATOR_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Services { peers, clients, operators }
     }
 }
 
-/// Passes each call to the services of its connection. Refuses the call if the node already holds too much memory for this caller.
+/// Passes each call to the services of its connection. The body of a refused call is never read.
 #[derive(Clone, Copy)]
 pub(super) struct Router;
 
@@ -60,16 +60,45 @@ impl Service<Request<Body>> for Router {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let caller =
-            request.extensions_mut().remove::<Arc<Caller>>().expect("each connection has its caller");
-        let Some(call) = caller.call() else {
-            let refusal = to_status(TransportError::Refused(BUSY.to_owned()));
-            return Box::pin(ready(Ok(refusal.into_http())));
+        let remote =
+            request.extensions_mut().remove::<Arc<Remote>>().expect("each connection has its caller");
+        let admitted = match action_of(request.uri().path()) {
+            Some(action) => admit(&remote, action).map_err(to_status),
+            None => Err(tonic::Status::unimplemented("unknown method")),
         };
-        let mut request = request.map(|body| Body::new(CountedBody::new(body, &caller.account)));
+        let call = match admitted {
+            Ok(call) => call,
+            Err(refusal) => return Box::pin(ready(Ok(refusal.into_http()))),
+        };
+        let mut request = request.map(|body| Body::new(CountedBody::new(body, &remote.account)));
         request.extensions_mut().insert(call);
-        caller.services.clone().call(request)
+        remote.services.clone().call(request)
     }
+}
+
+fn admit(remote: &Arc<Remote>, action: Action) -> TransportResult<Arc<Call>> {
+    if let Some(reason) = &remote.refusal {
+        return Err(TransportError::Denied(reason.clone()));
+    }
+    remote.endpoint.authorize(action)?;
+    remote.call().ok_or_else(|| TransportError::Refused(remote.account.refuse()))
+}
+
+/// The permission that a method needs. Nobody can call a method that is missing here.
+fn action_of(path: &str) -> Option<Action> {
+    Some(match path.strip_prefix("/lovebird.v1.")?.split_once('/')? {
+        ("Peers", _) => Action::Replicate,
+        ("Clients", "Status") => Action::Status,
+        ("Clients", "Propose") => Action::Propose,
+        ("Clients", "Queries") => Action::Query,
+        ("Clients", "Subscribe") => Action::Subscribe,
+        ("Operators", "Report") => Action::Monitor,
+        ("Operators", "Change") => Action::ChangeMembers,
+        ("Operators", "HandOver") => Action::HandOver,
+        ("Operators", "TakeSnapshot") => Action::TakeSnapshot,
+        ("Operators", "Export") => Action::Export,
+        _ => return None,
+    })
 }
 
 impl Services {
@@ -80,7 +109,6 @@ impl Services {
         } else if service == Some(OperatorsServer::<Handler>::NAME) {
             self.operators.call(request)
         } else {
-            // This service also gets the calls to unknown paths, and answers them with `UNIMPLEMENTED`.
             self.clients.call(request)
         }
     }

@@ -3,31 +3,27 @@
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use futures_util::stream::{self, Stream};
+use futures_util::stream;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Endpoint;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tonic::transport::Server;
 
-use super::connection::{CloseSignal, Connection};
-use super::connection_limit::Registry;
+use super::accept::{Acceptor, CloseSignal};
 use super::router::Router;
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RESETS_MAX, SHUTDOWN_GRACE,
     STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
-
-/// Pause after a failed accept. The usual cause is a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+use crate::tls::Security;
 
 /// Serves `endpoint` to all callers until `shutdown` resolves.
 ///
-/// The server keeps at most `connections_max` connections. Connections from other nodes do not count. This limit is never higher than half
+/// The server keeps at most `connections_max` connections of clients and anonymous callers. This limit is never higher than half
 /// of the process's limit for open files. The log and the snapshots need files, too.
 ///
 /// After `shutdown`, the server accepts no connections and no calls. Open calls and streams get [`SHUTDOWN_GRACE`] to finish;
@@ -38,6 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub async fn serve(
     listener: TcpListener,
     endpoint: Arc<dyn Endpoint>,
+    security: Security,
     connections_max: usize,
     shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
@@ -50,7 +47,10 @@ pub async fn serve(
         // Sending fails only if the server has already ended.
         let _ = shutdown_begun.send(());
     };
-    let registry = Registry::new(connections_max.min(files_max() / 2));
+    let acceptor = Acceptor::new(listener, endpoint, security, connections_max, close_signal);
+    let connections = stream::unfold(acceptor, async |mut acceptor| {
+        Some((io::Result::Ok(acceptor.next().await), acceptor))
+    });
     let server = Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -59,11 +59,7 @@ pub async fn serve(
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
         .http2_max_local_error_reset_streams(Some(RESETS_MAX))
-        .serve_with_incoming_shutdown(
-            Router,
-            connections(listener, endpoint, registry, close_signal),
-            shutdown,
-        );
+        .serve_with_incoming_shutdown(Router, connections, shutdown);
     let grace = async move {
         if shutdown_begins.await.is_ok() {
             runtime::sleep(SHUTDOWN_GRACE).await;
@@ -76,43 +72,4 @@ pub async fn serve(
         Either::Right(((), server)) => server.await,
     };
     ended.map_err(io::Error::other)
-}
-
-/// Number of files that this process may open, sockets included.
-fn files_max() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    limit.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
-}
-
-/// Accepts connections as long as the returned stream is polled.
-fn connections(
-    listener: TcpListener,
-    endpoint: Arc<dyn Endpoint>,
-    registry: Arc<Registry>,
-    close_signal: CloseSignal,
-) -> impl Stream<Item = io::Result<Connection>> {
-    stream::unfold(
-        (listener, endpoint, registry, close_signal),
-        |(listener, endpoint, registry, close_signal)| async move {
-            loop {
-                let accepted = listener.accept().await.and_then(|(stream, _)| {
-                    stream.set_nodelay(true)?;
-                    Ok(stream)
-                });
-                match accepted {
-                    Ok(stream) => {
-                        // If the registry refuses the connection, `stream` is dropped. That closes the connection.
-                        if let Some(registration) = registry.register(&endpoint) {
-                            let connection = Connection::new(stream, registration, close_signal.clone());
-                            return Some((Ok(connection), (listener, endpoint, registry, close_signal)));
-                        }
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a connection; trying again");
-                        runtime::sleep(ACCEPT_PAUSE).await;
-                    }
-                }
-            }
-        },
-    )
 }

@@ -3,10 +3,11 @@
 //! | code | meaning |
 //! |---|---|
 //! | `FAILED_PRECONDITION` | refused; the node did nothing |
+//! | `PERMISSION_DENIED` | access denied; the node did nothing |
 //! | `INVALID_ARGUMENT` | malformed; the node did nothing |
 //! | any other | broken; the node may have handled the request |
 //!
-//! Only Lovebird's own handlers send `FAILED_PRECONDITION` and `INVALID_ARGUMENT`. All other codes may also come from tonic or from HTTP/2,
+//! Only Lovebird's own handlers send these three codes. All other codes may also come from tonic or from HTTP/2,
 //! and mean that the call is broken. There is one exception: if the client could not connect, the node has not received the request. Then
 //! the error is `Unreachable`.
 
@@ -16,11 +17,13 @@ use lovebird_core::ports::transport::TransportError;
 use tonic::{Code, ConnectError, Status};
 
 use crate::limits::truncate_text;
+use crate::tls::HandshakeRefused;
 
 /// Converts an error of the node to the status that the server sends.
 pub(super) fn to_status(error: TransportError) -> Status {
     match error {
         TransportError::Refused(text) => Status::failed_precondition(truncate_text(text)),
+        TransportError::Denied(text) => Status::permission_denied(truncate_text(text)),
         TransportError::Malformed(text) => Status::invalid_argument(truncate_text(text)),
         // `Unreachable` here means that this node could not reach a third node. The caller's request has arrived, so the caller must not
         // see `Unreachable`.
@@ -32,9 +35,16 @@ pub(super) fn to_status(error: TransportError) -> Status {
 
 /// Converts the status that a client receives to an error.
 pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
+    if let Some(refusal) = causes(status).find(|cause| cause.is::<HandshakeRefused>()) {
+        return TransportError::Denied(refusal.to_string());
+    }
     let address = address.to_owned();
     match status.code() {
         Code::FailedPrecondition => TransportError::Refused(status.message().to_owned()),
+        // tonic also uses this code for an error of HTTP/2. Such a status has a source.
+        Code::PermissionDenied if status.source().is_none() => {
+            TransportError::Denied(status.message().to_owned())
+        }
         Code::InvalidArgument => TransportError::Malformed(status.message().to_owned()),
         _ if is_connect_failure(status) => TransportError::Unreachable { address, reason: reason(status) },
         _ => TransportError::Broken { address, reason: reason(status) },

@@ -175,6 +175,7 @@ impl Receiver {
 pub(super) fn error_for_caller(address: &str, error: TransportError) -> TransportError {
     match error {
         TransportError::Refused(text) => TransportError::Refused(truncate_text(text)),
+        TransportError::Denied(text) => TransportError::Denied(truncate_text(text)),
         TransportError::Malformed(text) => TransportError::Malformed(truncate_text(text)),
         error => broken(address, error.to_string()),
     }

@@ -1,27 +1,42 @@
 //! Names of the message kinds, and which kinds may be delivered twice.
 
+use lovebird_core::ports::access::Action;
+
 /// Names of a call's request and reply.
 ///
 /// Every call may be delivered twice, and very late. That is safe: a call either asks a question, or starts something that a node
 /// may do at any time, such as an election, a hand-over or a snapshot.
 pub(super) struct CallKind {
+    /// The permission that the caller needs.
+    pub(super) action: Action,
     pub(super) request: &'static str,
     pub(super) reply: &'static str,
 }
 
-pub(super) const VOTE: CallKind = CallKind { request: "vote", reply: "vote reply" };
-pub(super) const PRE_VOTE: CallKind = CallKind { request: "pre-vote", reply: "pre-vote reply" };
-pub(super) const TRANSFER: CallKind = CallKind { request: "transfer", reply: "transfer reply" };
-pub(super) const HELLO: CallKind = CallKind { request: "hello", reply: "hello reply" };
-pub(super) const READ_INDEX: CallKind = CallKind { request: "read index", reply: "read index reply" };
-pub(super) const STATUS: CallKind = CallKind { request: "status", reply: "status reply" };
-pub(super) const HAND_OVER: CallKind = CallKind { request: "hand-over", reply: "hand-over reply" };
+pub(super) const VOTE: CallKind =
+    CallKind { action: Action::Replicate, request: "vote", reply: "vote reply" };
+pub(super) const PRE_VOTE: CallKind =
+    CallKind { action: Action::Replicate, request: "pre-vote", reply: "pre-vote reply" };
+pub(super) const TRANSFER: CallKind =
+    CallKind { action: Action::Replicate, request: "transfer", reply: "transfer reply" };
+pub(super) const HELLO: CallKind =
+    CallKind { action: Action::Replicate, request: "hello", reply: "hello reply" };
+pub(super) const READ_INDEX: CallKind =
+    CallKind { action: Action::Replicate, request: "read index", reply: "read index reply" };
+pub(super) const STATUS: CallKind =
+    CallKind { action: Action::Status, request: "status", reply: "status reply" };
+pub(super) const REPORT: CallKind =
+    CallKind { action: Action::Monitor, request: "report", reply: "report reply" };
+pub(super) const HAND_OVER: CallKind =
+    CallKind { action: Action::HandOver, request: "hand-over", reply: "hand-over reply" };
 pub(super) const TAKE_SNAPSHOT: CallKind =
-    CallKind { request: "take snapshot", reply: "take snapshot reply" };
+    CallKind { action: Action::TakeSnapshot, request: "take snapshot", reply: "take snapshot reply" };
 
 /// Names of the messages of a stream.
 #[derive(Clone, Copy)]
 pub(super) struct StreamKind {
+    /// The permission that the caller needs.
+    pub(super) action: Action,
     /// Opening of the stream.
     pub(super) opening: &'static str,
     /// Each request.
@@ -35,6 +50,7 @@ pub(super) struct StreamKind {
 }
 
 pub(super) const APPEND: StreamKind = StreamKind {
+    action: Action::Replicate,
     opening: "append opening",
     request: "append",
     accepted: "append taken",
@@ -43,6 +59,7 @@ pub(super) const APPEND: StreamKind = StreamKind {
     repeatable: true,
 };
 pub(super) const SNAPSHOT: StreamKind = StreamKind {
+    action: Action::Replicate,
     opening: "snapshot opening",
     request: "snapshot chunk",
     accepted: "snapshot taken",
@@ -50,6 +67,7 @@ pub(super) const SNAPSHOT: StreamKind = StreamKind {
     repeatable: false,
 };
 pub(super) const PROPOSE: StreamKind = StreamKind {
+    action: Action::Propose,
     opening: "propose opening",
     request: "propose",
     accepted: "propose taken",
@@ -58,6 +76,7 @@ pub(super) const PROPOSE: StreamKind = StreamKind {
     repeatable: false,
 };
 pub(super) const QUERY: StreamKind = StreamKind {
+    action: Action::Query,
     opening: "query opening",
     request: "query",
     accepted: "query taken",
@@ -66,6 +85,7 @@ pub(super) const QUERY: StreamKind = StreamKind {
     repeatable: true,
 };
 pub(super) const SUBSCRIBE: StreamKind = StreamKind {
+    action: Action::Subscribe,
     opening: "subscribe",
     request: "subscribe",
     accepted: "subscribe taken",
@@ -74,6 +94,7 @@ pub(super) const SUBSCRIBE: StreamKind = StreamKind {
     repeatable: false,
 };
 pub(super) const CHANGE: StreamKind = StreamKind {
+    action: Action::ChangeMembers,
     opening: "change",
     request: "change",
     accepted: "change taken",
@@ -82,6 +103,7 @@ pub(super) const CHANGE: StreamKind = StreamKind {
     repeatable: false,
 };
 pub(super) const EXPORT: StreamKind = StreamKind {
+    action: Action::Export,
     opening: "export",
     request: "export",
     accepted: "export taken",

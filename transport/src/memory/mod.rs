@@ -28,6 +28,8 @@ use std::time::Duration;
 use crate::sync::lock;
 use futures_util::FutureExt;
 use futures_util::future::{Map, Shared};
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::ports::access::{Action, Caller};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult};
 use tokio::sync::oneshot;
 
@@ -49,6 +51,8 @@ struct Network {
 #[derive(Default)]
 struct Topology {
     nodes: BTreeMap<Arc<str>, Node>,
+    /// The owner of the certificate at each address.
+    certificates: BTreeMap<Arc<str>, Caller>,
     /// Cut links, as pairs of sender and receiver.
     cuts: BTreeSet<(Arc<str>, Arc<str>)>,
 }
@@ -97,6 +101,12 @@ impl MemoryNetwork {
         drop(previous);
     }
 
+    /// Acts as if the process at `address` had a certificate for `owner`. Nodes then check its calls as they would with TLS. Callers
+    /// at all other addresses are anonymous.
+    pub fn certify(&self, address: &str, owner: Caller) {
+        self.lock().certificates.insert(address.into(), owner);
+    }
+
     /// Removes a node. Its connections break, as if its process had been killed.
     pub fn unregister(&self, address: &str) {
         let previous = self.lock().nodes.remove(address);
@@ -127,18 +137,27 @@ impl MemoryNetwork {
         lock(&self.0.topology)
     }
 
-    fn find(&self, address: &str) -> TransportResult<NodeHandle> {
+    /// Finds the node at the end of a link. Checks that it is the expected node, and that the caller may do the action.
+    fn connect(&self, link: &Link, expected: Option<NodeId>, action: Action) -> TransportResult<NodeHandle> {
+        let address = &*link.to;
         let topology = self.lock();
         let node = topology.nodes.get(address).ok_or_else(|| TransportError::Unreachable {
             address: address.to_owned(),
             reason: "no node is registered at this address".to_owned(),
         })?;
         let mut handle = node.handle.clone();
+        if let (Some(expected), Some(owner)) = (expected, topology.certificates.get(address))
+            && owner.node() != Some(expected)
+        {
+            return Err(TransportError::Denied(format!("{owner} answers at {address}, not node {expected}")));
+        }
+        let caller = topology.certificates.get(&link.from).cloned().unwrap_or_default();
         drop(topology);
         // To the node, each call and each stream looks like a separate connection.
-        if let Some((endpoint, _)) = handle.endpoint.connected() {
+        if let Some((endpoint, _)) = handle.endpoint.connected(caller) {
             handle.endpoint = endpoint;
         }
+        handle.endpoint.authorize(action)?;
         Ok(handle)
     }
 }
@@ -190,6 +209,10 @@ pub struct MemoryTransport {
 
 impl Transport for MemoryTransport {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        Arc::new(Proxy::new(self.network.clone(), self.own_address.clone(), address.into()))
+        Arc::new(Proxy::new(self.network.clone(), self.own_address.clone(), address.into(), None))
+    }
+
+    fn endpoint_of(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+        Arc::new(Proxy::new(self.network.clone(), self.own_address.clone(), address.into(), Some(node)))
     }
 }

@@ -8,11 +8,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, AbortRegistration, BoxFuture};
 use futures_util::stream::{BoxStream, StreamExt};
-use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::ports::access::Action;
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, Status,
+    QueryRequest, ReadIndex, Replies, Report, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, Status,
     SubscribeReply, SubscribeRequest, TransferRequest, TransportResult, VoteReply, VoteRequest,
 };
 use prost::Message;
@@ -20,8 +21,8 @@ use tokio::sync::oneshot;
 
 use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::message_kinds::{
-    APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, SNAPSHOT,
-    STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
+    APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, REPORT,
+    SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
 use super::{Delivery, Link, MemoryNetwork, NodeHandle};
@@ -39,12 +40,19 @@ type HandlerFuture<T> = BoxFuture<'static, TransportResult<T>>;
 pub(super) struct Proxy {
     outbound: Link,
     inbound: Link,
+    /// The node that the caller means; `None` for any node.
+    expected: Option<NodeId>,
 }
 
 impl Proxy {
-    pub(super) fn new(network: MemoryNetwork, own_address: Arc<str>, address: Arc<str>) -> Self {
+    pub(super) fn new(
+        network: MemoryNetwork,
+        own_address: Arc<str>,
+        address: Arc<str>,
+        expected: Option<NodeId>,
+    ) -> Self {
         let outbound = Link { network: network.clone(), from: own_address.clone(), to: address.clone() };
-        Proxy { outbound, inbound: Link { network, from: address, to: own_address } }
+        Proxy { outbound, inbound: Link { network, from: address, to: own_address }, expected }
     }
 
     fn address(&self) -> &Arc<str> {
@@ -58,7 +66,7 @@ impl Proxy {
         request: Q,
         handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> HandlerFuture<R> + Copy + Send + 'static,
     ) -> TransportResult<R> {
-        let in_flight = self.send(kind.request, request, true).await?;
+        let in_flight = self.send(kind.action, kind.request, request, true).await?;
         if let Some(again) = in_flight.again {
             lovebird_core::sometimes!("a call arrives twice");
             let InFlight { message, node, .. } = &in_flight;
@@ -98,7 +106,8 @@ impl Proxy {
         request: Q,
         handle: impl FnOnce(Arc<dyn Endpoint>, Q) -> HandlerFuture<Replies<R>> + Send + 'static,
     ) -> TransportResult<Replies<R>> {
-        let InFlight { message, node, at, .. } = self.send(kind.opening, request, kind.repeatable).await?;
+        let InFlight { message, node, at, .. } =
+            self.send(kind.action, kind.opening, request, kind.repeatable).await?;
         let (outbound, endpoint) = (self.outbound.clone(), node.endpoint.clone());
         let accept = async move {
             outbound.until(at).await;
@@ -129,7 +138,7 @@ impl Proxy {
         let (mut frames, out) = outgoing(open, requests);
         let opening = frames.next().await.map(|opening| encode(&opening)).unwrap_or_default();
         let InFlight { message, node, at, again } =
-            self.send_encoded(kind.opening, opening, kind.repeatable).await?;
+            self.send_encoded(kind.action, kind.opening, opening, kind.repeatable).await?;
         let (reset, registration) = AbortHandle::new_pair();
         let (mut to_node, at_node) = channel(self.outbound.clone(), kind.request, reset.clone());
         if let Some(again) = again {
@@ -158,34 +167,38 @@ impl Proxy {
     /// Sends a single message that does not belong to a stream.
     async fn send(
         &self,
+        action: Action,
         kind: &'static str,
         request: impl Wire,
         repeatable: bool,
     ) -> TransportResult<InFlight> {
         let request = request.into_proto();
         check_size(&request)?;
-        self.send_encoded(kind, encode(&request), repeatable).await
+        self.send_encoded(action, kind, encode(&request), repeatable).await
     }
 
     /// Sends an encoded message that does not have to wait for earlier messages. If the message is lost, this function never returns.
     async fn send_encoded(
         &self,
+        action: Action,
         kind: &'static str,
         message: Bytes,
         repeatable: bool,
     ) -> TransportResult<InFlight> {
         match self.outbound.delivery(kind, message.len(), Duration::ZERO, repeatable) {
-            Delivery::Arrives { at, again } => match self.outbound.network.find(self.address()) {
-                Ok(node) => {
-                    let again = again.filter(|_| repeatable).map(|again| again.max(at));
-                    Ok(InFlight { message, node, at, again })
+            Delivery::Arrives { at, again } => {
+                match self.outbound.network.connect(&self.outbound, self.expected, action) {
+                    Ok(node) => {
+                        let again = again.filter(|_| repeatable).map(|again| again.max(at));
+                        Ok(InFlight { message, node, at, again })
+                    }
+                    Err(error) => {
+                        // The caller gets this error only at the time when the message would have arrived.
+                        self.outbound.until(at).await;
+                        Err(error)
+                    }
                 }
-                Err(error) => {
-                    // The caller gets this error only at the time when the message would have arrived.
-                    self.outbound.until(at).await;
-                    Err(error)
-                }
-            },
+            }
             Delivery::Lost => std::future::pending().await,
             Delivery::Reset => {
                 lovebird_core::sometimes!("a connection is reset before a call arrives");
@@ -367,6 +380,13 @@ impl Endpoint for Proxy {
     async fn status(&self, group: GroupId) -> TransportResult<Status> {
         self.call(&STATUS, StatusRequest(group), |node, StatusRequest(group)| {
             Box::pin(async move { node.status(group).await })
+        })
+        .await
+    }
+
+    async fn report(&self, group: GroupId) -> TransportResult<Report> {
+        self.call(&REPORT, StatusRequest(group), |node, StatusRequest(group)| {
+            Box::pin(async move { node.report(group).await })
         })
         .await
     }

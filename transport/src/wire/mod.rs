@@ -7,6 +7,7 @@ mod outcomes;
 mod queries;
 mod subscriptions;
 mod operators;
+mod report;
 mod common;
 mod peers;
 #[cfg(test)]

@@ -27,7 +27,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::command::{Command, Numbering, number, timeout_for};
-use super::{Nodes, millis, read_opened};
+use super::{Denials, Nodes, millis, read_opened};
 use crate::client::queue::{Queue, Queued};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
@@ -63,6 +63,7 @@ const MESSAGE_COMMANDS_MAX: usize = 8 << 10;
 pub(super) struct CommandSender {
     waiting: Arc<Queue<Command>>,
     nodes: Arc<Nodes>,
+    denials: Denials,
     expiry: Duration,
     session: Option<u64>,
     /// Commands of the session that were sent and have no outcome yet.
@@ -118,6 +119,7 @@ impl CommandSender {
         CommandSender {
             waiting,
             nodes,
+            denials: Denials::default(),
             expiry,
             session: None,
             in_flight: InFlight::before(1),
@@ -153,6 +155,7 @@ impl CommandSender {
     /// Sends to one node until something fails.
     async fn serve(&mut self, endpoint: &Arc<dyn Endpoint>) -> Result<(), ()> {
         let mut stream = self.open(endpoint).await?;
+        self.denials.clear();
         self.drop_abandoned();
         if let (Some(session), false) = (self.session, self.in_flight.is_empty()) {
             crate::sometimes!("a client retries unanswered commands");
@@ -174,6 +177,9 @@ impl CommandSender {
                     tracing::debug!(%error, "a client tries another node");
                     let failure: Arc<str> = error.to_string().into();
                     self.waiting.update_all(|command| command.failure = Some(failure.clone()));
+                    if self.denials.are_final(&nodes, endpoint, &error) {
+                        self.waiting.refuse_all(&failure);
+                    }
                     return Err(());
                 }
                 Err(_) => self.check_deadlines(None),
@@ -265,7 +271,7 @@ impl CommandSender {
         let mut batch = BytesMut::with_capacity(commands.iter().map(Command::bytes).sum());
         let lowest = self.in_flight.lowest();
         let mut slots = Vec::with_capacity(commands.len());
-        for command in commands {
+        for mut command in commands {
             let number = match command.numbering {
                 Numbering::None => Number::NONE,
                 Numbering::Given(number) => number,
@@ -275,6 +281,9 @@ impl CommandSender {
                 }
             };
             command.content.push(&mut batch, number);
+            if let Some(span) = &mut command.span {
+                span.begin(number);
+            }
             if command.numbering == Numbering::Own {
                 slots.push(Slot::Own(self.in_flight.push(command)));
             } else {

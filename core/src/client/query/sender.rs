@@ -17,7 +17,7 @@ use bytes::BytesMut;
 
 use super::{Failure, PendingQuery};
 use crate::client::queue::{Queue, Queued};
-use crate::client::{GRACE, Nodes, millis};
+use crate::client::{Denials, GRACE, Nodes, millis};
 use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
 use crate::ports::limits::REQUEST_QUERIES_MAX;
@@ -72,6 +72,7 @@ impl QuerySender {
 
     /// Runs until the client is closed.
     pub(in crate::client) async fn run(self) {
+        let mut denials = Denials::default();
         loop {
             self.waiting.wait_or_closed().await;
             if self.waiting.is_closed() {
@@ -80,6 +81,7 @@ impl QuerySender {
             let (turn, endpoint) = self.nodes.preferred();
             let pause = match self.open(&endpoint).await {
                 Ok(messages) => {
+                    denials.clear();
                     let mut stream = Stream {
                         waiting: self.waiting.clone(),
                         nodes: self.nodes.clone(),
@@ -99,6 +101,9 @@ impl QuerySender {
                     tracing::debug!(%error, "a client tries another node");
                     let failure = Failure::without_answer(&error.to_string());
                     self.waiting.update_all(|pending| pending.failure = Some(failure.clone()));
+                    if denials.are_final(&self.nodes, &endpoint, &error) {
+                        self.waiting.refuse_all(&failure.reason);
+                    }
                     self.nodes.try_next(turn);
                     true
                 }

@@ -189,7 +189,7 @@ impl Formation {
                 && reached_all.get_or_insert_with(Instant::now).until(Instant::now()) >= self.listen_time()
             {
                 self.check_no_former_cluster()?;
-                tracing::info!(cluster = %self.identity.cluster_name, ?members, "forming the cluster");
+                tracing::info!("forming the cluster {}", self.identity.cluster_name);
                 return match consensus.initialize(members).await {
                     Err(error) if !self.is_formed() => {
                         Err(Stopped::Internal(format!("the cluster cannot be formed: {error}")))

@@ -221,6 +221,9 @@ impl Formation {
             async move {
                 match runtime::timeout(REPLY_TIMEOUT, endpoint.hello(hello)).await {
                     Ok(Ok(answer)) => return Some((address, answer)),
+                    Ok(Err(TransportError::Denied(reason))) => {
+                        crate::throttled!(warn, "cannot talk to a peer: {reason}")
+                    }
                     Ok(Err(error)) => tracing::debug!(address, %error, "does not answer yet"),
                     Err(_) => tracing::debug!(address, "does not answer yet"),
                 }

@@ -33,6 +33,7 @@ use crate::format::entry::EntryId;
 use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::access::CallerRole;
 use crate::ports::log_store::Vote;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
@@ -114,7 +115,9 @@ impl Formation {
         });
         match remembered.await {
             Ok(remembers) => answer.remembers_run = remembers,
-            Err(error) => tracing::error!(%error, node = peer.node, "cannot save the last run of a member"),
+            Err(error) => {
+                crate::throttled!(error, %error, node = peer.node, "cannot save the last run of a member")
+            }
         }
     }
 
@@ -179,11 +182,13 @@ impl Formation {
 
     /// Checks whether this node still holds an entry. A message in the name of `leader` says that this node has acknowledged the entry. If
     /// the entry is missing, this function asks the leader itself. If the leader confirms the acknowledgement, returns an error.
+    /// A leader with a certificate need not confirm it.
     pub(crate) async fn follows(
         &self,
         consensus: &Consensus,
         peers: &Peers,
         leader: RaftId,
+        caller: CallerRole,
         acknowledged: Acknowledged,
     ) -> Result<bool, StartError> {
         if self.holds(consensus, acknowledged).await {
@@ -191,7 +196,21 @@ impl Formation {
         }
         if let Some(answer) = ask_identity(leader, &consensus.membership(), peers).await {
             self.check_copy(consensus, &answer).await?;
+            return Ok(false);
         }
+        // If the leader joined after the copy was made, this node does not know the leader's address.
+        let reason = format!(
+            "it lacks the entry {}, which it held before, says node {}",
+            acknowledged.last, leader.node
+        );
+        if caller == CallerRole::Node {
+            return Err(self.old_copy(reason).await);
+        }
+        crate::throttled!(
+            error,
+            "this data directory seems to be an older copy: {reason}. That node cannot be asked, so this node only ignores it. If the \
+             directory is a copy, start this node on an empty directory with --replace"
+        );
         Ok(false)
     }
 

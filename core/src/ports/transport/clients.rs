@@ -1,6 +1,7 @@
 //! Messages between clients and nodes.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use bytes::Bytes;
 
@@ -272,6 +273,17 @@ pub enum Role {
     Candidate,
     /// Receives the log, but has no vote.
     Learner,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Role::Leader => "leader",
+            Role::Follower => "follower",
+            Role::Candidate => "candidate",
+            Role::Learner => "learner",
+        })
+    }
 }
 
 /// The clocks of a node, in nanoseconds since the Unix epoch.

@@ -14,6 +14,7 @@
 
 mod clients;
 mod operators;
+mod report;
 pub(crate) mod outcome;
 pub(crate) mod request_stream;
 
@@ -25,9 +26,10 @@ use futures_util::stream::BoxStream;
 use thiserror::Error;
 
 use crate::format::entry::{Entry, EntryId};
-use crate::format::identity::{ClusterId, GroupId, RaftId};
+use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
 use crate::format::model::Model;
 use crate::format::versions::Versions;
+use crate::ports::access::{Action, Caller, Rejection};
 use crate::ports::budget::Account;
 use crate::ports::log_store::Vote;
 use crate::ports::metadata_store::{Claim, Run};
@@ -43,6 +45,7 @@ pub use operators::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, Member, MembershipVersion, SnapshotProgress,
 };
+pub use report::{Health, Measurements, NodeEvent, Report, Timings};
 
 /// Names the sender, receiver, group and cluster of a message between members. Every message and every stream between members carries a
 /// route. A node refuses messages that are meant for another receiver.
@@ -273,6 +276,9 @@ pub enum TransportError {
     /// The receiver refused the message and did nothing.
     #[error("refused: {0}")]
     Refused(String),
+    /// The caller may not make this call, or one side does not accept the other's certificate. The receiver did nothing.
+    #[error("access denied: {0}")]
+    Denied(String),
     /// The receiver could not decode the message and did nothing.
     #[error("malformed: {0}")]
     Malformed(String),
@@ -282,7 +288,7 @@ impl TransportError {
     /// Creates the error for a refused call. The caller gets only `sentence`. `error` may contain file names, so this node writes `error`
     /// only to its own log messages.
     pub(crate) fn refused(sentence: &str, error: &dyn std::fmt::Display) -> Self {
-        tracing::warn!(%error, "refuses a call: {sentence}");
+        crate::throttled!(warn, %error, "refuses a call: {sentence}");
         TransportError::Refused(format!("{sentence}; the log of this node says why"))
     }
 }
@@ -298,9 +304,20 @@ pub type Replies<T> = BoxStream<'static, TransportResult<T>>;
 pub trait Endpoint: Send + Sync + 'static {
     /// Returns the endpoint for a new connection, and the account for the memory that this connection uses. A transport calls this when it
     /// accepts a connection. Returns `None` if this endpoint does not count the memory of connections.
-    fn connected(&self) -> Option<(Arc<dyn Endpoint>, Account)> {
+    fn connected(&self, _caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
         None
     }
+
+    /// Checks that the caller of this connection may do an action. A transport must call this before it reads the body of each call.
+    ///
+    /// # Errors
+    /// [`TransportError::Denied`]. The transport passes this error to the caller, and does not make the call.
+    fn authorize(&self, _action: Action) -> TransportResult<()> {
+        Ok(())
+    }
+
+    /// Counts a caller that the transport itself has refused. The text names the caller and the cause, for the node's log.
+    fn count_rejection(&self, _reason: Rejection, _text: &str) {}
 
     /// Replicates entries. The receiver replies to the requests in order. Many requests may be in flight.
     async fn append(
@@ -354,6 +371,11 @@ pub trait Endpoint: Send + Sync + 'static {
     /// Returns the status of the node.
     async fn status(&self, group: GroupId) -> TransportResult<Status>;
 
+    /// Returns the node's health, measurements and latest events.
+    async fn report(&self, _group: GroupId) -> TransportResult<Report> {
+        Err(TransportError::Refused("this node makes no reports".to_owned()))
+    }
+
     /// Changes the members for an operator. The last reply is [`ChangeReply::Done`] or [`ChangeReply::Refused`].
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>>;
 
@@ -373,4 +395,15 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns a proxy for the node at `address`. The proxy connects at the first call. While this proxy is in use, new proxies for the
     /// same address share its connection.
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint>;
+
+    /// Like [`Transport::endpoint`], for a caller that means one particular node. If the transport uses certificates, the proxy talks only
+    /// to that node.
+    fn endpoint_of(&self, _node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+        self.endpoint(address)
+    }
+
+    /// The end of this side's certificate, in seconds since the Unix epoch. `None` if the transport uses no certificates.
+    fn certificate_expiry_s(&self) -> Option<u64> {
+        None
+    }
 }

@@ -1,14 +1,23 @@
 //! Checks that a leader still leads before it answers a read.
 
+use std::time::Duration;
+
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
 
+use crate::format::identity::RaftId;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::consensus::{Consensus, STOPPED};
 
 impl Consensus {
+    /// Whether a majority has answered the leader `own` within this time. Only for monitoring: the answer is too weak for a read.
+    pub(crate) fn has_majority(&self, own: RaftId, within: Duration) -> bool {
+        let (voters, term, now) = (self.membership().voters, self.leadership().term, Instant::now());
+        self.followers.confirm(&voters, own, term, |sent| sent.until(now) <= within)
+    }
+
     /// Makes sure that this node still leads. Returns the raft index that a replica must have applied before it answers a
     /// linearizable read.
     pub(crate) async fn read_index(&self, confirm: Confirm) -> Result<u64, String> {

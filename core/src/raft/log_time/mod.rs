@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::format::identity::{Membership, NodeId, RaftId};
+use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
@@ -17,11 +17,8 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::ClockReading;
 use crate::raft::log_time::rules::{LogTime, initial_time};
 
-/// If the wall clock and log time differ by more than this limit, the node warns.
+/// A node doubts a log time that is further ahead of its own estimate than this.
 const TOLERANCE: Duration = Duration::from_secs(1);
-
-/// Interval at which the warning is repeated.
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Timeout for asking the leader for log time.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,39 +28,30 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The clocks and the log time of this node. See the module documentation.
 pub(crate) struct LogClock {
-    node: NodeId,
     /// Returns nanoseconds since the Unix epoch. This time may be wrong, and it may jump.
     wall_clock: fn() -> u64,
     /// Timeout for a voter's answer.
     timeout: Duration,
     /// The moment at which this node's monotonic clock was zero.
     began: Instant,
-    state: Mutex<State>,
+    log_time: Mutex<LogTime>,
     /// Whether the node is asking a leader for log time.
     is_asking: AtomicBool,
 }
 
-#[derive(Default)]
-struct State {
-    log_time: LogTime,
-    /// Time of the last warning that the wall clock differs from log time.
-    warned: Option<Duration>,
-}
-
 impl LogClock {
-    pub(crate) fn new(node: NodeId, wall_clock: fn() -> u64, timeout: Duration) -> Self {
+    pub(crate) fn new(wall_clock: fn() -> u64, timeout: Duration) -> Self {
         LogClock {
-            node,
             wall_clock,
             timeout,
             began: Instant::now(),
-            state: Mutex::default(),
+            log_time: Mutex::default(),
             is_asking: AtomicBool::default(),
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+    fn log_time(&self) -> MutexGuard<'_, LogTime> {
+        lock(&self.log_time)
     }
 
     fn monotonic(&self) -> Duration {
@@ -77,8 +65,12 @@ impl LogClock {
             return wall;
         }
         let now = self.monotonic();
-        let time = self.state().log_time.advance(now, term, wall);
-        time.inspect(|time| self.compare(now, wall, *time)).unwrap_or(0)
+        let time = self.log_time().advance(now, term, wall);
+        crate::sometimes!(
+            time.is_some_and(|time| Duration::from_nanos(wall.abs_diff(time)) > TOLERANCE),
+            "a wall clock is wrong, and log time does not follow it"
+        );
+        time.unwrap_or(0)
     }
 
     /// Processes the log time `time` from a message. The message claims to come from the leader of `term`. If `time` is 0, the message
@@ -112,18 +104,17 @@ impl LogClock {
             return;
         }
         let now = self.monotonic();
-        self.state().log_time.hear(now, term, time);
-        self.compare(now, (self.wall_clock)(), time);
+        self.log_time().hear(now, term, time);
     }
 
     /// Moves log time forward. Only for tests.
     pub(crate) fn skip_to(&self, time: u64) {
-        self.state().log_time.skip_to(self.monotonic(), time);
+        self.log_time().skip_to(self.monotonic(), time);
     }
 
     /// Returns the current readings of this node's clocks.
     pub(crate) fn reading(&self) -> ClockReading {
-        let log_time_ns = self.state().log_time.at(self.monotonic());
+        let log_time_ns = self.log_time().at(self.monotonic());
         ClockReading { wall_ns: (self.wall_clock)(), log_time_ns }
     }
 
@@ -145,7 +136,7 @@ impl LogClock {
             );
             begins = begins.max(initial_time(&readings).unwrap_or(0));
         }
-        self.state().log_time.lead(self.monotonic(), term, begins);
+        self.log_time().lead(self.monotonic(), term, begins);
     }
 
     /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of each set of voters has
@@ -166,26 +157,5 @@ impl LogClock {
             }
             runtime::sleep(RETRY_INTERVAL).await;
         }
-    }
-
-    /// Warns if the wall clock is far from log time.
-    fn compare(&self, now: Duration, wall: u64, time: u64) {
-        let difference = Duration::from_nanos(wall.abs_diff(time));
-        if difference <= TOLERANCE {
-            return;
-        }
-        crate::sometimes!("a wall clock is wrong, and log time does not follow it");
-        {
-            let mut state = self.state();
-            if state.warned.is_some_and(|warned| now < warned + WARNING_INTERVAL) {
-                return;
-            }
-            state.warned = Some(now);
-        }
-        let direction = if wall > time { "ahead of" } else { "behind" };
-        tracing::warn!(
-            node = self.node,
-            "the clock of this node is {difference:.1?} {direction} log time: check the clocks of all nodes"
-        );
     }
 }

@@ -183,7 +183,8 @@ impl AppendReplies<'_> {
             AppendReply::Conflict(at)
                 if follower.acknowledged(term).is_some_and(|last| at.raft_index <= last.raft_index) =>
             {
-                tracing::error!(
+                crate::throttled!(
+                    error,
                     node = target.node,
                     entry = %at,
                     "a follower lacks an entry that it has acknowledged: its data directory is an older copy. Start it on an empty \

@@ -143,16 +143,17 @@ impl RaftNetworkFactory<Types> for Network {
 impl Connection {
     /// Returns the endpoint for the peer's current address.
     fn endpoint(&self) -> Arc<dyn Endpoint> {
-        self.peers.endpoint(&self.peers.address(self.target, &self.recorded))
+        self.peers.endpoint_at(self.target.node, &self.peers.address(self.target, &self.recorded))
     }
 
     fn error(&self, error: TransportError) -> RPCError<Types> {
+        if let TransportError::Denied(reason) = &error {
+            crate::throttled!(warn, "cannot talk to node {}: {reason}", self.target.node);
+        }
         match error {
             TransportError::Broken { .. } => RPCError::Network(NetworkError::new(&error)),
             // A peer that refuses will probably refuse again, so openraft should pause before a retry.
-            TransportError::Unreachable { .. }
-            | TransportError::Refused(_)
-            | TransportError::Malformed(_) => RPCError::Unreachable(Unreachable::new(&error)),
+            _ => RPCError::Unreachable(Unreachable::new(&error)),
         }
     }
 
@@ -160,7 +161,7 @@ impl Connection {
     /// Returns the vote for openraft.
     fn check_term(&self, own: u64, vote: Vote) -> Result<Vote, RPCError<Types>> {
         terms::check_reply(own, vote).map_err(|reason| {
-            tracing::warn!(node = self.target.node, reason, "refused a reply");
+            crate::throttled!(warn, node = self.target.node, reason, "refused a reply");
             self.error(TransportError::Refused(reason))
         })?;
         // After a false request in this node's name, the peer has a later vote for this node. openraft would adopt that vote, but would
@@ -192,7 +193,7 @@ impl Connection {
         };
         let reply = VoteReply { vote: self.check_term(asked.term, reply.vote)?, ..reply };
         self.peers.check_runs(self.target, &reply.runs).map_err(|reason| {
-            tracing::error!(reason, "did not count a vote");
+            crate::throttled!(error, reason, "did not count a vote");
             self.error(TransportError::Refused(reason))
         })?;
         Ok(to_vote_response(reply))

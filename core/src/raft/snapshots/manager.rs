@@ -121,7 +121,9 @@ impl SnapshotManager {
                     crate::sometimes!("a snapshot cannot be taken, and its node goes on");
                     let next = pause.map_or(RETRY_MIN, |pause| (pause * 2).min(RETRY_MAX));
                     pause = Some(next);
-                    tracing::error!(
+                    self.replica.telemetry().snapshot_failed();
+                    crate::throttled!(
+                        error,
                         %error,
                         "no snapshot could be taken: the node continues, keeps its log, and tries again in {next:?}"
                     );

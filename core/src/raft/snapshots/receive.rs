@@ -38,7 +38,7 @@ impl SnapshotInstaller {
         runtime::spawn(async move {
             let result = this.take(&consensus, offer, chunks, &replies).await;
             if let Err(error) = result {
-                tracing::warn!(snapshot = %offer.id.last, %error, "could not receive a snapshot");
+                crate::throttled!(warn, snapshot = %offer.id.last, %error, "could not receive a snapshot");
                 let _ = replies.send(Err(error)).await;
             }
         });

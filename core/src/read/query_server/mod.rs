@@ -33,7 +33,8 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::format::query_batch::take_query;
 use crate::planted::{self, Bug};
-use crate::ports::budget::{Account, BUSY, Reservation, held_until_sent};
+use crate::ports::access::Rejection;
+use crate::ports::budget::{Account, Reservation, held_until_sent};
 use crate::ports::limits::{ITEM_BYTES, REQUEST_BYTES};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
@@ -162,14 +163,16 @@ impl Stream {
             let [quorum, lease, any] = match parts(request, Instant::now()) {
                 Ok(parts) => parts,
                 Err(reason) => {
+                    self.server.replica.telemetry().reject(Rejection::Malformed, 1, reason);
                     let error = TransportError::Malformed(reason.to_owned());
                     return self.replies.send((Err(error), None)).await.map_err(|_| ClientGone);
                 }
             };
             let Some(held) = self.account.hold(bytes) else {
                 crate::sometimes!("a caller's queries exceed its memory");
+                let busy = self.account.refuse();
                 let all = [quorum, lease, any].into_iter().flatten();
-                self.with_heartbeats(message.fail(all.map(|part| (part, BUSY.to_owned(), true)).collect()))
+                self.with_heartbeats(message.fail(all.map(|part| (part, busy.clone(), true)).collect()))
                     .await??;
                 continue;
             };
@@ -349,8 +352,9 @@ impl Message {
         if held.is_none() {
             crate::sometimes!("a node holds no more answers for a sender that does not read them");
             let applied = self.server.replica.applied_index();
+            let busy = self.account.refuse();
             for answers in &mut answers {
-                answers.outcome = QueryOutcome::Failed { reason: BUSY.to_owned(), applied, retry: true };
+                answers.outcome = QueryOutcome::Failed { reason: busy.clone(), applied, retry: true };
             }
         }
         (Ok(QueryReply { id: self.id, answers }), held)
@@ -399,7 +403,7 @@ fn answer_queries(
             match machine.query(context, &query, answers) {
                 Ok(()) => *group_count += 1,
                 Err(panic) => {
-                    tracing::error!(index, %panic, "the state machine panicked on a query; the caller gets an error, and the node continues");
+                    crate::throttled!(error, index, %panic, "the state machine panicked on a query; the caller gets an error, and the node continues");
                     panicked.push(at);
                 }
             }

@@ -11,6 +11,7 @@ use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::{ClusterId, Identity, RaftId};
 use crate::format::query_batch::push_query;
 use crate::format::reply::{Reply, replies};
+use crate::ports::budget::BUSY;
 use crate::ports::budget::Budget;
 use crate::ports::transport::QueryPart;
 use crate::replica::{CommittedEntry, SnapshotPolicy};

@@ -372,6 +372,12 @@ impl Index {
         }
     }
 
+    /// Sums, over all segments, the bytes from the group's first entry to the end of its last one.
+    pub(crate) fn bytes(&self) -> u64 {
+        let bytes = |index: &SegmentIndex| index.file_end.checked_sub(index.anchors.first()?.offset);
+        self.segments.iter().filter_map(bytes).sum()
+    }
+
     pub(crate) fn clear(&mut self) {
         self.segments.clear();
     }

@@ -68,7 +68,7 @@ impl SegmentRemover {
         let Some(task) = self.task.take_if(|task| task.is_done()) else { return Ok(()) };
         task.wait().unwrap_or_else(|error| {
             // The segments are still in the queue, so the next removal tries again to remove them.
-            tracing::warn!(%error, "could not remove unneeded segments; trying again later");
+            lovebird_core::throttled!(warn, %error, "could not remove unneeded segments; trying again later");
             Ok(())
         })
     }

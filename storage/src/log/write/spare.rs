@@ -83,7 +83,7 @@ impl SparePool {
             Ok(spare) => self.ready = Some(spare),
             // The log can continue without a spare. When the log needs the next segment, the writer tries again to create the file. If that
             // also fails, the log fails.
-            Err(error) => tracing::warn!(%error, "could not prepare the log's next segment"),
+            Err(error) => lovebird_core::throttled!(warn, %error, "could not prepare the log's next segment"),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use lovebird_core::ports::runtime::Instant;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::super::connection_limit::Registry;
 use super::*;
@@ -28,6 +28,9 @@ async fn idle_connections_are_closed_to_accept_new_ones() {
     in_time(proxy.status(1)).await.unwrap();
     let mut stream = in_time(proxy.append(route(), pending().boxed())).await.unwrap();
     let mut idle = connect(&address, 5 * CONNECTIONS).await;
+    for connection in &mut idle {
+        connection.write_all(b"PRI").await.unwrap();
+    }
     // The server closes the oldest connections first.
     for connection in &mut idle[..4 * CONNECTIONS] {
         closed(connection).await;
@@ -45,7 +48,9 @@ async fn a_connection_on_which_nobody_calls_is_closed() {
     let (script, _events) = ScriptedNode::new(Behavior::Answer);
     let address = sockets.start(script).await;
     let begun = Instant::now();
-    closed(&mut connect(&address, 1).await[0]).await;
+    let mut connections = connect(&address, 2).await;
+    connections[0].write_all(b"PRI").await.unwrap();
+    join_all(connections.iter_mut().map(closed)).await;
     assert!(begun.until(Instant::now()) >= FIRST_CALL_TIMEOUT);
 }
 
@@ -55,14 +60,14 @@ async fn only_peers_may_exceed_the_connection_limit() {
     let endpoint: Arc<dyn Endpoint> = script;
     let registry = Registry::new(2);
     let register = || {
-        let registration = registry.register(&endpoint).unwrap();
-        let call = registration.caller.call().unwrap();
+        let registration = registry.register(&endpoint, Ok(Default::default())).unwrap();
+        let call = registration.remote.call().unwrap();
         (registration, call)
     };
     let _busy = [register(), register()];
     let (node, _call) = register();
-    node.caller.account.trust();
+    node.remote.account.trust();
     let (client, _call) = register();
-    let closed = select(node.caller.clone().closed().boxed(), client.caller.clone().closed().boxed());
+    let closed = select(node.remote.clone().closed().boxed(), client.remote.clone().closed().boxed());
     assert!(matches!(in_time(closed).await, Either::Right(_)), "the connection of the node is closed");
 }

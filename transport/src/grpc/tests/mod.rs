@@ -46,7 +46,9 @@ impl Sockets {
         let address = listener.local_addr().unwrap().to_string();
         let (stop, stopped) = oneshot::channel::<()>();
         let server = runtime::spawn(async move {
-            serve(listener, endpoint, CONNECTIONS, async { drop(stopped.await) }).await.unwrap();
+            serve(listener, endpoint, crate::Security::Plaintext, CONNECTIONS, async { drop(stopped.await) })
+                .await
+                .unwrap();
         });
         self.servers.insert(address.clone(), (stop, server));
         address

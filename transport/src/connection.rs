@@ -1,59 +1,54 @@
-//! A connection that this node can close at any time: when the server shuts down, or when the [registry](super::connection_limit) closes
-//! it.
+//! A connection that this process can close at any time: at a shutdown, to make room for another one, or when its certificate has expired.
 //!
 //! tonic serves each connection in its own task, which ends only when all streams of the connection have ended. An open append
 //! stream never ends. Closing the TCP connection ends the task and all its handlers.
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Map, Shared, select};
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::sync::oneshot;
 use tonic::transport::server::Connected;
 
-use super::connection_limit::{Caller, Registration};
+/// A TCP connection, with or without TLS.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
-/// Resolves when all connections must close. To close them, the server drops the matching `oneshot` sender.
-pub(super) type CloseSignal = Shared<Map<oneshot::Receiver<()>, fn(Result<(), oneshot::error::RecvError>)>>;
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket for S {}
 
-/// A TCP connection that the server can close.
-pub(super) struct Connection {
-    stream: TcpStream,
-    registration: Registration,
+/// A socket that closes on a signal. tonic's server attaches the `Info` to each call.
+pub(crate) struct Connection<Info> {
+    stream: Box<dyn Socket>,
+    info: Info,
     /// Resolves when this connection must close. After that, the field is `None`.
     close_signal: Option<BoxFuture<'static, ()>>,
 }
 
-impl Connection {
-    pub(super) fn new(stream: TcpStream, registration: Registration, close_signal: CloseSignal) -> Self {
-        let closed = registration.caller.clone().closed().boxed();
-        Connection {
-            stream,
-            registration,
-            close_signal: Some(select(close_signal, closed).map(drop).boxed()),
-        }
+impl<Info> Connection<Info> {
+    pub(crate) fn new(
+        stream: Box<dyn Socket>,
+        info: Info,
+        close_signal: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        Connection { stream, info, close_signal: Some(close_signal.boxed()) }
     }
 
     /// Returns an error if the connection must close. Otherwise returns the TCP stream, and wakes the current task as soon as the
     /// connection must close.
-    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
+    fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Socket>>> {
         if self.close_signal.as_mut().is_none_or(|close_signal| close_signal.poll_unpin(cx).is_ready()) {
             self.close_signal = None;
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
-                "this node has closed the connection",
+                "this process has closed the connection",
             ));
         }
         Ok(Pin::new(&mut self.stream))
     }
 }
 
-impl AsyncRead for Connection {
+impl<Info: Unpin> AsyncRead for Connection<Info> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -63,7 +58,7 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl<Info: Unpin> AsyncWrite for Connection<Info> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.open_stream(cx)?.poll_write(cx, bytes)
     }
@@ -89,10 +84,10 @@ impl AsyncWrite for Connection {
     }
 }
 
-impl Connected for Connection {
-    type ConnectInfo = Arc<Caller>;
+impl<Info: Clone + Send + Sync + 'static> Connected for Connection<Info> {
+    type ConnectInfo = Info;
 
-    fn connect_info(&self) -> Arc<Caller> {
-        self.registration.caller.clone()
+    fn connect_info(&self) -> Info {
+        self.info.clone()
     }
 }

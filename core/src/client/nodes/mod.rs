@@ -1,0 +1,117 @@
+//! The nodes that a client knows, and the one that it prefers.
+
+mod discovery;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use super::ClientOptions;
+use crate::format::identity::{ClusterName, GroupId};
+use crate::ports::runtime::lock;
+use crate::ports::transport::{Endpoint, TransportError};
+
+pub(super) use discovery::discover;
+
+/// The address of a node, and the proxy for it.
+pub(crate) type KnownNode = (String, Arc<dyn Endpoint>);
+
+/// The nodes that a client knows.
+pub(crate) struct Nodes {
+    pub(crate) cluster: ClusterName,
+    pub(crate) group: GroupId,
+    ring: Mutex<Ring>,
+    /// The reason why no node will ever answer again. Not set while a node may still answer.
+    end: OnceLock<String>,
+}
+
+struct Ring {
+    /// The preferred node comes first. Never empty.
+    nodes: VecDeque<KnownNode>,
+    /// Grows by one whenever the client switches to another node.
+    turn: usize,
+}
+
+impl Nodes {
+    pub(super) fn new(nodes: Vec<KnownNode>, options: &ClientOptions) -> Self {
+        assert!(!nodes.is_empty(), "a client needs the address of at least one node");
+        let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0 });
+        Nodes { cluster: options.cluster, group: options.group, ring, end: OnceLock::new() }
+    }
+
+    /// Stores the reason why no node will ever answer again. Keeps the first reason if this is called twice.
+    pub(super) fn end(&self, reason: &str) {
+        self.end.get_or_init(|| reason.to_owned());
+    }
+
+    /// The reason why no node will ever answer again. `None` while a node may still answer.
+    pub(crate) fn ended(&self) -> Option<&str> {
+        self.end.get().map(String::as_str)
+    }
+
+    /// Returns the current turn and the preferred node. Pass the turn to [`Nodes::try_next`] if the node fails.
+    pub(crate) fn preferred(&self) -> (usize, Arc<dyn Endpoint>) {
+        let ring = lock(&self.ring);
+        (ring.turn, ring.nodes[0].1.clone())
+    }
+
+    /// All nodes, the preferred one first.
+    pub(super) fn all(&self) -> Vec<KnownNode> {
+        lock(&self.ring).nodes.iter().cloned().collect()
+    }
+
+    /// Whether the client knows only one node.
+    pub(crate) fn is_single(&self) -> bool {
+        lock(&self.ring).nodes.len() == 1
+    }
+
+    /// Makes the next node the preferred node. Does nothing if another task has already changed the turn. Without this check, two tasks
+    /// could report the same failed node, and the client would skip a node.
+    pub(crate) fn try_next(&self, turn: usize) {
+        let mut ring = lock(&self.ring);
+        if ring.turn == turn {
+            ring.nodes.rotate_left(1);
+            ring.turn = turn.wrapping_add(1);
+        }
+    }
+
+    /// Adds nodes, and forgets the addresses that `keep` refuses. `keep` must accept at least one known address.
+    fn update(&self, new: impl Iterator<Item = KnownNode>, keep: impl Fn(&String) -> bool) {
+        let mut ring = lock(&self.ring);
+        if !keep(&ring.nodes[0].0) {
+            ring.turn = ring.turn.wrapping_add(1);
+        }
+        ring.nodes.retain(|(address, _)| keep(address));
+        ring.nodes.extend(new);
+    }
+}
+
+/// The nodes that have denied access since a stream was last opened. One such node may only have a wrong clock or an old list of CAs. So
+/// the client gives up only if most nodes deny access.
+#[derive(Default)]
+pub(super) struct Denials(Vec<Arc<dyn Endpoint>>);
+
+impl Denials {
+    /// Records a failed attempt to open a stream. Returns whether the client should give up.
+    pub(super) fn are_final(
+        &mut self,
+        nodes: &Nodes,
+        node: &Arc<dyn Endpoint>,
+        error: &TransportError,
+    ) -> bool {
+        self.0.retain(|other| !Arc::ptr_eq(other, node));
+        let TransportError::Denied(reason) = error else { return false };
+        crate::throttled!(warn, "a client was denied access: {reason}");
+        self.0.push(node.clone());
+        let all = nodes.all();
+        let has_denied = |(_, known): &&KnownNode| self.0.iter().any(|other| Arc::ptr_eq(other, known));
+        let is_final = 2 * all.iter().filter(has_denied).count() > all.len();
+        if is_final {
+            self.clear();
+        }
+        is_final
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+}

@@ -1,0 +1,90 @@
+//! The metrics of a node. `docs/monitoring.md` has the same list, and a test compares the two.
+
+use metrics::{Counter, Gauge, Histogram, Label, SharedString};
+
+use crate::format::identity::Identity;
+
+/// The name of a metric, which ends with its unit, and its description.
+#[derive(Clone, Copy)]
+pub(crate) struct Metric(&'static str, &'static str);
+
+pub(crate) const ROLE: Metric =
+    Metric("lovebird_role", "1 for the current role of the node, 0 for the other roles");
+pub(crate) const READY: Metric = Metric("lovebird_ready", "1 if the node has a leader and is caught up");
+pub(crate) const LEADER: Metric = Metric("lovebird_leader", "Id of the leader, or 0 if the node has none");
+pub(crate) const TERM: Metric = Metric("lovebird_term", "Current term");
+pub(crate) const ELECTIONS: Metric =
+    Metric("lovebird_elections_total", "Elected leaders that this node has seen");
+pub(crate) const VOTERS: Metric = Metric("lovebird_voters", "Number of voters");
+pub(crate) const COMMIT_INDEX: Metric =
+    Metric("lovebird_commit_index", "Last log index that the node knows to be committed");
+pub(crate) const APPLIED_INDEX: Metric = Metric("lovebird_applied_index", "Last applied log index");
+pub(crate) const PEER_LAG_RECORDS: Metric =
+    Metric("lovebird_peer_lag_records", "Records that a peer lacks; 0 unless this node leads");
+pub(crate) const PEER_SILENCE_SECONDS: Metric =
+    Metric("lovebird_peer_silence_seconds", "Time since the last answer of a peer; 0 unless this node leads");
+pub(crate) const SYNC_SECONDS: Metric =
+    Metric("lovebird_sync_seconds", "Time until new log entries are durable");
+pub(crate) const SYNC_WAIT_SECONDS: Metric =
+    Metric("lovebird_sync_wait_seconds", "Age of the oldest write that is not durable yet");
+pub(crate) const QUEUED_COMMANDS: Metric =
+    Metric("lovebird_queued_commands", "Commands that wait to be proposed or forwarded");
+pub(crate) const APPLY_QUEUE_RECORDS: Metric =
+    Metric("lovebird_apply_queue_records", "Committed records that wait to be applied");
+pub(crate) const IN_FLIGHT_COMMANDS: Metric =
+    Metric("lovebird_in_flight_commands", "Commands that have arrived and have no reply yet");
+pub(crate) const REPLY_SECONDS: Metric =
+    Metric("lovebird_reply_seconds", "Time from the arrival of a message of commands until its reply");
+pub(crate) const SNAPSHOT_SECONDS: Metric =
+    Metric("lovebird_snapshot_seconds", "Time to capture, write and check a snapshot");
+pub(crate) const SNAPSHOT_BYTES: Metric = Metric("lovebird_snapshot_bytes", "Size of the newest snapshot");
+pub(crate) const SNAPSHOT_FAILURES: Metric =
+    Metric("lovebird_snapshot_failures_total", "Snapshots that could not be written");
+pub(crate) const LOG_BYTES: Metric =
+    Metric("lovebird_log_bytes", "Size of the entries in the files of the log");
+pub(crate) const DISK_FREE_BYTES: Metric =
+    Metric("lovebird_disk_free_bytes", "Free space on the disk of the data directory");
+pub(crate) const SESSIONS: Metric = Metric("lovebird_sessions", "Open sessions, including the names of keys");
+pub(crate) const HELD_BYTES: Metric =
+    Metric("lovebird_held_bytes", "Memory that the node holds for its callers");
+pub(crate) const REJECTIONS: Metric = Metric("lovebird_rejections_total", "Refused connections and requests");
+pub(crate) const CLOCK_DIFFERENCE_SECONDS: Metric =
+    Metric("lovebird_clock_difference_seconds", "Wall clock minus log time");
+pub(crate) const PAUSES: Metric =
+    Metric("lovebird_pauses_total", "Times that the node did not run for a second or more");
+pub(crate) const CERTIFICATE_EXPIRY: Metric = Metric(
+    "lovebird_certificate_expiry_timestamp_seconds",
+    "End of the certificate of the node, as Unix time; only with TLS",
+);
+
+/// The labels of some metrics. Its methods register a metric with the program's recorder. Without a recorder, the metrics do nothing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Labels(Vec<Label>);
+
+impl Labels {
+    /// The labels that all metrics of a node have.
+    pub(crate) fn of(identity: &Identity) -> Self {
+        Labels::default().and("cluster", &identity.cluster_name).and("node", identity.id.node)
+    }
+
+    /// Returns these labels and one more.
+    pub(crate) fn and(&self, key: &'static str, value: impl ToString) -> Self {
+        let label = Label::new(key, SharedString::from_shared(value.to_string().into()));
+        Labels(self.0.iter().cloned().chain([label]).collect())
+    }
+
+    pub(crate) fn gauge(&self, Metric(name, description): Metric) -> Gauge {
+        metrics::describe_gauge!(name, description);
+        metrics::gauge!(name, self.0.clone())
+    }
+
+    pub(crate) fn counter(&self, Metric(name, description): Metric) -> Counter {
+        metrics::describe_counter!(name, description);
+        metrics::counter!(name, self.0.clone())
+    }
+
+    pub(crate) fn histogram(&self, Metric(name, description): Metric) -> Histogram {
+        metrics::describe_histogram!(name, description);
+        metrics::histogram!(name, self.0.clone())
+    }
+}

@@ -1,0 +1,212 @@
+//! Collects the measurements and the events of one node.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ::metrics::{Counter, Histogram};
+
+use super::journal::Severity;
+use super::metrics::{self, Labels};
+use crate::format::identity::NodeId;
+use crate::ports::access::Rejection;
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::throttle::Throttle;
+use crate::ports::transport::{Measurements, NodeEvent, ProposeRequest, Timings};
+
+/// Number of events that a node keeps for dashboards.
+const EVENTS_MAX: usize = 64;
+
+/// The measurements and events of one node. All parts of the node share them.
+#[derive(Debug)]
+pub(crate) struct Telemetry {
+    pub(crate) node: NodeId,
+    pub(crate) labels: Labels,
+    pub(crate) replies: Timer,
+    pub(crate) syncs: Timer,
+    /// The start times of the appends that are not durable yet, oldest first.
+    unsynced: Mutex<VecDeque<Instant>>,
+    pub(crate) in_flight_commands: AtomicU64,
+    pub(crate) snapshot_bytes: AtomicU64,
+    /// Whether the latest attempt to write a snapshot has failed.
+    pub(crate) snapshot_fails: AtomicBool,
+    pub(crate) free_disk_bytes: Mutex<Option<u64>>,
+    rejections: BTreeMap<Rejection, (Counter, Throttle)>,
+    events: Mutex<VecDeque<(Instant, NodeEvent)>>,
+    /// The monitor's latest results.
+    pub(crate) summary: Mutex<Summary>,
+}
+
+/// The part of a report that the monitor computes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Summary {
+    pub(crate) measurements: Measurements,
+    pub(crate) troubles: Vec<String>,
+}
+
+impl Telemetry {
+    pub(crate) fn new(node: NodeId, labels: Labels) -> Self {
+        let rejections = Rejection::LABELS.map(|(reason, label)| {
+            (reason, (labels.and("reason", label).counter(metrics::REJECTIONS), Throttle::new()))
+        });
+        // An alert on a counter's increase works only if the counter was exported as 0 before.
+        for metric in [metrics::ELECTIONS, metrics::SNAPSHOT_FAILURES, metrics::PAUSES] {
+            labels.counter(metric).increment(0);
+        }
+        Telemetry {
+            node,
+            replies: Timer::new(labels.histogram(metrics::REPLY_SECONDS)),
+            syncs: Timer::new(labels.histogram(metrics::SYNC_SECONDS)),
+            labels,
+            unsynced: Mutex::default(),
+            in_flight_commands: AtomicU64::new(0),
+            snapshot_bytes: AtomicU64::new(0),
+            snapshot_fails: AtomicBool::new(false),
+            free_disk_bytes: Mutex::default(),
+            rejections: rejections.into(),
+            events: Mutex::default(),
+            summary: Mutex::default(),
+        }
+    }
+
+    /// Called before entries are appended to the log.
+    pub(crate) fn begin_sync(&self) {
+        lock(&self.unsynced).push_back(Instant::now());
+    }
+
+    /// Called when the oldest append has become durable.
+    pub(crate) fn end_sync(&self) {
+        let began = lock(&self.unsynced).pop_front();
+        if let Some(began) = began {
+            self.syncs.record(began.until(Instant::now()));
+        }
+    }
+
+    /// Age of the oldest append that is not durable yet. A disk that hangs shows only here.
+    pub(crate) fn sync_wait(&self, now: Instant) -> Duration {
+        lock(&self.unsynced).front().map_or(Duration::ZERO, |began| began.until(now))
+    }
+
+    pub(crate) fn snapshot_written(&self, index: u64, bytes: u64, took: Duration) {
+        self.snapshot_fails.store(false, Ordering::Relaxed);
+        self.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        self.labels.histogram(metrics::SNAPSHOT_SECONDS).record(took);
+        self.announce(
+            Severity::Info,
+            format!("took a snapshot at log index {index}: {bytes} bytes in {took:.1?}"),
+        );
+    }
+
+    pub(crate) fn snapshot_restored(&self, index: u64, bytes: u64) {
+        self.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        self.announce(Severity::Info, format!("restored the state from a snapshot at log index {index}"));
+    }
+
+    pub(crate) fn snapshot_failed(&self) {
+        self.snapshot_fails.store(true, Ordering::Relaxed);
+        self.labels.counter(metrics::SNAPSHOT_FAILURES).increment(1);
+    }
+
+    /// Counts refusals. Logs one of each reason a minute.
+    pub(crate) fn reject(&self, reason: Rejection, count: u64, text: &str) {
+        let (counter, throttle) = &self.rejections[&reason];
+        counter.increment(count);
+        if throttle.allows() {
+            self.announce(Severity::Warning, format!("refused a caller: {text}"));
+        } else {
+            tracing::debug!(target: "lovebird", node = self.node, "refused a caller: {text}");
+        }
+    }
+
+    /// Logs an event, and keeps it for dashboards.
+    pub(crate) fn announce(&self, severity: Severity, text: String) {
+        self.log(severity, &text);
+        self.keep(severity, text);
+    }
+
+    pub(crate) fn log(&self, severity: Severity, text: &str) {
+        match severity {
+            Severity::Info => tracing::info!(target: "lovebird", node = self.node, "{text}"),
+            Severity::Warning => tracing::warn!(target: "lovebird", node = self.node, "{text}"),
+        }
+    }
+
+    /// Keeps an event for dashboards.
+    pub(crate) fn keep(&self, severity: Severity, text: String) {
+        let mut events = lock(&self.events);
+        let id = events.back().map_or_else(runtime::unix_time, |(_, last)| last.id.wrapping_add(1));
+        if events.len() == EVENTS_MAX {
+            events.pop_front();
+        }
+        let is_warning = severity == Severity::Warning;
+        events.push_back((Instant::now(), NodeEvent { id, age_ms: 0, is_warning, text }));
+    }
+
+    /// The latest events, oldest first.
+    pub(crate) fn events(&self) -> Vec<NodeEvent> {
+        let now = Instant::now();
+        let with_age = |(at, event): &(Instant, NodeEvent)| NodeEvent {
+            age_ms: at.until(now).as_millis() as u64,
+            ..event.clone()
+        };
+        lock(&self.events).iter().map(with_age).collect()
+    }
+}
+
+/// Records durations, both for the metrics and for the monitor.
+#[derive(Debug)]
+pub(crate) struct Timer {
+    histogram: Histogram,
+    recent: Mutex<Timings>,
+}
+
+impl Timer {
+    fn new(histogram: Histogram) -> Self {
+        Timer { histogram, recent: Mutex::default() }
+    }
+
+    fn record(&self, duration: Duration) {
+        self.histogram.record(duration);
+        let us = duration.as_micros() as u64;
+        let mut recent = lock(&self.recent);
+        *recent = recent.merge(Timings { count: 1, total_us: us, longest_us: us });
+    }
+
+    /// Returns the durations since the last call.
+    pub(crate) fn take(&self) -> Timings {
+        std::mem::take(&mut lock(&self.recent))
+    }
+}
+
+/// The commands of one request. They count as in flight until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct InFlightCommands {
+    telemetry: Arc<Telemetry>,
+    count: u64,
+    /// `None` for forwarded commands: their first node measures the time.
+    arrived: Option<Instant>,
+    _spans: Vec<tracing::Span>,
+}
+
+impl InFlightCommands {
+    pub(crate) fn new(telemetry: Arc<Telemetry>, request: &ProposeRequest, arrived: Option<Instant>) -> Self {
+        let count = request.count.into();
+        telemetry.in_flight_commands.fetch_add(count, Ordering::Relaxed);
+        let _spans = super::spans::replicate(telemetry.node, &request.batch);
+        InFlightCommands { telemetry, count, arrived, _spans }
+    }
+
+    /// Records the time until the reply.
+    pub(crate) fn answered(self) {
+        if let Some(arrived) = self.arrived {
+            self.telemetry.replies.record(arrived.until(Instant::now()));
+        }
+    }
+}
+
+impl Drop for InFlightCommands {
+    fn drop(&mut self) {
+        self.telemetry.in_flight_commands.fetch_sub(self.count, Ordering::Relaxed);
+    }
+}

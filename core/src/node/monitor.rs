@@ -1,0 +1,262 @@
+//! Takes samples of a node, and passes them to the metrics, the log, the watches and the dashboard ([`crate::monitoring`]).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::handler::Handler;
+use crate::format::identity::{NodeId, Standing};
+use crate::monitoring::journal::{Journal, Severity};
+use crate::monitoring::troubles::Sample;
+use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
+use crate::ports::access::Rejection;
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::throttle::Throttle;
+use crate::ports::transport::{Health, Measurements, Member, Role, Status, Timings};
+
+/// Longest time between two samples.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The timings in a report cover this time.
+const TIMINGS_WINDOW: Duration = Duration::from_secs(1);
+
+/// A ready node has applied everything that the leader held this long ago.
+const LAG_MAX: Duration = Duration::from_secs(2);
+
+/// If a sample is this late, the process was paused or overloaded.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// The task that takes the samples. Dropping it tells all watches that the node has stopped.
+pub(super) struct Monitor {
+    handler: Arc<Handler>,
+    telemetry: Arc<Telemetry>,
+    states: watch::Sender<NodeState>,
+    /// A peer or a leader is lost after this silence.
+    silence_max: Duration,
+    began: Instant,
+    journal: Journal,
+    /// The raft indexes that the leader has held lately, oldest first.
+    targets: VecDeque<(Instant, u64)>,
+    /// The recent timings of replies and of syncs, oldest first.
+    timings: VecDeque<(Instant, Timings, Timings)>,
+    /// The peers of this leader, each with the time since which the leader expects answers.
+    peers: BTreeMap<NodeId, Instant>,
+    /// The last term whose leader was announced.
+    announced_term: Option<u64>,
+    announced_members: String,
+    pauses: Throttle,
+}
+
+impl Monitor {
+    pub(super) fn new(handler: Arc<Handler>, states: watch::Sender<NodeState>, election: Duration) -> Self {
+        Monitor {
+            telemetry: handler.replica.telemetry().clone(),
+            handler,
+            states,
+            silence_max: election * 2,
+            began: Instant::now(),
+            journal: Journal::default(),
+            targets: VecDeque::new(),
+            timings: VecDeque::new(),
+            peers: BTreeMap::new(),
+            announced_term: None,
+            announced_members: String::new(),
+            pauses: Throttle::new(),
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(mut self) {
+        let mut leadership = self.handler.consensus.watch();
+        while self.handler.stop.get().is_none() && !leadership.has_ended() {
+            let now = Instant::now();
+            self.take_sample(now);
+            // A timeout only means that the leader and the members have not changed.
+            let _ = runtime::timeout(INTERVAL, leadership.changed()).await;
+            let delay = (now + INTERVAL).until(Instant::now());
+            if delay >= PAUSE_MIN {
+                self.announce_pause(delay);
+            }
+        }
+    }
+
+    fn announce_pause(&mut self, pause: Duration) {
+        self.telemetry.labels.counter(metrics::PAUSES).increment(1);
+        let text = format!("this node did not run for {pause:.1?}: its process was paused or overloaded");
+        if self.pauses.allows() {
+            self.telemetry.log(Severity::Warning, &text);
+        }
+        self.telemetry.keep(Severity::Warning, text);
+    }
+
+    fn take_sample(&mut self, now: Instant) {
+        let status = self.handler.status_now();
+        let health = self.health(&status, now);
+        let state = NodeState {
+            role: status.role,
+            term: status.term,
+            leader: status.leader.filter(|_| health != Health::NoLeader),
+            voters: status.voters(),
+            learners: status.learners(),
+            health,
+        };
+        self.announce_changes(&state, &status);
+        let measurements = self.measure(now);
+        let wall_s = status.clock.map_or(0, |clock| clock.wall_ns / 1_000_000_000);
+        let sample = Sample {
+            health,
+            is_member: status.members.iter().any(|member| member.id == status.id),
+            silences: self.sample_peers(&status, now),
+            silence_max: self.silence_max,
+            longest_sync: Duration::from_micros(measurements.sync.longest_us),
+            free_disk_bytes: measurements.free_disk_bytes,
+            snapshot_fails: self.telemetry.snapshot_fails.load(Ordering::Relaxed),
+            clock_ahead_ms: status.clock.and_then(|clock| clock.ahead_ms()).unwrap_or(0),
+            certificate_seconds_left: self
+                .handler
+                .peers
+                .certificate_expiry_s()
+                .map(|end| end as i64 - wall_s as i64),
+        };
+        let lines = self.journal.update(self.began.until(now), &sample);
+        lines.log.iter().for_each(|(severity, text)| self.telemetry.log(*severity, text));
+        lines.dashboard.into_iter().for_each(|(severity, text)| self.telemetry.keep(severity, text));
+        *lock(&self.telemetry.summary) = Summary { measurements, troubles: self.journal.troubles() };
+        self.set_gauges(&status, &measurements, &sample, now);
+        self.publish(state);
+    }
+
+    fn health(&mut self, status: &Status, now: Instant) -> Health {
+        let Handler { consensus, log, leader_contact, replica, identity, .. } = &*self.handler;
+        let target = match status.role {
+            Role::Leader if consensus.has_majority(identity.id, self.silence_max) => log.state().last,
+            Role::Leader | Role::Candidate => None,
+            Role::Follower | Role::Learner => {
+                status.leader.and(leader_contact.target(status.term, self.silence_max))
+            }
+        };
+        let Some(target) = target.map(|entry| entry.raft_index) else {
+            self.targets.clear();
+            return Health::NoLeader;
+        };
+        // A new leader may have a shorter log. And after a pause, the old targets say nothing.
+        self.targets.retain(|(at, earlier)| at.until(now) <= LAG_MAX && *earlier <= target);
+        self.targets.push_back((now, target));
+        let applied = replica.position().last.map(|entry| entry.raft_index);
+        if applied >= Some(self.targets[0].1) { Health::Ready } else { Health::CatchingUp }
+    }
+
+    /// Announces a new leader and new members.
+    fn announce_changes(&mut self, state: &NodeState, status: &Status) {
+        if let Some(leader) = state.leader
+            && self.announced_term.replace(state.term) != Some(state.term)
+        {
+            self.telemetry.labels.counter(metrics::ELECTIONS).increment(1);
+            self.telemetry
+                .announce(Severity::Info, format!("node {leader} was elected leader in term {}", state.term));
+        }
+        let describe = |Member { id, address, standing, .. }: &Member| {
+            format!("{id} at {address}{}", if *standing == Standing::Learner { " (learner)" } else { "" })
+        };
+        let members = status.members.iter().map(describe).collect::<Vec<_>>().join(", ");
+        if members != self.announced_members && !members.is_empty() && !status.is_joint() {
+            self.telemetry.announce(Severity::Info, format!("the members are now {members}"));
+            self.announced_members = members;
+        }
+    }
+
+    fn measure(&mut self, now: Instant) -> Measurements {
+        let telemetry = &self.telemetry;
+        if let refusals @ 1.. = self.handler.budget.take_refusals() {
+            telemetry.reject(
+                Rejection::Memory,
+                refusals,
+                "its requests or unread replies use too much memory",
+            );
+        }
+        self.timings.retain(|(at, ..)| at.until(now) < TIMINGS_WINDOW);
+        self.timings.push_back((now, telemetry.replies.take(), telemetry.syncs.take()));
+        let unfinished =
+            Timings { longest_us: telemetry.sync_wait(now).as_micros() as u64, ..Timings::default() };
+        Measurements {
+            reply: self.timings.iter().fold(Timings::default(), |all, (_, reply, _)| all.merge(*reply)),
+            sync: self.timings.iter().fold(unfinished, |all, (_, _, sync)| all.merge(*sync)),
+            queued_commands: self.handler.queue.sum(|proposal| proposal.count.into()),
+            in_flight_commands: telemetry.in_flight_commands.load(Ordering::Relaxed),
+            log_bytes: self.handler.log.bytes(),
+            free_disk_bytes: *lock(&telemetry.free_disk_bytes),
+        }
+    }
+
+    /// Sets the metrics of this leader's peers. Returns the time since each peer's last answer.
+    fn sample_peers(&mut self, status: &Status, now: Instant) -> BTreeMap<NodeId, Duration> {
+        let mut sampled = BTreeMap::new();
+        for member in &status.members {
+            let Some(progress) = member.following else { continue };
+            let expected = self.peers.entry(member.id).or_insert(now).until(now);
+            let silence = progress.silent_ms.map_or(expected, Duration::from_millis);
+            let peer = (silence, status.last.saturating_sub(progress.held));
+            // While a disk is replaced, its node is a member twice. The incarnation that answers counts.
+            sampled.entry(member.id).and_modify(|other| *other = peer.min(*other)).or_insert(peer);
+        }
+        for peer in self.peers.keys() {
+            self.set_peer_gauges(*peer, sampled.get(peer).copied().unwrap_or_default());
+        }
+        self.peers.retain(|peer, _| sampled.contains_key(peer));
+        sampled.into_iter().map(|(peer, (silence, _))| (peer, silence)).collect()
+    }
+
+    fn set_peer_gauges(&self, peer: NodeId, (silence, lag): (Duration, u64)) {
+        let labels = self.telemetry.labels.and("peer", peer);
+        labels.gauge(metrics::PEER_SILENCE_SECONDS).set(silence);
+        labels.gauge(metrics::PEER_LAG_RECORDS).set(lag as f64);
+    }
+
+    fn set_gauges(&self, status: &Status, measurements: &Measurements, sample: &Sample, now: Instant) {
+        let labels = &self.telemetry.labels;
+        let values = [
+            (metrics::COMMIT_INDEX, Some(status.committed)),
+            (metrics::APPLIED_INDEX, Some(status.applied)),
+            (metrics::APPLY_QUEUE_RECORDS, Some(status.committed - status.applied)),
+            (metrics::QUEUED_COMMANDS, Some(measurements.queued_commands)),
+            (metrics::IN_FLIGHT_COMMANDS, Some(measurements.in_flight_commands)),
+            (metrics::LOG_BYTES, Some(measurements.log_bytes)),
+            (metrics::DISK_FREE_BYTES, measurements.free_disk_bytes),
+            (metrics::SNAPSHOT_BYTES, Some(self.telemetry.snapshot_bytes.load(Ordering::Relaxed))),
+            (metrics::SESSIONS, self.handler.replica.session_count()),
+            (metrics::HELD_BYTES, Some(self.handler.budget.held() as u64)),
+            (metrics::CERTIFICATE_EXPIRY, self.handler.peers.certificate_expiry_s()),
+        ];
+        for (metric, value) in values {
+            if let Some(value) = value {
+                labels.gauge(metric).set(value as f64);
+            }
+        }
+        labels.gauge(metrics::SYNC_WAIT_SECONDS).set(self.telemetry.sync_wait(now));
+        labels.gauge(metrics::CLOCK_DIFFERENCE_SECONDS).set(sample.clock_ahead_ms as f64 / 1e3);
+    }
+
+    /// Passes the state to the metrics and the watches.
+    fn publish(&self, state: NodeState) {
+        let labels = &self.telemetry.labels;
+        for role in [Role::Leader, Role::Follower, Role::Candidate, Role::Learner] {
+            labels.and("role", role).gauge(metrics::ROLE).set(u8::from(role == state.role));
+        }
+        labels.gauge(metrics::READY).set(u8::from(state.health == Health::Ready));
+        labels.gauge(metrics::LEADER).set(state.leader.unwrap_or(0) as f64);
+        labels.gauge(metrics::TERM).set(state.term as f64);
+        labels.gauge(metrics::VOTERS).set(state.voters.len() as f64);
+        self.states.send_if_modified(|current| std::mem::replace(current, state) != *current);
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.peers.keys().for_each(|peer| self.set_peer_gauges(*peer, Default::default()));
+        let last = self.states.borrow().clone();
+        self.publish(NodeState { role: Role::Follower, leader: None, health: Health::Stopped, ..last });
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads certificates and keys, and verifies certificates.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lovebird_core::ports::access::{Caller, CallerRole};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{RootCertStore, ServerConfig};
+use webpki::{EndEntityCert, KeyUsage};
+
+use super::owner::Owner;
+use super::{ALPN, TlsError};
+
+pub(super) struct Files {
+    pub(super) ca: PathBuf,
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
+}
+
+/// The checked contents of the [`Files`].
+#[derive(Debug)]
+pub(super) struct Credentials {
+    pub(super) owner: Owner,
+    /// Seconds since the Unix epoch.
+    pub(super) expiry_s: u64,
+    pub(super) provider: Arc<CryptoProvider>,
+    pub(super) own: Arc<SingleCertAndKey>,
+    pub(super) server: Arc<ServerConfig>,
+    roots: Arc<RootCertStore>,
+}
+
+impl Files {
+    pub(super) fn read(&self) -> Result<Credentials, TlsError> {
+        let invalid = |problem: String| {
+            TlsError(format!("the certificate in {} {problem}", self.certificate.display()))
+        };
+        let provider = Arc::new(ring::default_provider());
+        let mut roots = RootCertStore::empty();
+        for ca in read_certificates(&self.ca)? {
+            roots.add(ca).map_err(|error| unusable(&self.ca, error))?;
+        }
+        let chain = read_certificates(&self.certificate)?;
+        let owner = Owner::of(&chain[0]).map_err(invalid)?;
+        let expiry_s = chain.iter().filter_map(expiry_s).min().unwrap_or(0);
+        if expiry_s < UnixTime::now().as_secs() {
+            return Err(invalid("has expired: renew it, or correct this machine's clock".to_owned()));
+        }
+        let key = PrivateKeyDer::from_pem_file(&self.key)
+            .map_err(|error| unreadable(&self.key, "private key", error))?;
+        let own = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => {
+                invalid(format!("does not belong to the key in {}", self.key.display()))
+            }
+            error => unusable(&self.key, error),
+        })?;
+        let (own, roots) = (Arc::new(SingleCertAndKey::from(own)), Arc::new(roots));
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
+        let verifier =
+            verifier.clear_root_hint_subjects().build().map_err(|error| unusable(&self.ca, error))?;
+        let mut server = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .expect("ring supports TLS 1.3")
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(own.clone());
+        server.alpn_protocols = vec![ALPN.to_vec()];
+        server.send_tls13_tickets = 0;
+        let credentials = Credentials { owner, expiry_s, provider, own, server: Arc::new(server), roots };
+        // If this node would refuse its own certificate, so would its peers.
+        if credentials.owner.caller.role == CallerRole::Node {
+            for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
+                credentials.verify(&chain[0], &chain[1..], usage).map_err(invalid)?;
+            }
+        }
+        Ok(credentials)
+    }
+}
+
+/// The errors of these methods complete the sentence "the certificate …".
+impl Credentials {
+    /// Checks that a certificate is valid now, and that a trusted CA has signed it.
+    pub(super) fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        usage: KeyUsage,
+    ) -> Result<(), String> {
+        let (algorithms, roots) = (self.provider.signature_verification_algorithms.all, &self.roots.roots);
+        let verified = EndEntityCert::try_from(certificate).and_then(|certificate| {
+            certificate
+                .verify_for_usage(algorithms, roots, intermediates, UnixTime::now(), usage, None, None)
+                .map(drop)
+        });
+        verified.map_err(|error| match error {
+            webpki::Error::CertExpired { .. } => "has expired".to_owned(),
+            webpki::Error::CertNotValidYet { .. } => "is not valid yet: check the clocks".to_owned(),
+            webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
+                "is not signed by a trusted CA".to_owned()
+            }
+            webpki::Error::RequiredEkuNotFoundContext(_) => {
+                "lacks an extended key usage: a node needs serverAuth and clientAuth".to_owned()
+            }
+            error => format!("is invalid ({error})"),
+        })
+    }
+
+    /// Returns the owner of a verified certificate, if the owner belongs to this cluster.
+    pub(super) fn identify(&self, certificate: &CertificateDer<'_>) -> Result<Caller, String> {
+        let owner = Owner::of(certificate)?;
+        if owner.cluster != self.owner.cluster {
+            return Err(format!("belongs to another cluster, {:?}", owner.cluster));
+        }
+        Ok(owner.caller)
+    }
+}
+
+/// The end of a certificate, in seconds since the Unix epoch. webpki tells this time only in the error for an expired certificate. So this
+/// function verifies the certificate for a time at which all certificates have expired.
+pub(super) fn expiry_s(certificate: &CertificateDer<'_>) -> Option<u64> {
+    let certificate = EndEntityCert::try_from(certificate).ok()?;
+    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
+    match certificate.verify_for_usage(&[], &[], &[], end_of_time, KeyUsage::client_auth(), None, None) {
+        Err(webpki::Error::CertExpired { not_after, .. }) => Some(not_after.as_secs()),
+        _ => None,
+    }
+}
+
+/// Returns at least one certificate.
+fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+    let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
+    all.map_err(|error| unreadable(file, "certificate", error))
+}
+
+fn unreadable(file: &Path, content: &str, error: pem::Error) -> TlsError {
+    match error {
+        pem::Error::Io(error) => unusable(file, error),
+        // The parser's own error may quote a secret.
+        _ => unusable(file, format!("expected an unencrypted {content} in PEM format")),
+    }
+}
+
+fn unusable(file: &Path, reason: impl Display) -> TlsError {
+    TlsError(format!("cannot use {}: {reason}", file.display()))
+}

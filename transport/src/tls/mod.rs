@@ -1,0 +1,191 @@
+//! Mutual TLS 1.3.
+//!
+//! Each certificate names its owner in a URI (`owner`). Host names do not matter, so a node keeps its certificate when it moves.
+//! `credentials` reads and checks the files, `connect` opens connections, and `grpc/accept.rs` accepts them.
+//!
+//! A connection lasts only as long as the other side's certificate is valid. It closes when that certificate expires, or when a reload
+//! removes its CA. Sessions are never resumed, so each connection shows its certificate.
+
+mod owner;
+mod credentials;
+mod connect;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
+
+use lovebird_core::ports::access::Caller;
+use lovebird_core::ports::runtime;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use thiserror::Error;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use webpki::KeyUsage;
+
+use crate::sync::lock;
+pub(crate) use connect::{Connector, HandshakeRefused};
+use credentials::{Credentials, Files};
+pub use owner::certificate_uri;
+
+/// Longest time between two checks of a connection's certificate. The wall clock may jump, so one timer until the expiry is not enough.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The name of HTTP/2 in a handshake.
+const ALPN: &[u8] = b"h2";
+
+/// The certificate and key of this process, and the CAs that it trusts. All clones share them.
+///
+/// ```no_run
+/// # use lovebird_transport::{Tls, TlsError};
+/// let tls = Tls::from_files("certs/ca.pem", "certs/node-1.pem", "certs/node-1.key")?;
+/// // Later, after the files have changed:
+/// tls.reload()?;
+/// # Ok::<(), TlsError>(())
+/// ```
+#[derive(Clone)]
+pub struct Tls {
+    /// Locked during a reload.
+    files: Arc<Mutex<Files>>,
+    current: watch::Sender<Arc<Credentials>>,
+}
+
+/// The reason why a certificate, a key or a list of CAs cannot be used. The text names the file.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{0}")]
+pub struct TlsError(String);
+
+/// Says whether a node has TLS, and whether it requires TLS from others.
+#[derive(Clone, Debug, Default)]
+pub enum Security {
+    /// No encryption and no certificates.
+    #[default]
+    Plaintext,
+    /// Uses TLS with everybody who has it, and plain TCP with all others. This protects nothing. It lets a cluster switch to TLS node by
+    /// node.
+    Mixed(Tls),
+    /// Both sides of each connection need a certificate.
+    Tls(Tls),
+}
+
+impl Security {
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        match self {
+            Security::Plaintext => None,
+            Security::Mixed(tls) | Security::Tls(tls) => Some(tls),
+        }
+    }
+}
+
+impl Tls {
+    /// Reads three PEM files. `ca` holds one or more CAs. `certificate` holds the own certificate, followed by its intermediate CAs, if any.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read, if the key belongs to another certificate, or if the certificate has expired or lacks its
+    /// `lovebird://` URI. A node's certificate must also come from one of the CAs.
+    pub fn from_files(
+        ca: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<Tls, TlsError> {
+        let files = Files { ca: ca.into(), certificate: certificate.into(), key: key.into() };
+        let current = watch::Sender::new(Arc::new(files.read()?));
+        Ok(Tls { files: Arc::new(Mutex::new(files)), current })
+    }
+
+    /// Reads the files again, and blocks meanwhile. New connections use the new contents. An open connection stays, unless the CA of
+    /// its other side was removed.
+    ///
+    /// # Errors
+    /// Fails like [`Tls::from_files`], or if the certificate names another owner than before. The old contents then stay in use.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        let files = lock(&self.files);
+        let (old, new) = (self.credentials(), files.read()?);
+        if new.owner != old.owner {
+            let file = files.certificate.display();
+            return Err(TlsError(format!(
+                "{file} belongs to {}, but this process is {}",
+                new.owner, old.owner
+            )));
+        }
+        self.current.send_replace(Arc::new(new));
+        Ok(())
+    }
+
+    /// The name of the cluster in the certificate.
+    pub fn cluster(&self) -> String {
+        self.credentials().owner.cluster.clone()
+    }
+
+    /// The role and the name in the certificate.
+    pub fn owner(&self) -> Caller {
+        self.credentials().owner.caller.clone()
+    }
+
+    /// The time at which the certificate or one of its intermediate CAs expires.
+    pub fn expiry(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(self.expiry_s())
+    }
+
+    pub(crate) fn expiry_s(&self) -> u64 {
+        self.credentials().expiry_s
+    }
+
+    fn credentials(&self) -> Arc<Credentials> {
+        self.current.borrow().clone()
+    }
+
+    /// Does the server's part of a handshake. Fails unless a trusted CA has signed the caller's certificate.
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(TlsStream<TcpStream>, PeerCertificate)> {
+        let stream = TlsAcceptor::from(self.credentials().server.clone()).accept(stream).await?;
+        let peer = PeerCertificate::new(self, stream.get_ref().1, KeyUsage::client_auth());
+        Ok((stream, peer))
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").field("owner", &self.credentials().owner).finish_non_exhaustive()
+    }
+}
+
+/// The certificate that the other side of a connection has shown.
+pub(crate) struct PeerCertificate {
+    tls: Tls,
+    chain: Vec<CertificateDer<'static>>,
+    usage: KeyUsage,
+}
+
+impl PeerCertificate {
+    fn new(tls: &Tls, connection: &rustls::CommonState, usage: KeyUsage) -> Self {
+        PeerCertificate {
+            tls: tls.clone(),
+            chain: connection.peer_certificates().unwrap_or_default().to_vec(),
+            usage,
+        }
+    }
+
+    /// Returns the owner, or the reason why the owner is a stranger in this cluster.
+    pub(crate) fn caller(&self) -> Result<Caller, String> {
+        let certificate = self.chain.first().ok_or("the caller has no certificate")?;
+        let caller = self.tls.credentials().identify(certificate);
+        caller.map_err(|problem| format!("the caller's certificate {problem}"))
+    }
+
+    /// Waits until the certificate is no longer valid.
+    pub(crate) async fn distrusted(self) {
+        let Some((certificate, intermediates)) = self.chain.split_first() else { return };
+        let expiry_s = credentials::expiry_s(certificate).unwrap_or(u64::MAX);
+        let mut reloads = self.tls.current.subscribe();
+        while self.tls.credentials().verify(certificate, intermediates, self.usage).is_ok() {
+            let left = Duration::from_secs(expiry_s.saturating_sub(UnixTime::now().as_secs()).max(1));
+            // Both a reload and the timeout lead to the next check.
+            let _ = runtime::timeout(left.min(CHECK_INTERVAL), reloads.changed()).await;
+        }
+    }
+}

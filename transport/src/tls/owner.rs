@@ -1,0 +1,96 @@
+//! The owner of a certificate. It stands in a URI among the subject's alternative names: `lovebird://CLUSTER/ROLE/NAME`.
+
+use std::fmt;
+
+use lovebird_core::ports::access::{Caller, CallerRole};
+use rustls::pki_types::CertificateDer;
+use webpki::EndEntityCert;
+
+const SCHEME: &str = "lovebird://";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Owner {
+    pub(super) cluster: String,
+    pub(super) caller: Caller,
+}
+
+/// Returns the URI that a certificate for this caller must contain. Special characters in names are percent-encoded.
+pub fn certificate_uri(cluster: &str, caller: &Caller) -> String {
+    let encode = |name| percent_encoding::utf8_percent_encode(name, SPECIAL);
+    format!("{SCHEME}{}/{}/{}", encode(cluster), caller.role, encode(&caller.name))
+}
+
+const SPECIAL: &percent_encoding::AsciiSet =
+    &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+impl Owner {
+    /// Reads the owner without verifying the certificate. The error completes the sentence "the certificate …".
+    pub(super) fn of(certificate: &CertificateDer<'_>) -> Result<Owner, String> {
+        let certificate =
+            EndEntityCert::try_from(certificate).map_err(|error| format!("cannot be read ({error})"))?;
+        let mut owners =
+            certificate.valid_uri_names().filter_map(|uri| uri.strip_prefix(SCHEME)).map(Owner::parse);
+        match (owners.next(), owners.next()) {
+            (Some(Some(owner)), None) => Ok(owner),
+            _ => Err(format!(
+                "needs exactly one URI such as {SCHEME}CLUSTER/node/1, …/client/NAME or …/operator/NAME"
+            )),
+        }
+    }
+
+    fn parse(path: &str) -> Option<Owner> {
+        let decode = |part| {
+            let text = percent_encoding::percent_decode_str(part).decode_utf8().ok()?;
+            (!text.is_empty() && !text.contains(char::is_control)).then(|| text.into_owned())
+        };
+        let [cluster, role, name] = path.split('/').collect::<Vec<_>>()[..] else { return None };
+        let role = match role {
+            "node" if name.parse::<u64>().is_ok_and(|id| id > 0 && id.to_string() == name) => {
+                CallerRole::Node
+            }
+            "client" => CallerRole::Client,
+            "operator" => CallerRole::Operator,
+            _ => return None,
+        };
+        Some(Owner { cluster: decode(cluster)?, caller: Caller::new(role, decode(name)?) })
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of the cluster {:?}", self.caller, self.cluster)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_name_survives_the_uri() {
+        let owner =
+            Owner { cluster: "shop/node/1 ä".to_owned(), caller: Caller::new(CallerRole::Client, "a-b/%") };
+        let uri = certificate_uri(&owner.cluster, &owner.caller);
+        assert_eq!(uri, "lovebird://shop%2Fnode%2F1%20%C3%A4/client/a-b%2F%25");
+        assert_eq!(Owner::parse(&uri[SCHEME.len()..]), Some(owner));
+    }
+
+    #[test]
+    fn unclear_owners_are_refused() {
+        assert_eq!(Owner::parse("c/node/3").unwrap().caller.node(), Some(3));
+        for path in [
+            "",
+            "c/node",
+            "c/node/0",
+            "c/node/+3",
+            "c/node/03",
+            "c/node/3/",
+            "/node/3",
+            "c/anonymous/x",
+            "c/client/",
+            "c/client/a%0A",
+        ] {
+            assert_eq!(Owner::parse(path), None, "{path}");
+        }
+    }
+}
