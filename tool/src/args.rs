@@ -1,5 +1,6 @@
 //! Command line arguments.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -37,6 +38,15 @@ pub(crate) struct GlobalOptions {
     /// Retry for this many seconds, if a retry may help.
     #[arg(long = "patience", value_name = "SECONDS", global = true, default_value_t = 30)]
     timeout_seconds: u32,
+    /// PEM file with the CAs of the cluster.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// PEM file with the operator's certificate.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// PEM file with the operator's private key.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) tls_key: Option<PathBuf>,
 }
 
 impl GlobalOptions {
@@ -55,6 +65,31 @@ pub(crate) enum Command {
     Online(Online),
     #[command(flatten)]
     Offline(Offline),
+    /// Creates a CA and certificates, to try TLS. If the directory already has such a CA, the command adds certificates to it.
+    Certificates(CertificateOptions),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CertificateOptions {
+    /// Name of the cluster.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) cluster: String,
+    /// Node ids, separated by commas.
+    #[arg(long = "nodes", value_name = "ID,…", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(required_unless_present_any = ["clients", "operators"])]
+    pub(crate) node_ids: Vec<NodeId>,
+    /// Names of clients, separated by commas.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = name)]
+    pub(crate) clients: Vec<String>,
+    /// Names of operators, separated by commas.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = name)]
+    pub(crate) operators: Vec<String>,
+    /// Directory for the files.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) out: PathBuf,
+    /// Days until the certificates expire.
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    pub(crate) days: u32,
 }
 
 /// Commands for the data directory of a stopped node.
@@ -112,6 +147,21 @@ pub(crate) enum ServiceModel {
 pub(crate) enum Online {
     /// Shows the status of each given node, and of the leader.
     Status,
+    /// Serves a live page that shows the whole cluster, until Ctrl-C.
+    Dashboard {
+        /// Address of the page.
+        #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9000")]
+        listen: SocketAddr,
+        /// Allow an address beyond loopback, and any host name. The page has no password.
+        #[arg(long)]
+        insecure: bool,
+    },
+    /// Shows the whole cluster live in the terminal, until Ctrl-C.
+    Top {
+        /// Print the view once, and exit.
+        #[arg(long)]
+        once: bool,
+    },
     /// Lists the members, with their roles and their replication progress.
     Members,
     /// Adds a node that was started with --join. It becomes a voter once it holds the log.
@@ -176,14 +226,23 @@ pub(crate) enum Online {
     },
     /// Takes a snapshot now, on the first node that answers.
     Snapshot,
-    /// Takes a snapshot on the first node that answers, and writes it to a file.
+    /// Writes the state to a file, and verifies the file. With --out, makes backups.
     Export {
-        /// The file. Until the file is complete and on disk, it is called FILE.partial.
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
+        /// The file for the state of the first node that answers. Until the file is complete and on disk, it is called FILE.partial.
+        #[arg(value_name = "FILE", required_unless_present = "out", conflicts_with_all = ["out", "every", "keep"])]
+        file: Option<PathBuf>,
         /// Replace FILE if it exists.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "out")]
         force: bool,
+        /// Directory for backups. Each backup gets a new file, and comes from a node that is up to date.
+        #[arg(long, value_name = "DIR")]
+        out: Option<PathBuf>,
+        /// Make a backup at this interval, such as 30m or 1h, until Ctrl-C.
+        #[arg(long, value_name = "TIME", value_parser = interval)]
+        every: Option<Duration>,
+        /// After each backup, delete all but this many backups of the cluster. By default, all stay.
+        #[arg(long, value_name = "COUNT")]
+        keep: Option<std::num::NonZeroUsize>,
     },
 }
 
@@ -210,6 +269,20 @@ impl FromStr for NodeAddress {
         let node = id.parse().map_err(|_| format!("invalid node id {id:?}: expected a number"))?;
         Ok(NodeAddress { node, address: address(at)? })
     }
+}
+
+fn name(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
+    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected letters, digits, and any of - _ . @".to_owned())
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let parse =
+        |(unit, seconds)| Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?);
+    let interval = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter().find_map(parse);
+    interval
+        .filter(|time| !time.is_zero())
+        .ok_or_else(|| "expected a time above zero, such as 90s, 30m, 1h or 1d".to_owned())
 }
 
 fn address(text: &str) -> Result<String, String> {
@@ -269,6 +342,9 @@ mod tests {
             "transfer 2",
             "snapshot",
             "export file --force",
+            "export --every 1h --keep 24 --out dir",
+            "dashboard --listen 127.0.0.1:1",
+            "top --once",
         ];
         for command in commands {
             let line = format!("lovebird {command} --node a:1 --node b:1 --json --patience 5");

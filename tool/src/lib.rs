@@ -17,7 +17,7 @@
 //! 3. The cluster decides whether a change is allowed, because another operator may be changing the members at the same time. There is one
 //!    exception: the tool itself refuses to `remove` a node that is not a member. For such a node, the cluster would report success,
 //!    although the id is probably a typing error.
-//! 4. An exported file gets its final name only when it is complete and on disk.
+//! 4. An exported file gets its final name only when it is complete, verified and on disk.
 //!
 //! `offline` has the commands for the data directory of a stopped node. These commands show what they have found. They change an existing
 //! directory only after a confirmation.
@@ -32,6 +32,9 @@ mod online;
 
 // Commands for the data directories of stopped nodes.
 mod offline;
+
+// Tests and benchmarks create their certificates with this module, too.
+pub mod certificates;
 
 // Output.
 mod render;
@@ -52,6 +55,9 @@ pub fn main() -> ExitCode {
     let format = args.options.format();
     let done = match args.command {
         Command::Online(command) => online::run(&args.options, command, Output::new(format)),
+        Command::Certificates(options) => {
+            certificates::run(options).and_then(|answer| Output::new(format).answer(&answer))
+        }
         Command::Offline(command) => offline::run(command, Output::new(format)),
     };
     match done {

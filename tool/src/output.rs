@@ -77,6 +77,21 @@ impl Output {
         }
     }
 
+    /// Like [`Output::answer`]. But in a terminal, the answer replaces everything on the screen.
+    pub(crate) fn screen(&mut self, answer: &Answer) -> Result<(), Failure> {
+        if self.format == Format::Json || !io::stdout().is_terminal() {
+            return self.answer(answer);
+        }
+        // Moves to the top and overwrites line by line, so that nothing flickers. Long lines are cut.
+        print(&format!("\x1b[?7l\x1b[H{}\x1b[J\x1b[?7h", answer.text.replace('\n', "\x1b[K\n")))
+    }
+
+    /// Prints a failure after which the command continues.
+    pub(crate) fn warn(&mut self, failure: &Failure) {
+        self.close_line();
+        print_failure(failure, self.format);
+    }
+
     /// Prints information that the user needs to answer a question. With text output, this information goes to the standard error, like the
     /// question. With JSON output, this information is a progress line.
     pub(crate) fn note(&mut self, note: &Answer) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::{NodeId, Role, Standing};
+use lovebird::{NodeId, Standing};
 
 /// Formats node ids: `node 1`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
 pub(crate) fn nodes(ids: impl IntoIterator<Item = NodeId>) -> String {
@@ -48,15 +48,6 @@ pub(crate) fn percent(part: u64, whole: u64) -> u64 {
 /// Formats an optional value; `-` if there is none.
 pub(crate) fn or_dash(what: Option<impl ToString>) -> String {
     what.map_or_else(|| "-".to_owned(), |what| what.to_string())
-}
-
-pub(crate) fn role(role: Role) -> &'static str {
-    match role {
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
-        Role::Learner => "learner",
-    }
 }
 
 pub(crate) fn standing(standing: Standing) -> &'static str {

@@ -36,6 +36,8 @@ pub(super) fn requested_change(command: Online) -> (Change, Option<MembershipVer
         }
         Online::Voters { voters, expect } => (Change::Voters { nodes: voters.into_iter().collect() }, expect),
         other @ (Online::Status
+        | Online::Dashboard { .. }
+        | Online::Top { .. }
         | Online::Members
         | Online::Transfer { .. }
         | Online::Snapshot

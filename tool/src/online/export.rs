@@ -5,22 +5,22 @@ use std::path::Path;
 use lovebird::{Export, Operator, OperatorError};
 use serde_json::json;
 
-use super::Cluster;
 use super::partial_file::{IfExists, PartialFile};
 use super::snapshot::{all_failed, reason};
+use super::{Cluster, until_interrupted};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
 
 /// Result of the export.
-struct ExportSummary {
+pub(super) struct ExportSummary {
     /// Log index that the snapshot covers.
-    index: u64,
+    pub(super) index: u64,
     bytes: u64,
 }
 
 /// Name of the task, for error messages.
-const TASK: &str = "export the state";
+pub(super) const TASK: &str = "export the state";
 
 pub(super) async fn run(
     cluster: &Cluster,
@@ -34,17 +34,13 @@ pub(super) async fn run(
         let broken = |error| cluster.failure(TASK, error, "status");
         Ok((node, receive(export, &mut partial_file, output, broken).await?))
     };
-    let (node, written) = tokio::select! {
-        biased;
-        whole = whole => whole?,
-        // Without this branch, Ctrl-C would leave the partial file behind.
-        _ = tokio::signal::ctrl_c() => return Err(Failure::File(format!(
-            "the export was interrupted and {} was not written: run the command again",
-            path.display()
-        ))),
-    };
+    let (node, written) = until_interrupted(whole).await?.ok_or_else(interrupted)?;
     partial_file.finish()?;
     Ok(answer(&node, path, &written))
+}
+
+pub(super) fn interrupted() -> Failure {
+    Failure::File("the export was interrupted, and no file was written: run the command again".to_owned())
 }
 
 /// Starts the export on the first node that answers. Returns the address of this node, and the export.
@@ -60,7 +56,8 @@ async fn begin(cluster: &Cluster) -> Result<(String, Export), Failure> {
     Err(cluster.failure(TASK, all_failed(&reasons), "status"))
 }
 
-async fn receive(
+/// Writes the snapshot to the file, and verifies the file.
+pub(super) async fn receive(
     mut export: Export,
     partial_file: &mut PartialFile,
     output: &mut Output,
@@ -78,7 +75,7 @@ async fn receive(
         }
     }
     match written {
-        Some(written) if written.bytes == expected => Ok(written),
+        Some(written) if written.bytes == expected => partial_file.verify().map(|()| written),
         written => Err(broken(OperatorError::Unavailable(format!(
             "the export ended early, after {} of {}",
             render::count(written.map_or(0, |written| written.bytes), "byte"),
@@ -99,13 +96,13 @@ fn progress(received: u64, length: u64) -> Answer {
     }
 }
 
-fn answer(node: &str, path: &Path, written: &ExportSummary) -> Answer {
+pub(super) fn answer(node: &str, path: &Path, written: &ExportSummary) -> Answer {
     let (path, ExportSummary { index, bytes }) = (path.display().to_string(), written);
     let check = format!("ls -l {path}");
     let size = render::count(*bytes, "byte");
     Answer {
         text: format!(
-            "The state of the node at {node} as of log index {index} is in {path} ({size}).\nCheck: {check}"
+            "The state of the node at {node} as of log index {index} is in {path} ({size}, verified).\nCheck: {check}"
         ),
         json: json!({
             "done": "export",
@@ -127,7 +124,7 @@ mod tests {
         let answer = answer("a:1", Path::new("dir/state"), &ExportSummary { index: 17, bytes: 4711 });
         assert_eq!(
             answer.text,
-            "The state of the node at a:1 as of log index 17 is in dir/state (4711 bytes).\nCheck: ls -l dir/state"
+            "The state of the node at a:1 as of log index 17 is in dir/state (4711 bytes, verified).\nCheck: ls -l dir/state"
         );
         assert_eq!(
             answer.json.to_string(),

@@ -6,23 +6,31 @@ mod change_members;
 mod transfer;
 mod snapshot;
 mod export;
+mod backups;
 mod partial_file;
+mod live;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
-use lovebird::{Operator, OperatorError, Status};
-use lovebird_transport::GrpcTransport;
+use lovebird::{Operator, OperatorError, Status, Tls};
+use lovebird_transport::{GrpcTransport, Security};
 use tokio::runtime::Builder;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{Args, GlobalOptions, Online};
 use crate::failure::Failure;
-use crate::output::{Answer, Output};
+use crate::output::Output;
 
 /// The cluster that the given nodes belong to.
 pub(crate) struct Cluster {
     transport: GrpcTransport,
     operator: Operator,
     nodes: Vec<String>,
+    /// Time during which a command retries.
+    timeout: std::time::Duration,
+    tls: Option<Tls>,
+    /// The options for TLS, as a part of a command line.
+    tls_flags: String,
 }
 
 impl Cluster {
@@ -38,7 +46,12 @@ impl Cluster {
 
     /// Returns a command line that the user can run to learn more about this cluster.
     fn command_line(&self, command: &str) -> String {
-        command_line(command, &self.nodes)
+        command_line(command, &self.nodes) + &self.tls_flags
+    }
+
+    /// Reads the certificate again. A command that runs for months must notice a renewal.
+    fn reload_certificate(&self) -> Result<(), Failure> {
+        self.tls.as_ref().map_or(Ok(()), Tls::reload).map_err(|error| Failure::File(error.to_string()))
     }
 
     fn failure(&self, task: impl Into<String>, error: OperatorError, command: &str) -> Failure {
@@ -58,26 +71,71 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
         let missing = "no node is given: name at least one with --node HOST:PORT";
         Args::command().error(ErrorKind::MissingRequiredArgument, missing).exit();
     }
+    let (tls, tls_flags) = load_tls(options)?.unzip();
     // One thread is enough for one command, even if the command writes a file.
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::File(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(async {
-        let transport = GrpcTransport::new();
+        let transport = GrpcTransport::with_security(tls.clone().map_or(Security::Plaintext, Security::Tls));
         let operator =
             Operator::over(&transport, options.nodes.iter().cloned()).with_timeout(options.timeout());
-        let cluster = Cluster { transport, operator, nodes: options.nodes.clone() };
-        let answer = dispatch(&cluster, command, &mut output).await?;
-        output.answer(&answer)
+        let cluster = Cluster {
+            transport,
+            operator,
+            nodes: options.nodes.clone(),
+            timeout: options.timeout(),
+            tls,
+            tls_flags: tls_flags.unwrap_or_default(),
+        };
+        dispatch(&cluster, command, &mut output).await
     })
 }
 
-async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Result<Answer, Failure> {
-    match command {
+/// Reads the files for TLS, if the options name them. Also returns these options as text.
+fn load_tls(options: &GlobalOptions) -> Result<Option<(Tls, String)>, Failure> {
+    match (&options.tls_ca, &options.tls_cert, &options.tls_key) {
+        (None, None, None) => Ok(None),
+        (Some(ca), Some(certificate), Some(key)) => {
+            let tls =
+                Tls::from_files(ca, certificate, key).map_err(|error| Failure::File(error.to_string()))?;
+            let [ca, certificate, key] = [ca, certificate, key].map(|file| file.display());
+            Ok(Some((tls, format!(" --tls-ca {ca} --tls-cert {certificate} --tls-key {key}"))))
+        }
+        _ => Args::command()
+            .error(ErrorKind::MissingRequiredArgument, "TLS needs --tls-ca, --tls-cert and --tls-key")
+            .exit(),
+    }
+}
+
+/// Runs `work` until it ends, or until Ctrl-C or SIGTERM. After a signal, drops `work` and returns `None`.
+async fn until_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<Option<T>, Failure> {
+    let listen =
+        |kind| signal(kind).map_err(|error| Failure::File(format!("cannot wait for signals: {error}")));
+    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    tokio::select! {
+        biased;
+        _ = interrupt.recv() => Ok(None),
+        _ = terminate.recv() => Ok(None),
+        done = work => done.map(Some),
+    }
+}
+
+async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Result<(), Failure> {
+    let answer = match command {
+        Online::Dashboard { listen, insecure } => {
+            let audience = if insecure { live::Audience::Everybody } else { live::Audience::ThisMachine };
+            return until_interrupted(live::dashboard(cluster, listen, audience, output)).await.map(drop);
+        }
+        Online::Top { once: true } => live::top_once(cluster).await,
+        Online::Top { once: false } => return until_interrupted(live::top(cluster, output)).await.map(drop),
+        Online::Export { out: Some(directory), every, keep, .. } => {
+            return backups::run(cluster, &directory, every, keep, output).await;
+        }
         Online::Status => status::run(cluster, output).await,
         Online::Members => members::run(cluster).await,
         Online::Transfer { node } => transfer::run(cluster, node).await,
         Online::Snapshot => snapshot::run(cluster).await,
-        Online::Export { file, force } => {
+        Online::Export { file: Some(file), force, .. } => {
             let if_exists =
                 if force { partial_file::IfExists::Replace } else { partial_file::IfExists::Refuse };
             export::run(cluster, &file, if_exists, output).await
@@ -86,5 +144,6 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
             let (change, expected) = change_members::requested_change(change);
             change_members::run(cluster, change, expected, output).await
         }
-    }
+    };
+    output.answer(&answer?)
 }

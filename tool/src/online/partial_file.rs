@@ -5,6 +5,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::snapshot::inspect::{Depth, inspect_file};
+
 use crate::failure::Failure;
 
 /// Behavior if a file with this name exists.
@@ -44,6 +47,23 @@ impl PartialFile {
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let written = self.file.write_all(bytes);
         written.map_err(|error| Failure::File(format!("cannot write {}: {error}", self.partial.display())))
+    }
+
+    /// Syncs the file and reads all of it back, with the same checks as an import.
+    pub(super) fn verify(&self) -> Result<(), Failure> {
+        let verified =
+            self.file.sync_all().and_then(|()| inspect_file(&ReadOnlyDisk, &self.partial, Depth::Everything));
+        verified.map(drop).map_err(|error| {
+            Failure::File(format!(
+                "the exported file is damaged, and is not kept: {error}; check this disk and the node's disk"
+            ))
+        })
+    }
+
+    /// Like [`PartialFile::finish`], but with another name in the same directory.
+    pub(super) fn finish_as(mut self, path: &Path) -> Result<(), Failure> {
+        path.clone_into(&mut self.path);
+        self.finish()
     }
 
     /// Syncs the file, gives it its final name, and syncs the directory.

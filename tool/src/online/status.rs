@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lovebird::{ClusterInfo, NodeId, OperatorError, Role, Status};
+use lovebird::{ClusterInfo, NodeId, OperatorError, Role, Status, TransportError};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -17,6 +17,10 @@ type NodeStatus = (String, Result<Status, String>);
 /// because the user needs them most in this case.
 pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer, Failure> {
     let statuses = cluster.operator.statuses().await;
+    let denial = statuses.iter().find_map(|(_, status)| match status {
+        Err(error @ TransportError::Denied(_)) => Some(OperatorError::Refused(error.to_string())),
+        _ => None,
+    });
     let answers: Vec<NodeStatus> = statuses
         .into_iter()
         .map(|(address, status)| (address, status.map_err(|error| error.to_string())))
@@ -27,9 +31,11 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
     let leader = match leading {
         Some(leader) => Ok(leader.clone()),
         // No node answered, so nobody can name the leader.
-        None if answers.iter().all(|(_, status)| status.is_err()) => Err(OperatorError::Unavailable(
-            "no node answers: check that they run and that the addresses are right".to_owned(),
-        )),
+        None if answers.iter().all(|(_, status)| status.is_err()) => {
+            Err(denial.unwrap_or(OperatorError::Unavailable(
+                "no node answers: check that they run and that the addresses are right".to_owned(),
+            )))
+        }
         None => cluster.leader().await,
     };
     match leader {
@@ -76,7 +82,7 @@ fn row((address, status): &NodeStatus) -> Vec<String> {
         Ok(status) => vec![
             address.clone(),
             status.id.to_string(),
-            render::role(status.role).to_owned(),
+            status.role.to_string(),
             status.term.to_string(),
             render::or_dash(status.leader),
             status.committed.to_string(),
@@ -159,7 +165,7 @@ fn json(answers: &[NodeStatus], leader: Option<&Status>) -> Value {
 fn status_json(status: &Status) -> Value {
     json!({
         "node": status.id,
-        "role": render::role(status.role),
+        "role": status.role.to_string(),
         "term": status.term,
         "leader": status.leader,
         "committed": status.committed,

@@ -1,0 +1,148 @@
+//! `certificates`: creates a CA, and certificates for nodes, clients and operators.
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use lovebird::security::{Caller, CallerRole, certificate_uri};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType,
+};
+use serde_json::json;
+use time::OffsetDateTime;
+
+use crate::args::CertificateOptions;
+use crate::failure::Failure;
+use crate::output::Answer;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+const CA_DAYS: u32 = 3650;
+
+/// A CA whose files are in a directory.
+#[derive(Debug)]
+pub struct Authority {
+    directory: PathBuf,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Authority {
+    /// Uses the CA that this tool has created in `directory`. If there is none, creates `ca.pem` and `ca.key`.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or written, or if the CA comes from another program.
+    pub fn open(directory: &Path) -> io::Result<Authority> {
+        fs::create_dir_all(directory).map_err(|error| at(directory, error))?;
+        let (certificate_file, key_file) = (directory.join("ca.pem"), directory.join("ca.key"));
+        let is_new = !certificate_file.exists() && !key_file.exists();
+        let key = match is_new {
+            true => KeyPair::generate(),
+            false => KeyPair::from_pem(&fs::read_to_string(&key_file).map_err(|error| at(&key_file, error))?),
+        };
+        let key = key.map_err(|error| at(&key_file, error))?;
+        // Two CAs are trusted during a rotation. Their names must differ.
+        let fingerprint: String =
+            key.public_key_raw().iter().rev().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let name = format!("Lovebird CA {fingerprint}");
+        let mut params = params(&name, DAY * CA_DAYS);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        if is_new {
+            let certificate = params.self_signed(&key).map_err(io::Error::other)?;
+            // PEM allows text before a certificate. The name marks the CA as ours, and tells the CAs in a list apart.
+            write_pair(directory, "ca", &format!("# {name}\n{}", certificate.pem()), &key)?;
+        } else if !fs::read_to_string(&certificate_file)
+            .map_err(|error| at(&certificate_file, error))?
+            .contains(&name)
+        {
+            return Err(at(
+                &certificate_file,
+                "this tool has not created this CA from ca.key: choose another directory",
+            ));
+        }
+        Ok(Authority { directory: directory.to_owned(), issuer: Issuer::new(params, key) })
+    }
+
+    /// Writes `ROLE-NAME.pem` and `ROLE-NAME.key`.
+    ///
+    /// # Errors
+    /// Fails if one of the files exists or cannot be written.
+    pub fn issue(&self, cluster: &str, owner: &Caller, validity: Duration) -> io::Result<()> {
+        let mut params = params(&owner.to_string(), validity);
+        let uri = certificate_uri(cluster, owner).try_into().map_err(io::Error::other)?;
+        params.subject_alt_names = vec![SanType::URI(uri)];
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if owner.role == CallerRole::Node {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
+        write_pair(&self.directory, &stem(owner), &certificate.pem(), &key)
+    }
+}
+
+fn params(name: &str, validity: Duration) -> CertificateParams {
+    let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
+    params.distinguished_name.push(DnType::CommonName, name);
+    // A node whose clock is some hours behind still accepts the certificate.
+    (params.not_before, params.not_after) = (now - DAY, now + validity);
+    params
+}
+
+fn stem(owner: &Caller) -> String {
+    format!("{}-{}", owner.role, owner.name)
+}
+
+/// Never replaces a file. Only the user can read the key.
+fn write_pair(directory: &Path, stem: &str, certificate: &str, key: &KeyPair) -> io::Result<()> {
+    for (extension, text, mode) in [("key", &*key.serialize_pem(), 0o600), ("pem", certificate, 0o644)] {
+        let path = directory.join(format!("{stem}.{extension}"));
+        let file = File::options().write(true).create_new(true).mode(mode).open(&path);
+        let written =
+            file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
+        written.map_err(|error| at(&path, error))?;
+    }
+    Ok(())
+}
+
+fn at(path: &Path, error: impl Display) -> io::Error {
+    io::Error::other(format!("{}: {error}", path.display()))
+}
+
+pub(crate) fn run(options: CertificateOptions) -> Result<Answer, Failure> {
+    let CertificateOptions { cluster, node_ids, clients, operators, out, days } = options;
+    let mut owners: Vec<Caller> = node_ids.iter().map(|id| Caller::new(CallerRole::Node, id)).collect();
+    owners.extend(clients.iter().map(|name| Caller::new(CallerRole::Client, name)));
+    owners.extend(operators.iter().map(|name| Caller::new(CallerRole::Operator, name)));
+    owners.sort_by_key(stem);
+    owners.dedup();
+    let files: Vec<String> =
+        owners.iter().flat_map(|owner| ["pem", "key"].map(|end| format!("{}.{end}", stem(owner)))).collect();
+    if let Some(file) = files.iter().map(|file| out.join(file)).find(|file| file.exists()) {
+        return Err(Failure::File(format!(
+            "{} already exists, so nothing was written: to renew a certificate, first move it and its key away",
+            file.display()
+        )));
+    }
+    let failure = |error| Failure::File(format!("cannot create the certificates: {error}"));
+    let authority = Authority::open(&out).map_err(failure)?;
+    owners.iter().try_for_each(|owner| authority.issue(&cluster, owner, DAY * days)).map_err(failure)?;
+    let out = out.display().to_string();
+    let flags = |owner: &Caller| {
+        format!("  --tls-ca {out}/ca.pem --tls-cert {out}/{0}.pem --tls-key {out}/{0}.key\n", stem(owner))
+    };
+    let flags: String = owners.iter().map(flags).collect();
+    Ok(Answer {
+        text: format!(
+            "The certificates for the cluster {cluster:?} are valid for {days} days. Use them with:\n{flags}\
+             Keep {out}/ca.key away from the nodes. Anybody who has it can create more certificates."
+        ),
+        json: json!({ "done": "certificates", "cluster": cluster, "directory": out, "days": days, "files": files }),
+    })
+}
