@@ -97,6 +97,9 @@ async fn run(options: &Options) -> Outcome<()> {
     if options.wants(PartName::Snapshots) {
         report.add(parts::snapshots::measure(&dir.path().join("snapshots"), &scale).await?)?;
     }
+    if options.wants(PartName::Tls) {
+        report.add(parts::tls::measure(&dir.path().join("tls"), &scale).await?)?;
+    }
     if options.wants(PartName::Failover) {
         report.add(parts::failover::measure(&dir.path().join("failover"), &scale).await?)?;
     }

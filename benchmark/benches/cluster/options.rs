@@ -28,6 +28,8 @@ pub(crate) enum PartName {
     Log,
     /// Writes while the nodes take large snapshots.
     Snapshots,
+    /// Writes with and without TLS.
+    Tls,
     /// Kills the leader under load.
     Failover,
     /// More load than the cluster can handle.

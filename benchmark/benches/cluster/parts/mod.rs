@@ -11,6 +11,7 @@ pub(crate) mod paced;
 pub(crate) mod payloads;
 pub(crate) mod reads;
 pub(crate) mod snapshots;
+pub(crate) mod tls;
 pub(crate) mod writes;
 
 use lovebird_benchmark::{Goal, Table};

@@ -19,7 +19,7 @@ const GOAL: f64 = 3.0;
 
 /// Measures writes with and without snapshots. All three nodes take their snapshots at the same time, on one disk.
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
-    let settings = Settings { ballast_mib: scale.ballast_mib, snapshots_by_hand: true };
+    let settings = Settings { ballast_mib: scale.ballast_mib, snapshots_by_hand: true, uses_tls: false };
     let system = Lovebird::start(dir, settings).await?;
     let addresses = system.addresses().to_vec();
     let subject = RunningSystem::new(system, dir);

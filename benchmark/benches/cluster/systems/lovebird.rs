@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bytes::Bytes;
-use lovebird::{NodeBuilder, Read, Role};
-use lovebird_transport::GrpcTransport;
+use lovebird::{Caller, CallerRole, NodeBuilder, Operator, Read, Role, Tls};
+use lovebird_tool::certificates::Authority;
+use lovebird_transport::{GrpcTransport, Security};
 use tokio::io::AsyncReadExt;
 
 use crate::process::{Process, free_ports};
@@ -22,6 +23,8 @@ const START_MAX: Duration = Duration::from_secs(20);
 pub(crate) struct Lovebird {
     nodes: Vec<Process>,
     addresses: Vec<String>,
+    /// The security of the clients.
+    security: Security,
 }
 
 /// Arguments of a node.
@@ -39,6 +42,9 @@ pub(crate) struct NodeOptions {
     /// Takes snapshots only on request.
     #[arg(long)]
     snapshots_by_hand: bool,
+    /// Uses TLS, with the files in this directory.
+    #[arg(long)]
+    certificates: Option<PathBuf>,
 }
 
 /// Settings that may differ between clusters.
@@ -48,6 +54,8 @@ pub(crate) struct Settings {
     pub(crate) ballast_mib: usize,
     /// Whether nodes take snapshots only on request.
     pub(crate) snapshots_by_hand: bool,
+    /// Whether all connections use TLS.
+    pub(crate) uses_tls: bool,
 }
 
 impl Lovebird {
@@ -55,6 +63,8 @@ impl Lovebird {
     pub(crate) async fn start(dir: &Path, settings: Settings) -> Outcome<Lovebird> {
         fs::create_dir_all(dir)?;
         let addresses = free_ports::<3>()?.map(|port| format!("127.0.0.1:{port}")).to_vec();
+        let security =
+            if settings.uses_tls { Security::Tls(create_certificates(dir)?) } else { Security::Plaintext };
         let mut nodes = Vec::new();
         for id in 1..=addresses.len() {
             let mut command = Command::new(std::env::current_exe()?);
@@ -64,13 +74,16 @@ impl Lovebird {
             if settings.snapshots_by_hand {
                 command.arg("--snapshots-by-hand");
             }
+            if settings.uses_tls {
+                command.arg("--certificates").arg(dir);
+            }
             for address in &addresses {
                 command.arg("--member").arg(address);
             }
             let log = dir.join(format!("lovebird-{id}.log"));
             nodes.push(Process::start(&format!("node {id}"), command, &log)?);
         }
-        let mut started = Lovebird { nodes, addresses };
+        let mut started = Lovebird { nodes, addresses, security };
         let begun = Instant::now();
         while started.leader().await.is_none() {
             for node in &mut started.nodes {
@@ -86,7 +99,7 @@ impl Lovebird {
 
     /// Position of the node that reports itself as the leader.
     pub(crate) async fn leader(&self) -> Option<usize> {
-        let statuses = lovebird::operate(self.addresses.clone()).statuses().await;
+        let statuses = Operator::over(&self.transport(), self.addresses.clone()).statuses().await;
         statuses
             .iter()
             .position(|(_, status)| status.as_ref().is_ok_and(|status| status.role == Role::Leader))
@@ -95,6 +108,10 @@ impl Lovebird {
     /// Creates a client with its own connection to the leader.
     pub(crate) async fn client(&self) -> Outcome<lovebird::Client<Values>> {
         Ok(self.connect(Target::Leader).await?.0)
+    }
+
+    fn transport(&self) -> GrpcTransport {
+        GrpcTransport::with_security(self.security.clone())
     }
 
     /// Addresses of the nodes.
@@ -108,11 +125,31 @@ impl Lovebird {
     }
 }
 
+/// Creates the certificates of the nodes and of a client. Returns that of the client.
+fn create_certificates(dir: &Path) -> Outcome<Tls> {
+    let authority = Authority::open(dir)?;
+    for owner in
+        (1..=3).map(|id| Caller::new(CallerRole::Node, id)).chain([Caller::new(CallerRole::Client, "load")])
+    {
+        authority.issue("benchmark", &owner, Duration::from_secs(24 * 3600))?;
+    }
+    read_certificate(dir, "client-load")
+}
+
+fn read_certificate(dir: &Path, owner: &str) -> Outcome<Tls> {
+    Ok(Tls::from_files(
+        dir.join("ca.pem"),
+        dir.join(format!("{owner}.pem")),
+        dir.join(format!("{owner}.key")),
+    )?)
+}
+
 impl System for Lovebird {
     type Client = Handle;
 
     fn facts(&self) -> Facts {
-        Facts { name: "lovebird".to_owned(), acknowledges: "synced by two of three" }
+        let name = if matches!(self.security, Security::Plaintext) { "lovebird" } else { "lovebird-tls" };
+        Facts { name: name.to_owned(), acknowledges: "synced by two of three" }
     }
 
     fn processes(&self) -> Vec<u32> {
@@ -125,7 +162,7 @@ impl System for Lovebird {
         // The client also gets the addresses of the other nodes, in case the first node dies.
         let mut addresses = self.addresses.clone();
         addresses.rotate_left(first);
-        Ok(Handle(lovebird::Client::over(&GrpcTransport::new(), addresses).monotonic()))
+        Ok(Handle(lovebird::Client::over(&self.transport(), addresses).monotonic()))
     }
 }
 
@@ -168,6 +205,9 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
     }
     if options.snapshots_by_hand {
         builder = builder.snapshot_every(u64::MAX, u64::MAX);
+    }
+    if let Some(dir) = options.certificates {
+        builder = builder.tls(read_certificate(&dir, &format!("node-{}", options.id))?);
     }
     let node = builder.start().await?;
     tokio::select! {
