@@ -120,7 +120,7 @@
 //!   end with an error.
 //! - Call [`Node::shutdown`](crate::Node::shutdown) when your program is asked to end. A leader then first hands its leadership over to
 //!   another node, so clients notice only a short delay.
-//! - Let only trusted machines reach the nodes' ports. There is no encryption and no login.
+//! - Give the nodes [certificates](crate::security). Without them, a node listens only on loopback.
 //!
 //! `examples/arithmetic` in the repository shows how to do the first two points, and how to serve HTTP.
 //!

@@ -6,6 +6,7 @@
 mod clients;
 mod clocks;
 mod members;
+mod monitoring;
 mod replication;
 mod restarts;
 mod services;

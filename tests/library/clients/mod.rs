@@ -2,7 +2,9 @@
 
 mod batching;
 mod command_retries;
+mod discovery;
 mod failover_and_limits;
+mod permissions;
 mod propose_all;
 mod query_retries;
 mod raft_groups;

@@ -6,6 +6,7 @@ mod disk_replacement;
 mod formation;
 mod forwarding;
 mod impostors;
+mod lost_majority;
 mod older_copies;
 mod older_copy_races;
 mod restart_after_changes;

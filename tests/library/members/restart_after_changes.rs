@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, ClientOptions, NodeBuilder, Options, Read, Standing, Stopped};
+use lovebird::{Caller, CallerRole, Change, ClientOptions, NodeBuilder, Options, Read, Standing, Stopped};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::MemoryDisk;
 
@@ -130,6 +130,23 @@ async fn older_copy_is_refused_by_members_that_joined_later() {
     };
     assert!(refused.contains("older copy"), "{refused}");
     cluster.kill_all().await;
+}
+
+/// The copy lacks the leader's address, so node 2 cannot ask the leader. But it believes a leader with a certificate.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn older_copy_believes_an_unknown_leader_with_a_certificate() {
+    let (mut cluster, copy) = cluster_with_new_members().await;
+    [4, 5]
+        .iter()
+        .for_each(|id| cluster.network.certify(&cluster.address(*id), Caller::new(CallerRole::Node, id)));
+    cluster.make_leader(4).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(2).await;
+    cluster.kill(2).await;
+    cluster.put_disk(2, copy);
+    cluster.restart(2).await;
+    let refused = stop_reason(cluster.node(2)).await.to_string();
+    assert!(refused.contains("older copy"), "{refused}");
 }
 
 /// Node 2 starts on the older copy. It does not know the new members, so it cannot ask them whether its disk is up to date. But the new

@@ -230,15 +230,3 @@ fn assert_terminates_cleanly(cluster: &mut Cluster, id: u64) {
     assert!(taken < Duration::from_secs(10), "node {id} took {taken:?} to end");
     println!("measured: node {id} ended {} ms after SIGTERM", taken.as_millis());
 }
-
-#[test]
-fn a_quiet_node_prints_nothing() {
-    let mut cluster = Cluster::start(3, &[]);
-    cluster.propose(1, "x+=5");
-    cluster.node(3).kill();
-    cluster.propose_with_retries(1, "x+=5");
-    for id in [1, 2] {
-        assert!(cluster.node(id).terminate().success());
-        assert_eq!(cluster.node(id).output(), "", "node {id}, without RUST_LOG");
-    }
-}

@@ -3,3 +3,4 @@
 mod http;
 mod launcher;
 mod models;
+mod monitoring;

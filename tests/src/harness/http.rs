@@ -86,6 +86,11 @@ impl Http {
         reply(self.agent.get(self.url(path)).call())
     }
 
+    /// Like [`Http::get`], for a body that is not JSON.
+    pub fn get_text(&self, path: &str) -> Result<String, NoReply> {
+        self.agent.get(self.url(path)).call().map_err(no_reply)?.body_mut().read_to_string().map_err(no_reply)
+    }
+
     pub fn post(&self, path: &str, body: impl AsRef<[u8]>) -> Result<Reply, NoReply> {
         reply(self.agent.post(self.url(path)).send(body.as_ref()))
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::http::{Freshness, Http, Reply};
 use super::process::Process;
+use super::wait::until;
 
 /// A timeout that is long enough for every request that can succeed.
 pub const LONG: Duration = Duration::from_secs(30);
@@ -176,6 +177,29 @@ impl Node {
     /// The node's status, or `None` if it does not answer.
     pub fn status(&self) -> Option<Status> {
         self.http.get("/status").ok().as_ref().map(Status::read)
+    }
+
+    /// The value of a metric, from the first line that contains `label`. `None` if the node does not answer.
+    pub fn metric(&self, name: &str, label: &str) -> Option<f64> {
+        let text = self.http.get_text("/metrics").ok()?;
+        let line = text
+            .lines()
+            .find(|line| line.starts_with(&format!("lovebird_{name}{{")) && line.contains(label))?;
+        line.rsplit(' ').next()?.parse().ok()
+    }
+
+    /// Waits until `GET /ready` has this status.
+    #[track_caller]
+    pub fn wait_for_readiness(&self, status: u16) {
+        until(&format!("/ready is {status}"), || {
+            self.http.get("/ready").ok().filter(|reply| reply.status == status)
+        });
+    }
+
+    /// Waits until the node's output contains this text.
+    #[track_caller]
+    pub fn wait_for_line(&self, text: &str) {
+        until(&format!("node {} logs {text:?}", self.id), || self.output().contains(text).then_some(()));
     }
 
     /// Reads from the node's local state.

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+pub use rustix::process::Signal;
+use rustix::process::{Pid, kill_process};
+
 use super::wait::until;
 
 /// A child process whose output goes to a file. Killed when dropped.
@@ -19,6 +22,7 @@ impl Process {
         let file = File::options().create(true).append(true).open(output).unwrap();
         let child = Command::new(program)
             .args(arguments)
+            .env_remove("RUST_LOG")
             .stdin(Stdio::null())
             .stdout(file.try_clone().unwrap())
             .stderr(file)
@@ -44,8 +48,11 @@ impl Process {
 
     /// Sends SIGTERM.
     pub fn terminate(&self) {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
+        self.signal(Signal::TERM);
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
     /// Exit status, or `None` while the process runs.

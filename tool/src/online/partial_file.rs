@@ -133,6 +133,14 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_is_no_snapshot_fails_the_check() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = PartialFile::new(&directory.path().join("file"), IfExists::Refuse).unwrap();
+        file.write(&[7; 4096]).unwrap();
+        assert!(file.verify().unwrap_err().to_string().contains("is damaged"));
+    }
+
+    #[test]
     fn dropped_file_is_deleted_and_the_old_file_stays() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");

@@ -11,3 +11,6 @@ mod grow_and_shrink;
 mod offline;
 mod refusals;
 mod output;
+mod tls;
+mod backups;
+mod dashboard;

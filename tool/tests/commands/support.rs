@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::{Cluster, until};
 
 /// Sets a long election timeout, because a node on a busy machine may be silent for a moment. If a node is silent for twice the election
@@ -59,6 +60,12 @@ pub(crate) fn command(arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lovebird"));
     command.args(arguments.split_whitespace()).stdin(Stdio::null());
     command
+}
+
+/// Starts the tool in the background.
+pub(crate) fn spawn(cluster: &Cluster, arguments: &str) -> Process {
+    let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
+    Process::start(env!("CARGO_BIN_EXE_lovebird").as_ref(), &arguments, &cluster.directory().join("tool.log"))
 }
 
 /// The lines of JSON that a command prints.

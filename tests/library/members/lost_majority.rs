@@ -1,0 +1,77 @@
+//! An operator gets only true answers, and a member that knows its cluster helps to form no other.
+
+use std::time::Duration;
+
+use lovebird::{Change, OperatorError, Read, Standing};
+use lovebird_core::node::formation::IfEmpty;
+
+use lovebird_tests::in_memory::{Cluster, Sum, operator, steady, three_nodes, until};
+
+const SHORT: Duration = Duration::from_secs(3);
+
+async fn add(cluster: &mut Cluster<Sum>, at: &[u64], node: u64, standing: Standing) {
+    cluster.join(node).await;
+    let change = Change::Add { node, address: cluster.address(node), standing };
+    operator(cluster, at).change(change, None, |_| {}).await.unwrap();
+}
+
+fn knows(cluster: &Cluster<Sum>, at: u64, node: u64) -> bool {
+    cluster.node(at).status().members.iter().any(|member| member.id == node)
+}
+
+/// The leader appends the removal of learner 4, but cannot commit it. Takes 20 s.
+async fn remove_without_majority() -> (Cluster<Sum>, OperatorError) {
+    let mut cluster = three_nodes::<Sum>(steady()).await;
+    cluster.make_leader(1).await;
+    cluster.client().propose(1).await.unwrap();
+    add(&mut cluster, &[1], 4, Standing::Learner).await;
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    let operator = operator(&cluster, &[1]).with_timeout(SHORT);
+    let error = operator.change(Change::Remove { node: 4 }, None, |_| {}).await.unwrap_err();
+    assert!(!knows(&cluster, 1, 4), "the lease ended before the leader appended the change");
+    (cluster, error)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_uncommitted_change_is_reported_neither_as_done_nor_as_refused() {
+    let (mut cluster, error) = remove_without_majority().await;
+    let operator = operator(&cluster, &[1]).with_timeout(SHORT);
+    let again = operator.change(Change::Remove { node: 4 }, None, |_| {}).await;
+    assert!(again.is_err(), "done without a majority: {again:?}");
+    assert!(matches!(error, OperatorError::Unavailable(_)), "{error:?}");
+    cluster.restart(2).await;
+    until("node 4 is removed after all", || (!knows(&cluster, 2, 4)).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deposed_leader_reports_no_change_as_done() {
+    let mut cluster = three_nodes::<Sum>(steady()).await;
+    cluster.make_leader(1).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.isolate(1);
+    let leader = cluster.leader_among(&[2, 3]).await;
+    add(&mut cluster, &[2, 3], 4, Standing::Learner).await;
+    operator(&cluster, &[1, 2, 3]).change(Change::Remove { node: 4 }, None, |_| {}).await.unwrap();
+    assert!(!knows(&cluster, leader, 4), "node 4 is still a member");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_replaces_its_disk_helps_to_form_no_second_cluster() {
+    let mut cluster = Cluster::start_with(2, steady(), |_| Sum::default()).await;
+    for node in [3, 4, 5] {
+        add(&mut cluster, &[1, 2], node, Standing::Voter).await;
+    }
+    cluster.client().propose(5).await.unwrap();
+    for id in [1, 2] {
+        cluster.kill(id).await;
+        cluster.lose_disk(id);
+    }
+    cluster.partition(&[1, 2]);
+    cluster.start_again(2, IfEmpty::Replace).await.unwrap();
+    // A refused start is a good outcome.
+    let _ = cluster.start_again(1, IfEmpty::Form).await;
+    let client = cluster.client_at("reader", &[1, 2]).with_timeout(Duration::from_secs(6));
+    let read = client.query((), Read::Linearizable).await;
+    assert!(read.is_err(), "a second cluster answers: {read:?}");
+}

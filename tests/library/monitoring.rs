@@ -1,0 +1,96 @@
+//! Health, watches and reports of nodes in trouble.
+
+use std::time::Duration;
+
+use lovebird::{Change, Health, Node, NodeState, NodeWatch, Report, Service, Standing};
+use lovebird_core::ports::runtime::unix_time;
+use lovebird_tests::in_memory::{Cluster, LONG, Sum, operator, quick, steady, three_nodes, until};
+
+async fn state_where(watch: &mut NodeWatch, holds: impl Fn(&NodeState) -> bool) -> NodeState {
+    loop {
+        let state = tokio::time::timeout(LONG, watch.next()).await.unwrap().unwrap();
+        if holds(&state) {
+            return state;
+        }
+    }
+}
+
+async fn report_with_trouble<S: Service>(node: &Node<S>, trouble: &str) -> Report {
+    let report = || futures_util::FutureExt::now_or_never(node.endpoint().report(0))?.ok();
+    let report =
+        until(trouble, || report().filter(|report| report.troubles.concat().contains(trouble))).await;
+    assert!(report.events.iter().any(|event| event.is_warning && event.text.contains(trouble)), "{report:?}");
+    report
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_reports_leader_members_health_and_the_end() {
+    let mut cluster = three_nodes::<Sum>(steady()).await;
+    cluster.make_leader(2).await;
+    let mut watch = cluster.node(2).watch();
+    let leading = state_where(&mut watch, NodeState::leads).await;
+    cluster.isolate(2);
+    assert!(!state_where(&mut watch, |state| state.health == Health::NoLeader).await.leads());
+    cluster.leader_among(&[1, 3]).await;
+    cluster.heal_all();
+    state_where(&mut watch, |state| state.health == Health::Ready && state.term > leading.term).await;
+    cluster.join(4).await;
+    assert_eq!(cluster.node(4).health(), Health::NoLeader);
+    let add = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Learner };
+    operator(&cluster, &[1]).change(add, None, |_| {}).await.unwrap();
+    state_where(&mut watch, |state| state.learners.contains(&4)).await;
+    state_where(&mut cluster.node(4).watch(), |state| state.health == Health::Ready).await;
+    cluster.kill(2).await;
+    state_where(&mut watch, |state| state.health == Health::Stopped).await;
+    assert_eq!(watch.next().await, None);
+}
+
+/// Needs five seconds for a command if the flag is set.
+struct Slow(bool);
+
+impl lovebird::StateMachine for Slow {
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = ();
+
+    fn apply(&mut self, _: &lovebird::Context, (): ()) {
+        std::thread::sleep(Duration::from_secs(if self.0 { 5 } else { 0 }));
+    }
+
+    fn query(&self, _: &lovebird::Context, (): ()) {}
+
+    fn snapshot(&self) {}
+
+    fn restore(&mut self, (): ()) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_applies_slowly_is_not_ready() {
+    let cluster = Cluster::start_with(3, quick(), |id| Slow(id == 3)).await;
+    cluster.make_leader(1).await;
+    let mut watch = cluster.node(3).watch();
+    state_where(&mut watch, |state| state.health == Health::Ready).await;
+    cluster.client().propose(()).await.unwrap();
+    state_where(&mut watch, |state| state.health == Health::CatchingUp).await;
+    state_where(&mut watch, |state| state.health == Health::Ready).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_clock_a_slow_disk_and_a_full_disk_are_reported() {
+    let mut cluster = three_nodes::<Sum>(quick()).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.kill(3).await;
+    cluster.set_clock(3, || unix_time() - 3_600_000_000_000);
+    cluster.restart(3).await;
+    report_with_trouble(cluster.node(3), "behind log time").await;
+    cluster.node(3).set_free_disk_bytes(Some(5 << 20));
+    report_with_trouble(cluster.node(3), "the disk is almost full: 5 MiB").await;
+    cluster.disk(3).on_call(|_| std::thread::sleep(Duration::from_millis(250)));
+    cluster.client().propose(1).await.unwrap();
+    report_with_trouble(cluster.node(3), "the disk is slow").await;
+    cluster.disk(3).on_call(|_| {});
+    let (_, report) = operator(&cluster, &[3]).reports().await.remove(0);
+    assert_eq!(report.unwrap().measurements.free_disk_bytes, Some(5 << 20));
+}

@@ -1,0 +1,52 @@
+//! Regular backups, and the restore that `docs/backups.md` describes.
+
+use std::fs;
+
+use lovebird_tests::harness::{Cluster, until};
+
+use crate::support::{address, at, files, json, run, spawn};
+
+#[test]
+fn backups_continue_without_their_node_and_restore_the_cluster() {
+    let mut cluster = Cluster::start(3, &[]);
+    let directory = cluster.directory().join("backups");
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("a.snapshot"), "not ours").unwrap();
+    let export = format!("export --keep 2 --out {}", directory.display());
+    cluster.propose(1, "x=7");
+    cluster.agree(&[]);
+    let mut tool = spawn(&cluster, &format!("{export} --every 1s {}", at(&cluster, &[1])));
+    let has_backups = |index, count| {
+        until("backups are made", || {
+            (tool.output().matches(&format!("as of log index {index} ")).count() >= count).then_some(())
+        })
+    };
+    has_backups(1, 1);
+    cluster.node(1).kill();
+    cluster.propose(2, "x*=6");
+    has_backups(2, 2);
+    tool.terminate();
+    assert!(tool.wait().success(), "{}", tool.output());
+    let kept = files(&directory);
+    assert!(kept.len() == 3 && kept[1..].iter().all(|name| name.ends_with("Z-2.snapshot")), "{kept:?}");
+
+    // A node without a majority may have an old state.
+    cluster.node(2).kill();
+    cluster.node(3).wait_for_readiness(503);
+    let refused = run(&format!("{export} --patience 0 {}", at(&cluster, &[3]))).refused();
+    assert!(refused.contains("no node has a leader"), "{refused}");
+    cluster.kill_all();
+
+    let own = address(&cluster, 1).to_owned();
+    let node = cluster.node(1);
+    fs::remove_dir_all(&node.data).unwrap();
+    let (file, data) = (directory.join(&kept[2]), node.data.display());
+    run(&format!("import {} --data {data} --cluster test --id 1 --address {own}", file.display())).done();
+    node.peers = vec![(1, own)];
+    node.start();
+    node.wait_for_readiness(200);
+    assert_eq!(cluster.read(1, "x"), (2, 42));
+    // The new cluster does not delete the backups of the old one.
+    json(&format!("{export} {}", at(&cluster, &[1])));
+    assert_eq!(files(&directory).len(), 4);
+}

@@ -1,0 +1,64 @@
+//! The arithmetic example with TLS, set up with the commands of `docs/security.md`.
+
+mod roles;
+mod rotation;
+#[path = "../../../../examples/arithmetic/service.rs"]
+#[allow(unreachable_pub, dead_code)]
+mod service;
+
+use std::path::PathBuf;
+
+use lovebird::{Client, Tls};
+use lovebird_tests::harness::{Cluster, WAIT_TIMEOUT};
+use tokio::runtime::Runtime;
+
+use crate::support::run;
+use service::{Arithmetic, Command, Operator};
+
+/// A directory that `lovebird certificates` has filled.
+struct Certificates(PathBuf);
+
+impl Certificates {
+    fn create(cluster: &Cluster, name: &str) -> Self {
+        let out = cluster.directory().join(name);
+        run(&format!(
+            "certificates --cluster test --nodes 1,2,3 --clients app --operators admin --out {}",
+            out.display()
+        ))
+        .done();
+        Certificates(out)
+    }
+
+    fn flags(&self, owner: &str) -> String {
+        format!("--tls-ca {0}/ca.pem --tls-cert {0}/{owner}.pem --tls-key {0}/{owner}.key", self.0.display())
+    }
+
+    fn tls(&self, owner: &str) -> Tls {
+        let [certificate, key] = ["pem", "key"].map(|extension| self.0.join(format!("{owner}.{extension}")));
+        Tls::from_files(self.0.join("ca.pem"), certificate, key).unwrap()
+    }
+
+    /// Makes the node use its certificate from its next start on.
+    fn give_to(&self, cluster: &mut Cluster, id: u64, more_flags: &str) {
+        let flags = format!("{} --election-ms 1000 {more_flags}", self.flags(&format!("node-{id}")));
+        cluster.node(id).flags = flags.split_whitespace().map(str::to_owned).collect();
+    }
+}
+
+fn start(size: u64) -> (Cluster, Certificates, Runtime) {
+    let mut cluster = Cluster::stopped(size, &[]);
+    let certificates = Certificates::create(&cluster, "certs");
+    (1..=size).for_each(|id| certificates.give_to(&mut cluster, id, ""));
+    cluster.start_all();
+    cluster.leader();
+    (cluster, certificates, Runtime::new().unwrap())
+}
+
+fn client(cluster: &Cluster, tls: Tls, runtime: &Runtime) -> Client<Arithmetic> {
+    let _entered = runtime.enter();
+    lovebird::connect_tls(tls, cluster.nodes.iter().map(|node| &node.raft)).with_timeout(WAIT_TIMEOUT)
+}
+
+fn increment() -> Command {
+    Command { name: "tls".to_owned(), operator: Operator::Add, operand: 1 }
+}

@@ -1,0 +1,212 @@
+//! Each caller may do exactly its part, and each refusal says why.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{StreamExt, pending};
+use lovebird::{Caller, CallerRole};
+use lovebird_core::format::identity::{ClusterId, RaftId};
+use lovebird_core::ports::log_store::Vote;
+use lovebird_core::ports::transport::*;
+use lovebird_tests::harness::until;
+use lovebird_tool::certificates::Authority;
+use lovebird_transport::{GrpcTransport, Security};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::*;
+use crate::support::{address, at};
+
+/// Makes calls of every kind. Returns the names of those that were not denied, and all reasons for the others.
+async fn try_everything(security: Security, address: &str) -> (String, String) {
+    let node = GrpcTransport::with_security(security).endpoint(address);
+    let id = |node| RaftId::new(node, 1);
+    // The messages between nodes name a wrong cluster, and the changes name no member. So the allowed calls have no effect.
+    let route = |from| Route { cluster: ClusterId(1), cluster_key: 0, group: 0, from: id(from), to: id(1) };
+    let vote = Vote { term: 1, node: id(3), committed: false };
+    let vote = VoteRequest { vote, last: None, leadership_transfer: false, runs: Vec::new() };
+    let subscribe = SubscribeRequest {
+        cluster: Default::default(),
+        group: 0,
+        from: 1,
+        if_purged: IfPurged::Tell,
+        incarnation: 0,
+    };
+    let change = ChangeRequest {
+        group: 0,
+        change: Change::Promote { node: 9 },
+        expected: None,
+        forwarded: false,
+        incarnation: 0,
+    };
+    let hand_over = HandOverRequest { group: 0, to: Some(9), forwarded: false, incarnation: 0 };
+    let forward = ProposeOpen { forwarded: true, ..ProposeOpen::default() };
+    let errors = [
+        ("status", node.status(0).await.err()),
+        ("propose", node.propose(ProposeOpen::default(), pending().boxed()).await.err()),
+        ("query", node.query(QueryOpen::default(), pending().boxed()).await.err()),
+        ("subscribe", node.subscribe(subscribe).await.err()),
+        ("report", node.report(0).await.err()),
+        ("change", node.change(change).await.err()),
+        ("hand-over", node.hand_over(hand_over).await.err()),
+        ("snapshot", node.take_snapshot(0).await.err()),
+        ("export", node.export(0).await.err()),
+        ("forward", node.propose(forward, pending().boxed()).await.err()),
+        ("append-as-2", node.append(route(2), pending().boxed()).await.err()),
+        ("append-as-3", node.append(route(3), pending().boxed()).await.err()),
+        ("vote-as-3", node.vote(route(3), vote).await.err()),
+        ("hello-as-3", node.hello(Hello { from: id(3), ..Hello::default() }).await.err()),
+    ];
+    let (mut allowed, mut reasons) = (Vec::new(), Vec::new());
+    for (name, error) in errors {
+        match error {
+            Some(TransportError::Denied(reason)) => reasons.push(reason),
+            None | Some(TransportError::Refused(_)) => allowed.push(name),
+            Some(error) => panic!("{name}: {error}"),
+        }
+    }
+    (allowed.join(" "), reasons.join("\n"))
+}
+
+#[test]
+fn each_caller_may_do_exactly_its_part() {
+    let (mut cluster, certificates, runtime) = start(3);
+    let with = |owner| Security::Tls(certificates.tls(owner));
+    // This stranger trusts the cluster's CA, but has a certificate from another CA.
+    let foreign = Certificates::create(&cluster, "foreign");
+    let distrustful = Security::Tls(foreign.tls("operator-admin"));
+    fs::copy(certificates.0.join("ca.pem"), foreign.0.join("ca.pem")).unwrap();
+    run(&format!("certificates --cluster other --operators other --out {}", certificates.0.display())).done();
+    let callers = [
+        (with("client-app"), "status propose query subscribe", "client app may not change the members"),
+        (
+            with("operator-admin"),
+            "status report change hand-over snapshot export",
+            "this needs a client certificate",
+        ),
+        (with("node-2"), "status forward append-as-2", "node 2 may not send messages in the name of node 3"),
+        (Security::Plaintext, "", "this node requires TLS"),
+        (Security::Tls(foreign.tls("operator-admin")), "", "not signed by a CA that the node trusts"),
+        (distrustful, "", "is not signed by a trusted CA"),
+        (with("operator-other"), "", "belongs to another cluster"),
+    ];
+    for (security, expected, reason) in callers {
+        let (allowed, reasons) = runtime.block_on(try_everything(security, address(&cluster, 1)));
+        assert_eq!(allowed, expected, "{reasons}");
+        assert!(reasons.contains(reason), "{reason:?} is missing in {reasons}");
+        assert!(!reasons.contains('/') && !reasons.contains(address(&cluster, 2)), "a secret: {reasons}");
+    }
+    assert_eq!(cluster.node(1).metric("rejections_total", "denied"), Some(29.0));
+    assert!(cluster.node(1).metric("rejections_total", "certificate") > Some(0.0));
+    assert_eq!(cluster.node(1).output().matches("may not").count(), 1, "one line a minute");
+
+    // A caller that means node 3 does not talk to node 2.
+    let impostor = GrpcTransport::with_security(with("node-1")).endpoint_of(3, address(&cluster, 2));
+    let refused = runtime.block_on(impostor.status(0)).unwrap_err().to_string();
+    assert!(refused.ends_with("belongs to node 2, not to node 3"), "{refused}");
+
+    let tool =
+        |command, owner| run(&format!("{command} {} {}", at(&cluster, &[3]), certificates.flags(owner)));
+    assert!(tool("remove 2", "client-app").refused().contains("this needs an operator certificate"));
+    assert!(tool("top --once", "client-app").refused().contains("may not monitor"));
+    assert!(tool("transfer 2", "operator-admin").done().contains("--tls-key"));
+    assert!(run(&format!("status {}", at(&cluster, &[1]))).err.contains("requires TLS"));
+    let client = client(&cluster, certificates.tls("client-app"), &runtime);
+    assert_eq!(runtime.block_on(client.propose(increment())).unwrap().reply, Ok(1));
+
+    // A node may replace its own lost disk.
+    cluster.node(3).kill();
+    fs::remove_dir_all(&cluster.node(3).data).unwrap();
+    certificates.give_to(&mut cluster, 3, "--replace");
+    cluster.node(3).start();
+    cluster.node(3).wait_for_line("has replaced its lost disk");
+}
+
+#[test]
+fn an_expired_certificate_loses_its_open_connection() {
+    let (cluster, certificates, runtime) = start(1);
+    let owner = Caller::new(CallerRole::Client, "brief");
+    Authority::open(&certificates.0).unwrap().issue("test", &owner, Duration::from_secs(6)).unwrap();
+    let tls = certificates.tls("client-brief");
+    let client = client(&cluster, tls.clone(), &runtime);
+    runtime.block_on(client.propose(increment())).unwrap();
+    let ended =
+        runtime.block_on(async { tokio::time::timeout(WAIT_TIMEOUT, client.subscribe(2).next()).await });
+    let reason = ended.unwrap().unwrap_err().to_string();
+    assert!(reason.contains("refuses the certificate of client brief: it has expired"), "{reason}");
+    assert_eq!(runtime.block_on(try_everything(Security::Tls(tls), address(&cluster, 1))).0, "");
+    let refused =
+        run(&format!("status {} {}", at(&cluster, &[1]), certificates.flags("client-brief"))).refused();
+    assert!(refused.contains("client-brief.pem has expired"), "{refused}");
+}
+
+#[test]
+fn wrong_files_get_clear_errors_and_nothing_is_overwritten() {
+    let mut cluster = Cluster::stopped(1, &[]);
+    let (certificates, _) =
+        (Certificates::create(&cluster, "certs"), Certificates::create(&cluster, "other"));
+    let mistakes = [
+        (
+            "node-1",
+            "node-2",
+            "belongs to lovebird://test/node/2, but this node needs one for lovebird://test/node/1",
+        ),
+        ("node-1.key", "node-2.key", "does not belong to the key"),
+        ("node-1.key", "node-1.pem", "expected an unencrypted private key"),
+        ("node-1", "ca", "needs exactly one URI"),
+        ("certs/ca", "other/ca", "is not signed by a trusted CA"),
+        ("ca.pem", "none.pem", "none.pem: No such file"),
+    ];
+    for (right, wrong, expected) in mistakes {
+        cluster.node(1).flags =
+            certificates.flags("node-1").replace(right, wrong).split(' ').map(str::to_owned).collect();
+        let refusal = cluster.node(1).refusal();
+        assert!(refusal.contains(expected) && !cluster.node(1).data.exists(), "{refusal}");
+    }
+    let again =
+        run(&format!("certificates --cluster test --nodes 4,1 --out {}", certificates.0.display())).refused();
+    assert!(
+        again.contains("node-1.pem already exists") && !certificates.0.join("node-4.key").exists(),
+        "{again}"
+    );
+    assert_eq!(fs::metadata(certificates.0.join("ca.key")).unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[test]
+fn a_thousand_strangers_cost_an_honest_client_nothing() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let (mut cluster, certificates, runtime) = start(1);
+    // Commands without a session are never retried. So they would fail if the node closed their connection.
+    let connect = || client(&cluster, certificates.tls("client-app"), &runtime).without_session();
+    let hundred_writes = |client: &Client<Arithmetic>| {
+        let began = Instant::now();
+        (0..100).for_each(|_| drop(runtime.block_on(client.propose(increment())).unwrap()));
+        began.elapsed()
+    };
+    let early = connect();
+    let alone = hundred_writes(&early);
+    // Silent strangers, half a TLS handshake, and HTTP/2 without reading the replies.
+    let openings: [&[u8]; 3] = [b"", b"\x16\x03\x01\x02", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"];
+    let mut strangers = Vec::new();
+    for number in 0..1200 {
+        strangers.push(TcpStream::connect(address(&cluster, 1)).unwrap());
+        strangers[number].write_all(openings[number % 3]).unwrap();
+        if number % 50 == 0 {
+            runtime.block_on(early.propose(increment())).unwrap();
+        }
+    }
+    let (beside, new) = (hundred_writes(&early), hundred_writes(&connect()));
+    println!(
+        "measured: 100 writes took {alone:?} alone, {beside:?} beside strangers, and {new:?} on a new connection"
+    );
+    let node = cluster.node(1);
+    until("the silent strangers are dropped", || {
+        node.metric("rejections_total", "timeout").filter(|count| *count >= 100.0)
+    });
+    let files = format!("/proc/{}/fd", node.process().id());
+    until("all their sockets are closed", || (fs::read_dir(&files).unwrap().count() < 64).then_some(()));
+    assert!(node.output().matches("refused a caller").count() <= 3, "{}", node.output());
+}

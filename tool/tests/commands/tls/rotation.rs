@@ -1,0 +1,94 @@
+//! A cluster under load switches to TLS, and to another CA.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::UNIX_EPOCH;
+
+use lovebird_tests::harness::process::Signal;
+use lovebird_tests::harness::{Load, until};
+
+use super::*;
+use crate::support::at;
+
+#[test]
+fn all_certificates_and_the_ca_change_without_a_failed_request() {
+    let (mut cluster, live, runtime) = start(3);
+    let new = Certificates::create(&cluster, "new");
+    let [old_ca, new_ca] =
+        [&live, &new].map(|certificates| fs::read_to_string(certificates.0.join("ca.pem")).unwrap());
+    let (tls, is_over) = (live.tls("client-app"), Arc::new(AtomicBool::new(false)));
+    let (writer, stops) = (client(&cluster, tls.clone(), &runtime), is_over.clone());
+    let writes = runtime.spawn(async move {
+        for sum in (1..).take_while(|_| !stops.load(Ordering::Relaxed)) {
+            assert_eq!(writer.propose(increment()).await.unwrap().reply, Ok(sum));
+        }
+    });
+    let load = Load::with_timeout(&cluster, 3, WAIT_TIMEOUT);
+    let reload_all = |cluster: &mut Cluster, round| {
+        tls.reload().unwrap();
+        for node in &mut cluster.nodes {
+            node.process().signal(Signal::HUP);
+            until("the node reloads", || {
+                (node.output().matches("reloaded the").count() == round).then_some(())
+            });
+            load.run(20);
+        }
+    };
+    // A broken file changes nothing.
+    fs::write(live.0.join("ca.pem"), "").unwrap();
+    cluster.node(1).process().signal(Signal::HUP);
+    cluster.node(1).wait_for_line("the old certificates stay in use");
+
+    fs::write(live.0.join("ca.pem"), old_ca + &new_ca).unwrap();
+    load.worst_gap();
+    reload_all(&mut cluster, 1);
+    let left_behind = client(&cluster, live.tls("client-app"), &runtime);
+    let query = || runtime.block_on(left_behind.query("tls".to_owned(), lovebird::Read::Stale));
+    for owner in ["node-1", "node-2", "node-3", "client-app"] {
+        for file in [format!("{owner}.pem"), format!("{owner}.key")] {
+            fs::copy(new.0.join(&file), live.0.join(&file)).unwrap();
+        }
+    }
+    reload_all(&mut cluster, 2);
+    query().unwrap();
+    fs::write(live.0.join("ca.pem"), new_ca).unwrap();
+    reload_all(&mut cluster, 3);
+    println!("measured: worst gap between writes {} ms, by a rotation", load.worst_gap().as_millis());
+
+    let refused = query().unwrap_err().to_string();
+    assert!(refused.contains("not signed by a CA that the node trusts"), "{refused}");
+    let expiry = new.tls("node-1").expiry().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
+    until("the new expiry shows", || {
+        cluster.node(1).metric("certificate_expiry_timestamp_seconds", "").filter(|end| *end == expiry)
+    });
+    is_over.store(true, Ordering::Relaxed);
+    runtime.block_on(writes).unwrap();
+    let histories = load.stop();
+    histories.check(&cluster);
+    assert_eq!(histories.unsuccessful(), 0);
+}
+
+#[test]
+fn a_running_cluster_switches_to_tls_node_by_node() {
+    let mut cluster = Cluster::start(3, &["--election-ms", "1000"]);
+    let certificates = Certificates::create(&cluster, "certs");
+    let plain = format!("status {}", at(&cluster, &[1]));
+    let encrypted = format!("{plain} {}", certificates.flags("operator-admin"));
+    assert!(run(&encrypted).err.contains("does not use TLS"));
+    let load = Load::with_timeout(&cluster, 3, WAIT_TIMEOUT);
+    for flags in ["--insecure", ""] {
+        run(&plain).done();
+        for id in cluster.ids() {
+            assert!(cluster.node(id).terminate().success());
+            load.run(20);
+            certificates.give_to(&mut cluster, id, flags);
+            cluster.node(id).start();
+            cluster.node(id).wait_for_readiness(200);
+            cluster.propose(id, "y+=1");
+        }
+        run(&encrypted).done();
+    }
+    assert!(run(&plain).err.contains("requires TLS"));
+    load.check(&cluster);
+}
