@@ -9,18 +9,19 @@
 //!
 //! | resource | role | limit | beyond the limit |
 //! |---|---|---|---|
-//! | new connections | not known yet | [`NEW_CONNECTIONS_MAX`], and 1/8 of the files that the process may open | the node closes the oldest one |
+//! | new connections | not known yet | [`NEW_CONNECTIONS_MAX`], and 1/8 of the files that the process may open | the node closes the oldest one of the address that has the most; silent connections count apart from handshakes |
 //! | time for the first byte and the handshake | not known yet | [`HANDSHAKE_TIMEOUT`] | the node closes the connection |
 //! | connections | stranger | [`STRANGER_CONNECTIONS_MAX`], and 1/32 of the files | the node closes the oldest one |
 //! | bytes | stranger | [`STRANGER_BYTES_MAX`]; every call is refused | the node closes the connection |
-//! | connections | client | [`Limits::connections`], and half of the files | the node closes the connection that has been idle longest; if no connection is idle, the node soon closes the new one |
+//! | connections | client | [`Limits::connections`], and half of the files | the client with the most connections loses one, an idle one if possible |
 //! | connections | operator | [`OPERATOR_CONNECTIONS_MAX`], and 1/32 of the files | as for clients |
 //! | connections, memory | node | no limit | |
+//! | memory | operator | [`OPERATOR_HELD_BYTES`], apart from that of the clients | the node refuses the call |
 //! | size of a request | operator | [`OPERATOR_MESSAGE_BYTES_MAX`] | the call ends |
 //! | time until the first allowed call on a connection | all | [`FIRST_CALL_TIMEOUT`] | the node closes the connection |
 //! | time without an answer to a ping | all | [`KEEPALIVE_INTERVAL`] and [`KEEPALIVE_TIMEOUT`] | the node closes the connection |
 //! | open calls and streams | all | memory, [`CALL_BYTES`] each; [`STREAMS_MAX`] on a connection | if no memory is left, the node refuses the call; above [`STREAMS_MAX`], the call waits |
-//! | received bytes that no handler has read yet | all | [`CONNECTION_WINDOW_BYTES`] on a connection, [`STREAM_WINDOW_BYTES`] on a stream | the caller must wait |
+//! | received bytes that no handler has read yet | all | [`CONNECTION_WINDOW_BYTES`] on a connection, [`STREAM_WINDOW_BYTES`] on a stream, in addition to memory | the caller must wait |
 //! | a message that has only partly arrived | all | memory, and [`MESSAGE_BYTES_MAX`] | the call ends |
 //! | commands in one request | client | [`REQUEST_RECORDS_MAX`] | the request is refused |
 //! | queries in one message | client | [`REQUEST_QUERIES_MAX`] | the stream ends |
@@ -34,7 +35,9 @@
 //! Without TLS, all callers count as clients, and any caller can claim to be another node.
 
 pub use lovebird_core::ports::budget::EACH_BYTES;
-pub use lovebird_core::ports::limits::{Limits, REQUEST_QUERIES_MAX, REQUEST_RECORDS_MAX, TIMEOUT_MAX};
+pub use lovebird_core::ports::limits::{
+    Limits, OPERATOR_HELD_BYTES, REQUEST_QUERIES_MAX, REQUEST_RECORDS_MAX, TIMEOUT_MAX,
+};
 pub use lovebird_transport::limits::{
     CALL_BYTES, CONNECTION_WINDOW_BYTES, FIRST_CALL_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL,
     KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, NEW_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_MAX,

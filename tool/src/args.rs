@@ -158,7 +158,7 @@ pub(crate) enum Online {
     },
     /// Shows the whole cluster live in the terminal, until Ctrl-C.
     Top {
-        /// Print the view once, and exit.
+        /// Print the view once, and exit. Fails only if no node answers.
         #[arg(long)]
         once: bool,
     },

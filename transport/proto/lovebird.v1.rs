@@ -979,6 +979,9 @@ pub struct SetVoters {
 /// Progress or result of a change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeReply {
+    /// Set together with `refused` if the change may take effect after all.
+    #[prost(bool, tag = "4")]
+    pub in_doubt: bool,
     #[prost(oneof = "change_reply::Kind", tags = "1, 2, 3")]
     pub kind: ::core::option::Option<change_reply::Kind>,
 }

@@ -362,6 +362,7 @@ async fn follow(
             Ok(Some(Ok(ChangeReply::Refused { reason, retry: true }))) => {
                 return Err(Retry { reason, lost: false });
             }
+            Ok(Some(Ok(ChangeReply::Unknown { reason }))) => return Err(lost(reason)),
             Ok(Some(Err(error))) | Err(error) => return Err(lost(error.to_string())),
             Ok(None) => return Err(lost(format!("{address} ended the call without an answer"))),
         }

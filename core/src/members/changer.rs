@@ -21,8 +21,8 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    Change, ChangeReply, ChangeRequest, FollowerProgress, MembershipVersion, Replies, Role, Standing,
-    TransportError, TransportResult,
+    Change, ChangeReply, ChangeRequest, Confirm, FollowerProgress, MembershipVersion, Replies, Role,
+    Standing, TransportError, TransportResult,
 };
 use crate::raft::Refusal;
 use crate::raft::{Consensus, MembershipFailure, STOPPED};
@@ -43,6 +43,8 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pause between attempts while this leader waits for its first entry to be committed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+const FINISH_DESCRIPTION: &str = "finish the change of an earlier leader";
 
 /// Changes the membership.
 pub(crate) struct Changer {
@@ -74,10 +76,7 @@ type ProgressSender = mpsc::Sender<TransportResult<ChangeReply>>;
 impl Changer {
     /// If this node leads, carries out the change. Otherwise forwards the request to the leader.
     pub(crate) async fn serve(self: &Arc<Self>, request: ChangeRequest) -> Replies<ChangeReply> {
-        let refused = |refusal: Refusal| {
-            let reply = ChangeReply::Refused { reason: refusal.reason, retry: refusal.retry };
-            stream::once(async move { Ok(reply) }).boxed()
-        };
+        let refused = |refusal| stream::iter([Ok(to_reply(refusal))]).boxed();
         let now = self.consensus.leadership();
         if now.role == Role::Leader {
             return self.begin(request);
@@ -104,14 +103,13 @@ impl Changer {
             Ok(Ok(replies)) => replies,
             Ok(Err(error)) => {
                 self.peers.report_failure(leader);
-                refused(Refusal::temporary(format!(
-                    "the request to the leader, node {}, failed: {error}",
-                    leader.node
-                )))
+                let reason = format!("the request to the leader, node {}, failed: {error}", leader.node);
+                refused(Refusal {
+                    in_doubt: matches!(error, TransportError::Broken { .. }),
+                    ..Refusal::temporary(reason)
+                })
             }
-            Err(_) => {
-                refused(Refusal::temporary(format!("the leader, node {}, does not answer", leader.node)))
-            }
+            Err(_) => refused(Refusal::unknown(format!("the leader, node {}, does not answer", leader.node))),
         }
     }
 
@@ -122,7 +120,7 @@ impl Changer {
         runtime::spawn(async move {
             let last = match this.execute(request, &progress).await {
                 Ok(version) => ChangeReply::Done { version },
-                Err(Refusal { reason, retry }) => ChangeReply::Refused { reason, retry },
+                Err(refusal) => to_reply(refusal),
             };
             // An error means that the caller has disconnected.
             let _ = progress.send(Ok(last)).await;
@@ -134,8 +132,9 @@ impl Changer {
         let mut current_change = lock(&self.current_change);
         if let Some(other) = &*current_change {
             crate::sometimes!("a second change of the members is refused");
-            if other == UPGRADE_DESCRIPTION {
-                return Err(Refusal::temporary("the cluster is about to change its version"));
+            // A retry may find that its own first attempt still runs.
+            if [UPGRADE_DESCRIPTION, FINISH_DESCRIPTION, change].contains(&other.as_str()) {
+                return Err(Refusal::temporary(format!("the leader is busy ({other})")));
             }
             return Err(Refusal::permanent(format!(
                 "another change is in progress ({other}): wait for it, or cancel the command that asked for it"
@@ -156,8 +155,23 @@ impl Changer {
         progress: &ProgressSender,
     ) -> Result<MembershipVersion, Refusal> {
         let ChangeRequest { change, expected, .. } = request;
+        // A replaced leader would answer from old members, and could report a change as done that nobody has made.
+        if !matches!(
+            runtime::timeout(REPLY_TIMEOUT, self.consensus.read_index(Confirm::Quorum)).await,
+            Ok(Ok(_))
+        ) {
+            return Err(Refusal::temporary("no majority of the voters answers the leader"));
+        }
         let _turn = self.acquire_permit(&change.to_string())?;
         let (mut version, mut now) = self.latest_membership().await?;
+        if self
+            .consensus
+            .membership_committed()
+            .await
+            .map_or(true, |(committed, _)| committed != Some(version))
+        {
+            return Err(Refusal::temporary("an earlier change is not committed yet"));
+        }
         if let Some(expected) = expected.filter(|expected| *expected != version) {
             return Err(Refusal::permanent(format!(
                 "the change is based on membership {expected}, and the present one is {version}: look at the members \
@@ -253,12 +267,14 @@ impl Changer {
             match runtime::timeout(left, attempt()).await {
                 Ok(Ok(version)) => return Ok(version),
                 Ok(Err(MembershipFailure::NotYet(reason))) if left.is_zero() => {
-                    return Err(Refusal::permanent(format!("{reason}: look at the members, and ask again")));
+                    return Err(Refusal::unknown(reason));
                 }
                 Ok(Err(MembershipFailure::NotYet(_))) => runtime::sleep(RETRY_INTERVAL).await,
-                Ok(Err(MembershipFailure::Refused(refusal))) => return Err(refusal),
+                Ok(Err(MembershipFailure::Refused(refusal))) => {
+                    return Err(Refusal { in_doubt: refusal.retry, ..refusal });
+                }
                 Err(_) => {
-                    return Err(Refusal::permanent(
+                    return Err(Refusal::unknown(
                         "no majority has agreed in time. The change may still take effect, or the next leader may drop it: \
                          look at the members",
                     ));
@@ -455,7 +471,7 @@ impl Changer {
         if !now.is_joint() {
             return;
         }
-        let Ok(_turn) = self.acquire_permit("finish the change of an earlier leader") else { return };
+        let Ok(_turn) = self.acquire_permit(FINISH_DESCRIPTION) else { return };
         crate::sometimes!("a change that was left between two sets of voters is finished");
         let Goal { voters, members, replaces, .. } = Goal::of_joint(&now);
         let membership = Membership { voters: vec![voters], members, replaces };
@@ -466,4 +482,8 @@ impl Changer {
             }
         }
     }
+}
+
+fn to_reply(Refusal { reason, retry, in_doubt }: Refusal) -> ChangeReply {
+    if in_doubt { ChangeReply::Unknown { reason } } else { ChangeReply::Refused { reason, retry } }
 }

@@ -93,7 +93,7 @@ impl HandOver {
     pub(crate) async fn serve(&self, request: HandOverRequest) -> HandOverReply {
         match self.try_serve(request).await {
             Ok(leader) => HandOverReply::Done { leader },
-            Err(Refusal { reason, retry }) => HandOverReply::Refused { reason, retry },
+            Err(Refusal { reason, retry, .. }) => HandOverReply::Refused { reason, retry },
         }
     }
 
@@ -126,7 +126,9 @@ impl HandOver {
         });
         match runtime::timeout(FORWARD_TIMEOUT, asked).await {
             Ok(Ok(HandOverReply::Done { leader })) => Ok(leader),
-            Ok(Ok(HandOverReply::Refused { reason, retry })) => Err(Refusal { reason, retry }),
+            Ok(Ok(HandOverReply::Refused { reason, retry })) => {
+                Err(Refusal { reason, retry, in_doubt: false })
+            }
             Ok(Err(error)) => {
                 self.peers.report_failure(leader);
                 Err(Refusal::temporary(format!(

@@ -93,7 +93,9 @@ async fn ask(endpoint: &dyn Endpoint, request: ChangeRequest) -> Result<(), Stri
                 crate::throttled!(info, held = following.held, last, "this node catches up");
             }
             Some(Ok(ChangeReply::Done { .. })) => return Ok(()),
-            Some(Ok(ChangeReply::Refused { reason, .. })) => return Err(reason),
+            Some(Ok(ChangeReply::Refused { reason, .. } | ChangeReply::Unknown { reason })) => {
+                return Err(reason);
+            }
             Some(Err(error)) => return Err(error.to_string()),
             None => return Err("the replies ended without a result".to_owned()),
         }

@@ -44,7 +44,8 @@ pub(crate) const LOG_BYTES: Metric =
     Metric("lovebird_log_bytes", "Size of the entries in the files of the log");
 pub(crate) const DISK_FREE_BYTES: Metric =
     Metric("lovebird_disk_free_bytes", "Free space on the disk of the data directory");
-pub(crate) const SESSIONS: Metric = Metric("lovebird_sessions", "Open sessions, including the names of keys");
+pub(crate) const SESSIONS: Metric =
+    Metric("lovebird_sessions", "Open sessions, including the names of idempotency keys");
 pub(crate) const HELD_BYTES: Metric =
     Metric("lovebird_held_bytes", "Memory that the node holds for its callers");
 pub(crate) const REJECTIONS: Metric = Metric("lovebird_rejections_total", "Refused connections and requests");

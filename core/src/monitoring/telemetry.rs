@@ -25,7 +25,7 @@ pub(crate) struct Telemetry {
     pub(crate) labels: Labels,
     pub(crate) replies: Timer,
     pub(crate) syncs: Timer,
-    /// The start times of the appends that are not durable yet, oldest first.
+    /// The start times of the writes that are not durable yet, oldest first.
     unsynced: Mutex<VecDeque<Instant>>,
     pub(crate) in_flight_commands: AtomicU64,
     pub(crate) snapshot_bytes: AtomicU64,
@@ -54,6 +54,7 @@ impl Telemetry {
         for metric in [metrics::ELECTIONS, metrics::SNAPSHOT_FAILURES, metrics::PAUSES] {
             labels.counter(metric).increment(0);
         }
+        drop(labels.histogram(metrics::SNAPSHOT_SECONDS));
         Telemetry {
             node,
             replies: Timer::new(labels.histogram(metrics::REPLY_SECONDS)),
@@ -70,12 +71,12 @@ impl Telemetry {
         }
     }
 
-    /// Called before entries are appended to the log.
+    /// Called before entries or a vote are written to the log.
     pub(crate) fn begin_sync(&self) {
         lock(&self.unsynced).push_back(Instant::now());
     }
 
-    /// Called when the oldest append has become durable.
+    /// Called when the oldest write has become durable.
     pub(crate) fn end_sync(&self) {
         let began = lock(&self.unsynced).pop_front();
         if let Some(began) = began {
@@ -83,7 +84,7 @@ impl Telemetry {
         }
     }
 
-    /// Age of the oldest append that is not durable yet. A disk that hangs shows only here.
+    /// Age of the oldest write that is not durable yet. A disk that hangs shows only here.
     pub(crate) fn sync_wait(&self, now: Instant) -> Duration {
         lock(&self.unsynced).front().map_or(Duration::ZERO, |began| began.until(now))
     }

@@ -12,8 +12,8 @@ const SYNC_MAX: Duration = Duration::from_millis(200);
 /// A disk is almost full below this free space. The log alone needs 128 MiB for its next two files.
 const FREE_DISK_BYTES_MIN: u64 = 256 << 20;
 
-/// A wall clock is wrong if it differs from log time by more than this.
-const CLOCK_DIFFERENCE_MS_MAX: u64 = 1000;
+/// A wall clock is wrong if it differs from log time by more than this. Log time itself loses a little at each election under load.
+const CLOCK_DIFFERENCE_MS_MAX: u64 = 5000;
 
 /// The node warns this long before its certificate expires.
 const CERTIFICATE_SECONDS_MIN: i64 = 7 * 24 * 3600;
@@ -96,9 +96,10 @@ impl Sample {
                     "this node has no leader: check that it can reach a majority of the voters",
                 );
             }
-            Health::NoLeader => {
-                add(Trouble::NoLeader, "this node waits for the other initial members, or to be added")
-            }
+            Health::NoLeader => add(
+                Trouble::NoLeader,
+                "this node is no member yet: it waits until the cluster forms or adds it",
+            ),
             Health::CatchingUp => {
                 add(Trouble::CatchingUp, "this node has not applied the latest commands yet")
             }
@@ -115,7 +116,7 @@ impl Sample {
             let mib = free >> 20;
             add(
                 Trouble::FullDisk,
-                &format!("the disk is almost full: {mib} MiB are free; a full disk stops the node"),
+                &format!("the disk is almost full: {mib} MiB are free; the node stops when a write fails"),
             );
         }
         if self.snapshot_fails {

@@ -60,6 +60,8 @@ pub(crate) struct Handler {
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stop: Arc<Stop>,
     pub(crate) budget: Budget,
+    /// Operators have their own memory, so that greedy clients cannot prevent a backup or a repair.
+    pub(crate) operator_budget: Budget,
     /// Counts the memory that the caller's requests use.
     pub(crate) account: Account,
     pub(crate) permissions: Permissions,
@@ -182,8 +184,11 @@ impl Handler {
 #[async_trait]
 impl Endpoint for Handler {
     fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
-        let mut handler = Handler { account: self.budget.account(), ..self.clone() };
-        let account = handler.account.clone();
+        let account = match caller.role {
+            CallerRole::Operator => self.operator_budget.account(),
+            _ => self.budget.account(),
+        };
+        let mut handler = Handler { account: account.clone(), ..self.clone() };
         if caller.node().is_some() {
             account.trust();
         }
@@ -369,6 +374,8 @@ impl Endpoint for Handler {
         self.check_group(group)?;
         let held = self.account.hold(snapshots::EXPORT_BYTES);
         let held = held.ok_or_else(|| TransportError::Refused(self.account.refuse()))?;
+        // An idle node takes no new snapshot, so it would send the same damaged file every time.
+        self.consensus.replace_damaged_snapshot().await;
         Ok(snapshots::export(self.source.snapshots.snapshot_with(0).await?, held))
     }
 }

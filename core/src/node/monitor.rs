@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::handler::Handler;
 use crate::format::identity::{NodeId, Standing};
+use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::journal::{Journal, Severity};
 use crate::monitoring::troubles::Sample;
 use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
@@ -16,6 +17,7 @@ use crate::ports::access::Rejection;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::throttle::Throttle;
 use crate::ports::transport::{Health, Measurements, Member, Role, Status, Timings};
+use crate::service::panics::contain;
 
 /// Longest time between two samples.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -42,8 +44,8 @@ pub(super) struct Monitor {
     targets: VecDeque<(Instant, u64)>,
     /// The recent timings of replies and of syncs, oldest first.
     timings: VecDeque<(Instant, Timings, Timings)>,
-    /// The peers of this leader, each with the time since which the leader expects answers.
-    peers: BTreeMap<NodeId, Instant>,
+    /// The peers of this leader, each with the time since which the leader expects answers, and the last log index at that time.
+    peers: BTreeMap<NodeId, (Instant, u64)>,
     /// The last term whose leader was announced.
     announced_term: Option<u64>,
     announced_members: String,
@@ -73,7 +75,10 @@ impl Monitor {
         let mut leadership = self.handler.consensus.watch();
         while self.handler.stop.get().is_none() && !leadership.has_ended() {
             let now = Instant::now();
-            self.take_sample(now);
+            // A sample calls the program's exporter and its subscriber. Their panics must not end the monitor.
+            if let Err(panic) = contain(|| self.take_sample(now)) {
+                crate::throttled!(error, %panic, "cannot update the metrics of this node");
+            }
             // A timeout only means that the leader and the members have not changed.
             let _ = runtime::timeout(INTERVAL, leadership.changed()).await;
             let delay = (now + INTERVAL).until(Instant::now());
@@ -103,6 +108,7 @@ impl Monitor {
             learners: status.learners(),
             health,
         };
+        self.publish(&state);
         self.announce_changes(&state, &status);
         let measurements = self.measure(now);
         let wall_s = status.clock.map_or(0, |clock| clock.wall_ns / 1_000_000_000);
@@ -126,7 +132,6 @@ impl Monitor {
         lines.dashboard.into_iter().for_each(|(severity, text)| self.telemetry.keep(severity, text));
         *lock(&self.telemetry.summary) = Summary { measurements, troubles: self.journal.troubles() };
         self.set_gauges(&status, &measurements, &sample, now);
-        self.publish(state);
     }
 
     fn health(&mut self, status: &Status, now: Instant) -> Health {
@@ -146,7 +151,9 @@ impl Monitor {
         self.targets.retain(|(at, earlier)| at.until(now) <= LAG_MAX && *earlier <= target);
         self.targets.push_back((now, target));
         let applied = replica.position().last.map(|entry| entry.raft_index);
-        if applied >= Some(self.targets[0].1) { Health::Ready } else { Health::CatchingUp }
+        // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
+        let is_replacing = is_replacing(identity.id, &consensus.membership());
+        if applied >= Some(self.targets[0].1) && !is_replacing { Health::Ready } else { Health::CatchingUp }
     }
 
     /// Announces a new leader and new members.
@@ -163,14 +170,16 @@ impl Monitor {
         };
         let members = status.members.iter().map(describe).collect::<Vec<_>>().join(", ");
         if members != self.announced_members && !members.is_empty() && !status.is_joint() {
-            self.telemetry.announce(Severity::Info, format!("the members are now {members}"));
+            self.telemetry.announce(Severity::Info, format!("the members are {members}"));
             self.announced_members = members;
         }
     }
 
     fn measure(&mut self, now: Instant) -> Measurements {
         let telemetry = &self.telemetry;
-        if let refusals @ 1.. = self.handler.budget.take_refusals() {
+        if let refusals @ 1.. =
+            self.handler.budget.take_refusals() + self.handler.operator_budget.take_refusals()
+        {
             telemetry.reject(
                 Rejection::Memory,
                 refusals,
@@ -196,9 +205,13 @@ impl Monitor {
         let mut sampled = BTreeMap::new();
         for member in &status.members {
             let Some(progress) = member.following else { continue };
-            let expected = self.peers.entry(member.id).or_insert(now).until(now);
+            let (since, last_then) = *self.peers.entry(member.id).or_insert((now, status.last));
+            let expected = since.until(now);
+            // Until a peer has answered this leader, only the records since then are known to be missing.
+            let is_known = progress.held > 0 || (progress.silent_ms.is_some() && expected > self.silence_max);
+            let held = if is_known { progress.held } else { last_then };
             let silence = progress.silent_ms.map_or(expected, Duration::from_millis);
-            let peer = (silence, status.last.saturating_sub(progress.held));
+            let peer = (silence, status.last.saturating_sub(held));
             // While a disk is replaced, its node is a member twice. The incarnation that answers counts.
             sampled.entry(member.id).and_modify(|other| *other = peer.min(*other)).or_insert(peer);
         }
@@ -240,7 +253,8 @@ impl Monitor {
     }
 
     /// Passes the state to the metrics and the watches.
-    fn publish(&self, state: NodeState) {
+    fn publish(&self, state: &NodeState) {
+        self.states.send_if_modified(|current| std::mem::replace(current, state.clone()) != *state);
         let labels = &self.telemetry.labels;
         for role in [Role::Leader, Role::Follower, Role::Candidate, Role::Learner] {
             labels.and("role", role).gauge(metrics::ROLE).set(u8::from(role == state.role));
@@ -249,14 +263,16 @@ impl Monitor {
         labels.gauge(metrics::LEADER).set(state.leader.unwrap_or(0) as f64);
         labels.gauge(metrics::TERM).set(state.term as f64);
         labels.gauge(metrics::VOTERS).set(state.voters.len() as f64);
-        self.states.send_if_modified(|current| std::mem::replace(current, state) != *current);
     }
 }
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.peers.keys().for_each(|peer| self.set_peer_gauges(*peer, Default::default()));
         let last = self.states.borrow().clone();
-        self.publish(NodeState { role: Role::Follower, leader: None, health: Health::Stopped, ..last });
+        // If the exporter panics, the panic has been printed, and the watches have their last state.
+        let _ = contain(|| {
+            self.publish(&NodeState { role: Role::Follower, leader: None, health: Health::Stopped, ..last });
+            self.peers.keys().for_each(|peer| self.set_peer_gauges(*peer, Default::default()));
+        });
     }
 }

@@ -25,6 +25,7 @@ use crate::node::shutdown::Tasks;
 use crate::node::supervisor::{LeaderContact, Supervisor};
 use crate::peers::Peers;
 use crate::ports::budget::Budget;
+use crate::ports::limits::OPERATOR_HELD_BYTES;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
@@ -116,6 +117,7 @@ impl Wiring {
             leader_contact: Arc::new(LeaderContact::default()),
             stop: self.stop,
             budget,
+            operator_budget: Budget::new(OPERATOR_HELD_BYTES),
             account,
         });
         tasks.add(spawn_critical(&stop, snapshot_manager.run()));

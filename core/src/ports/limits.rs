@@ -14,6 +14,8 @@ pub struct Limits {
     pub connections: usize,
     /// Maximum number of bytes that the node holds for all callers together; see [`crate::ports::budget`]. Choose at least eight times the
     /// size of your largest command or reply. Otherwise such a command may always time out.
+    ///
+    /// This limit does not include bytes that the node has received but not read: up to 32 MiB for each connection.
     pub held_bytes: usize,
 }
 
@@ -22,6 +24,9 @@ impl Default for Limits {
         Limits { connections: 1_024, held_bytes: 256 << 20 }
     }
 }
+
+/// Maximum number of bytes that a node holds for all operators with a certificate.
+pub const OPERATOR_HELD_BYTES: usize = 64 << 20;
 
 /// Maximum number of records in one request. The records become one entry, and later commands wait until that entry is applied. Queries do
 /// not wait for it.

@@ -450,7 +450,9 @@ async fn reconcile(log: &Arc<dyn LogStore>, snapshots: &Arc<dyn SnapshotStore>) 
 }
 
 fn stopped(error: impl std::fmt::Display) -> TransportError {
-    TransportError::refused(STOPPED, &error)
+    // If this is no shutdown, the node logs the reason when it stops.
+    tracing::debug!(%error, "refuses a call");
+    TransportError::Refused(STOPPED.to_owned())
 }
 
 fn to_raft_append(mut request: AppendRequest) -> AppendEntriesRequest<Types> {

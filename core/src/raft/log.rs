@@ -186,9 +186,14 @@ impl RaftLogStorage<Types> for LogAdapter {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> Result<(), io::Error> {
         let (done, durable) = oneshot::channel();
+        let telemetry = self.telemetry.clone();
+        telemetry.begin_sync();
         self.log.save_vote(
             from_raft_vote(vote),
             Box::new(move |result| {
+                if result.is_ok() {
+                    telemetry.end_sync();
+                }
                 // An error only means that openraft is being dropped and no longer waits for the result.
                 let _ = done.send(result);
             }),

@@ -262,7 +262,7 @@ fn take_version(applying: &AppliedState, entry: &Entry) -> VersionEntry {
     tracing::info!(
         library = version_entry.versions.library,
         service = version_entry.versions.service,
-        "the versions of the cluster have changed"
+        "these versions are in force from here on"
     );
     version_entry
 }

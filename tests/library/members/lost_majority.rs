@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, OperatorError, Read, Standing};
+use lovebird::{Change, OperatorError, Options, Read, Standing};
 use lovebird_core::node::formation::IfEmpty;
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, steady, three_nodes, until};
+use lovebird_tests::network::{Fault, Firewall};
 
 const SHORT: Duration = Duration::from_secs(3);
 
@@ -19,28 +20,27 @@ fn knows(cluster: &Cluster<Sum>, at: u64, node: u64) -> bool {
     cluster.node(at).status().members.iter().any(|member| member.id == node)
 }
 
-/// The leader appends the removal of learner 4, but cannot commit it. Takes 20 s.
-async fn remove_without_majority() -> (Cluster<Sum>, OperatorError) {
-    let mut cluster = three_nodes::<Sum>(steady()).await;
+/// The leader appends the removal of a learner, and waits 20 s in vain for a majority.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_uncommitted_change_is_reported_neither_as_done_nor_as_refused() {
+    // Heartbeats are short, so they still arrive.
+    let (firewall, network) =
+        Firewall::closed(Fault::Loss, |message| message.kind == "append" && message.bytes > 140);
+    firewall.open();
+    let options = Options { election: Duration::from_secs(3), ..steady() };
+    let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     cluster.make_leader(1).await;
     cluster.client().propose(1).await.unwrap();
     add(&mut cluster, &[1], 4, Standing::Learner).await;
-    cluster.kill(2).await;
-    cluster.kill(3).await;
-    let operator = operator(&cluster, &[1]).with_timeout(SHORT);
-    let error = operator.change(Change::Remove { node: 4 }, None, |_| {}).await.unwrap_err();
-    assert!(!knows(&cluster, 1, 4), "the lease ended before the leader appended the change");
-    (cluster, error)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_uncommitted_change_is_reported_neither_as_done_nor_as_refused() {
-    let (mut cluster, error) = remove_without_majority().await;
-    let operator = operator(&cluster, &[1]).with_timeout(SHORT);
-    let again = operator.change(Change::Remove { node: 4 }, None, |_| {}).await;
-    assert!(again.is_err(), "done without a majority: {again:?}");
-    assert!(matches!(error, OperatorError::Unavailable(_)), "{error:?}");
-    cluster.restart(2).await;
+    firewall.close();
+    for _ in 0..2 {
+        let result = operator(&cluster, &[1])
+            .with_timeout(SHORT)
+            .change(Change::Remove { node: 4 }, None, |_| {})
+            .await;
+        assert!(matches!(result, Err(OperatorError::Unavailable(_))), "{result:?}");
+    }
+    firewall.open();
     until("node 4 is removed after all", || (!knows(&cluster, 2, 4)).then_some(())).await;
 }
 

@@ -59,10 +59,7 @@ fn a_rolling_restart_logs_few_lines_and_no_error() {
     }
     for node in &cluster.nodes {
         let log = node.output();
-        assert!(
-            log.contains("was elected leader in term") && log.contains("the members are now 1 at"),
-            "{log}"
-        );
+        assert!(log.contains("was elected leader in term") && log.contains("the members are 1 at"), "{log}");
         assert!(!log.contains("ERROR") && log.lines().count() < 40, "{log}");
     }
 }

@@ -6,6 +6,7 @@
 //! - Old backups are deleted only after the new one is verified and on disk.
 //! - A file's name contains the identity of its cluster. A cluster that was formed anew never deletes the backups of the earlier one.
 
+use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::num::NonZeroUsize;
@@ -26,8 +27,9 @@ use crate::output::{Answer, Output};
 /// Pause after a failed backup. It doubles with each failure, up to the interval of the backups.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 
-/// Time that a node has to take its snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Shortest and longest time that a node has to take its snapshot. The time begins at `--patience`, and doubles after each timeout.
+const SNAPSHOT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 const EXTENSION: &str = ".snapshot";
 
@@ -40,7 +42,15 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let created = fs::create_dir_all(directory);
     created.map_err(|error| Failure::File(format!("cannot create {}: {error}", directory.display())))?;
-    let mut backups = Backups { cluster, poller: Poller::new(cluster), directory, keep };
+    let snapshot_timeout = Cell::new(cluster.timeout.max(SNAPSHOT_TIMEOUT_MIN));
+    let mut backups = Backups {
+        cluster,
+        poller: Poller::new(cluster),
+        directory,
+        keep,
+        snapshot_timeout,
+        last_prefix: Cell::default(),
+    };
     match every {
         Some(interval) => until_interrupted(backups.repeat(interval, output)).await.map(drop),
         None => {
@@ -55,6 +65,9 @@ struct Backups<'a> {
     poller: Poller<'a>,
     directory: &'a Path,
     keep: Option<NonZeroUsize>,
+    snapshot_timeout: Cell<Duration>,
+    /// The [`prefix`] of the last backup.
+    last_prefix: Cell<Option<String>>,
 }
 
 impl Backups<'_> {
@@ -81,7 +94,7 @@ impl Backups<'_> {
         }
     }
 
-    /// Tries one ready node after the other. Followers come first, to spare the leader.
+    /// Tries one ready node after the other. Nodes without troubles come first, and among them followers, to spare the leader.
     async fn make(&mut self, output: &mut Output) -> Result<Answer, Failure> {
         let deadline = Instant::now() + self.cluster.timeout;
         loop {
@@ -89,7 +102,8 @@ impl Backups<'_> {
             self.poller.check_access(TASK)?;
             let mut ready: Vec<_> =
                 self.poller.reports().filter(|(_, report)| report.health == Health::Ready).collect();
-            ready.sort_by_key(|(_, report)| report.status.role == Role::Leader);
+            ready
+                .sort_by_key(|(_, report)| (!report.troubles.is_empty(), report.status.role == Role::Leader));
             for (position, (address, report)) in ready.iter().enumerate() {
                 match self.make_from(address, &report.status.cluster, output).await {
                     Err(failure) if position + 1 < ready.len() => output.warn(&failure),
@@ -97,12 +111,8 @@ impl Backups<'_> {
                 }
             }
             if Instant::now() >= deadline {
-                let reason = "no node has a leader and is caught up (`export FILE` also takes an old state)";
-                return Err(self.cluster.failure(
-                    TASK,
-                    OperatorError::Unavailable(reason.to_owned()),
-                    "status",
-                ));
+                let reason = format!("no node has a leader and is caught up ({})", self.poller.describe());
+                return Err(self.cluster.failure(TASK, OperatorError::Unavailable(reason), "status"));
             }
             runtime::sleep(Duration::from_millis(250)).await;
         }
@@ -119,12 +129,22 @@ impl Backups<'_> {
         // A file with the same name holds the same state.
         let mut file = PartialFile::new(&self.directory.join(format!("{prefix}{time}")), IfExists::Replace)?;
         let node = Operator::over(&self.cluster.transport, [address.to_owned()]);
-        let begun = runtime::timeout(SNAPSHOT_TIMEOUT, node.export()).await;
-        let begun =
-            begun.unwrap_or_else(|_| Err(OperatorError::Unavailable(format!("{address} takes no snapshot"))));
+        let timeout = self.snapshot_timeout.get();
+        let begun = runtime::timeout(timeout, node.export()).await.unwrap_or_else(|_| {
+            self.snapshot_timeout.set((timeout * 2).min(SNAPSHOT_TIMEOUT_MAX).max(timeout));
+            Err(OperatorError::Unavailable(format!(
+                "{address} took no snapshot within {timeout:?} (--patience allows more)"
+            )))
+        });
         let written = export::receive(begun.map_err(broken)?, &mut file, output, broken).await?;
         let path = self.directory.join(format!("{prefix}{time}-{}{EXTENSION}", written.index));
         file.finish_as(&path)?;
+        if self.last_prefix.replace(Some(prefix.clone())).is_some_and(|last| last != prefix) {
+            output.warn(&Failure::File(format!(
+                "the backups now come from another cluster with the same name, at {address}: unless you have restored or rescued it, \
+                 check --node"
+            )));
+        }
         if let Err(error) = self.delete_old(&prefix, &path) {
             output.warn(&Failure::File(format!(
                 "cannot delete old backups in {}: {error}",
@@ -152,7 +172,7 @@ impl Backups<'_> {
 fn prefix(cluster: &ClusterInfo) -> String {
     let name: String =
         cluster.name.chars().take(64).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
-    format!("{name}-{:016x}-", cluster.id.0 ^ cluster.key)
+    format!("{name}-{}-{:08x}-", cluster.id, cluster.key as u32)
 }
 
 fn timestamp(utc: OffsetDateTime) -> String {

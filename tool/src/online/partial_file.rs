@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use lovebird_storage::ReadOnlyDisk;
@@ -34,7 +35,8 @@ impl PartialFile {
         check(path, if_exists)?;
         let partial = partial(path);
         // Never opens an existing file, because another export may be writing it.
-        let file = File::create_new(&partial).map_err(|error| match error.kind() {
+        // Only the user can read the file, because it holds the whole state.
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&partial).map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => Failure::File(format!(
                 "{} already exists: another export is writing it or was interrupted; if none is running, delete it",
                 partial.display()

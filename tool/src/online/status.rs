@@ -40,6 +40,7 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
     };
     match leader {
         Ok(leader) => Ok(answer(&answers, Some(&leader))),
+        Err(denial @ OperatorError::Refused(_)) => Err(failure(denial)),
         Err(error) => {
             output.answer(&answer(&answers, None))?;
             Err(failure(error))

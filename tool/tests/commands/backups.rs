@@ -13,7 +13,7 @@ fn backups_continue_without_their_node_and_restore_the_cluster() {
     fs::create_dir(&directory).unwrap();
     fs::write(directory.join("a.snapshot"), "not ours").unwrap();
     let export = format!("export --keep 2 --out {}", directory.display());
-    cluster.propose(1, "x=7");
+    cluster.propose(1, "x+=7");
     cluster.agree(&[]);
     let mut tool = spawn(&cluster, &format!("{export} --every 1s {}", at(&cluster, &[1])));
     let has_backups = |index, count| {
@@ -25,6 +25,7 @@ fn backups_continue_without_their_node_and_restore_the_cluster() {
     cluster.node(1).kill();
     cluster.propose(2, "x*=6");
     has_backups(2, 2);
+    until("the old backups are deleted", || (!files(&directory).concat().contains("Z-1.")).then_some(()));
     tool.terminate();
     assert!(tool.wait().success(), "{}", tool.output());
     let kept = files(&directory);
@@ -49,4 +50,32 @@ fn backups_continue_without_their_node_and_restore_the_cluster() {
     // The new cluster does not delete the backups of the old one.
     json(&format!("{export} {}", at(&cluster, &[1])));
     assert_eq!(files(&directory).len(), 4);
+
+    // The node is idle, so it has no other reason to replace a damaged snapshot.
+    let only_entry = |directory| fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
+    let snapshot = only_entry(only_entry(cluster.node(1).data.join("snapshots")));
+    let mut bytes = fs::read(&snapshot).unwrap();
+    *bytes.iter_mut().nth_back(50).unwrap() ^= 1;
+    fs::write(snapshot, bytes).unwrap();
+    json(&format!("{export} {}", at(&cluster, &[1])));
+}
+
+#[test]
+fn backups_do_not_move_to_a_cluster_with_another_name() {
+    let mut cluster = Cluster::start_light(1, &[]);
+    let directory = cluster.directory().join("backups");
+    let tool = spawn(
+        &cluster,
+        &format!("export --every 1s --patience 0 --out {} {}", directory.display(), at(&cluster, &[1])),
+    );
+    until("a backup is made", || tool.output().contains("verified").then_some(()));
+    let node = cluster.node(1);
+    node.kill();
+    (node.cluster, node.flags) = ("staging".to_owned(), vec!["--fresh".to_owned()]);
+    node.start();
+    node.wait_for_readiness(200);
+    let complaints = || tool.output().matches("another node answers").count();
+    let before = complaints();
+    until("the tool complains", || (complaints() > before + 1).then_some(()));
+    assert!(!files(&directory).concat().contains("staging"));
 }

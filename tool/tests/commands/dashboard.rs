@@ -18,7 +18,9 @@ use crate::support::{at, run, spawn};
 fn start_dashboard(cluster: &Cluster, node: u64) -> (Process, Http) {
     let http = Http::new(ports::free_address());
     let tool = spawn(cluster, &format!("dashboard --listen {} {}", http.address(), at(cluster, &[node])));
-    until("the dashboard answers", || http.get("/view.json").ok());
+    until("the dashboard knows the members", || {
+        http.get("/view.json").ok()?.body["nodes"][2]["node"].as_u64()
+    });
     (tool, http)
 }
 
@@ -35,7 +37,9 @@ fn both_views_show_a_dead_node() {
     });
     let top = run(&format!("top --once {}", at(&cluster, &[2]))).done();
     assert!(top.contains("Cluster \"test\" is") && top.contains("! node 1: cannot reach"), "{top}");
-    assert!(run(&format!("top --once {}", at(&cluster, &[1]))).refused().contains("cannot reach"));
+    assert!(
+        run(&format!("top --once --patience 0 {}", at(&cluster, &[1]))).refused().contains("cannot reach")
+    );
     assert!(run("dashboard --listen 0.0.0.0:0 --node a:1").refused().contains("add --insecure"));
 
     let (mut foreign, mut reply) = (TcpStream::connect(http.address()).unwrap(), String::new());
@@ -50,7 +54,7 @@ fn both_views_show_a_dead_node() {
 #[test]
 #[ignore = "needs Chromium; `.ci/run` runs it"]
 fn the_page_shows_the_death_and_the_return_of_the_leader() {
-    let mut cluster = Cluster::start(3, &["--snapshot-records", "2000"]);
+    let mut cluster = Cluster::start(3, &["--snapshot-records", "2000", "--election-ms", "1000"]);
     let (mut tool, http) = start_dashboard(&cluster, 1);
     let mut browser =
         Browser::open(&format!("http://{}/", http.address()), &cluster.directory().join("browser"));
@@ -96,7 +100,7 @@ impl Browser {
         socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         std::fs::create_dir(profile).unwrap();
         let flags = "--headless --remote-debugging-pipe --disable-gpu --disable-quic --no-first-run --disable-sync \
-                     --disable-background-networking --disable-component-update --no-proxy-server --window-size=1320,1060";
+                     --disable-background-networking --disable-component-update --no-proxy-server --window-size=1320,1100";
         let process = Command::new("sh")
             .args(["-c", "exec chromium \"$@\" 3<&0 4>&0", "sh"])
             .args(flags.split(' '))

@@ -1,13 +1,14 @@
 //! Accepts connections, and finds out who their callers are.
 //!
 //! A connection is *new* until its first byte has arrived and its TLS handshake, if any, has ended. Each new connection has its own task.
-//! Then the connection enters the [`Registry`] for its role. New connections and each role have separate limits. So strangers can push
-//! out only each other, and never a known caller.
+//! Then the connection enters the [`Registry`] for its role. New connections and each role have separate limits. So a stranger never
+//! pushes out a known caller.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{Map, OptionFuture, Shared};
@@ -45,13 +46,20 @@ pub(super) struct Acceptor {
     security: Security,
     close_signal: CloseSignal,
     handshakes: JoinSet<Option<Identified>>,
-    /// The tasks of the new connections, oldest first.
-    new: VecDeque<AbortHandle>,
+    /// The new connections, oldest first.
+    new: Vec<NewConnection>,
     new_max: usize,
     /// The connections of clients and of anonymous callers. Nodes are here too, but do not count.
     clients: Arc<Registry>,
     operators: Arc<Registry>,
     strangers: Arc<Registry>,
+}
+
+struct NewConnection {
+    task: AbortHandle,
+    source: IpAddr,
+    /// Whether the first byte has arrived.
+    has_spoken: Arc<AtomicBool>,
 }
 
 /// A connection whose caller is known.
@@ -78,7 +86,7 @@ impl Acceptor {
             security,
             close_signal,
             handshakes: JoinSet::new(),
-            new: VecDeque::new(),
+            new: Vec::new(),
             new_max: NEW_CONNECTIONS_MAX.min(files / 8),
             clients: Registry::new(connections_max.min(files / 2)),
             operators: Registry::new(OPERATOR_CONNECTIONS_MAX.min(files / 32)),
@@ -109,28 +117,38 @@ impl Acceptor {
     }
 
     async fn begin_handshake(&mut self, stream: TcpStream, address: SocketAddr) {
-        self.new.retain(|task| !task.is_finished());
+        self.new.retain(|connection| !connection.task.is_finished());
         if self.new.len() >= self.new_max
-            && let Some(oldest) = self.new.pop_front()
+            && let Some(position) = oldest_of_largest_group(
+                self.new.iter().map(|new| (new.source, new.has_spoken.load(Ordering::Relaxed))),
+            )
         {
-            oldest.abort();
-            self.endpoint.count_rejection(Rejection::Connections, "too many new connections are silent");
+            let NewConnection { task, source, .. } = self.new.remove(position);
+            task.abort();
+            self.endpoint
+                .count_rejection(Rejection::Connections, &format!("{source} opens too many connections"));
         }
-        let (endpoint, security) = (self.endpoint.clone(), self.security.clone());
-        self.new.push_back(self.handshakes.spawn(async move {
-            let (reason, text) =
-                match runtime::timeout(HANDSHAKE_TIMEOUT, identify(stream, address, &security)).await {
-                    Ok(Ok(identified)) => return Some(identified),
-                    Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                        (Rejection::Certificate, format!("the TLS handshake with {address} failed: {error}"))
-                    }
-                    // The caller has closed the connection. A probe of the port does that.
-                    Ok(Err(_)) => return None,
-                    Err(_) => (Rejection::Timeout, format!("{address} has connected, but stays silent")),
-                };
+        let has_spoken = Arc::new(AtomicBool::new(false));
+        let (endpoint, security, speaks) = (self.endpoint.clone(), self.security.clone(), has_spoken.clone());
+        let task = self.handshakes.spawn(async move {
+            let (reason, text) = match runtime::timeout(
+                HANDSHAKE_TIMEOUT,
+                identify(stream, address, &security, &speaks),
+            )
+            .await
+            {
+                Ok(Ok(identified)) => return Some(identified),
+                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                    (Rejection::Certificate, format!("the TLS handshake with {address} failed: {error}"))
+                }
+                // The caller has closed the connection. A probe of the port does that.
+                Ok(Err(_)) => return None,
+                Err(_) => (Rejection::Timeout, format!("{address} has connected, but stays silent")),
+            };
             endpoint.count_rejection(reason, &text);
             None
-        }));
+        });
+        self.new.push(NewConnection { task, source: address.ip(), has_spoken });
         if self.new.len() > self.new_max / 2 {
             // Lets the handshakes run. Otherwise, a burst of honest callers would push each other out.
             runtime::yield_now().await;
@@ -167,12 +185,27 @@ impl Acceptor {
     }
 }
 
-async fn identify(stream: TcpStream, address: SocketAddr, security: &Security) -> io::Result<Identified> {
+/// Returns the position of the connection that must make room. A crowd of similar connections pushes out only its own members.
+fn oldest_of_largest_group<G: Ord>(groups: impl Iterator<Item = G>) -> Option<usize> {
+    let mut sizes = BTreeMap::new();
+    for (position, group) in groups.enumerate() {
+        sizes.entry(group).or_insert((0_usize, std::cmp::Reverse(position))).0 += 1;
+    }
+    sizes.into_values().max().map(|(_, oldest)| oldest.0)
+}
+
+async fn identify(
+    stream: TcpStream,
+    address: SocketAddr,
+    security: &Security,
+    has_spoken: &AtomicBool,
+) -> io::Result<Identified> {
     stream.set_nodelay(true)?;
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+    has_spoken.store(true, Ordering::Relaxed);
     if let (Some(tls), [TLS_HANDSHAKE]) = (security.tls(), first) {
         let (stream, certificate) = tls.accept(stream).await?;
         let caller = certificate.caller();
@@ -189,4 +222,15 @@ async fn identify(stream: TcpStream, address: SocketAddr, security: &Security) -
 fn files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crowd_does_not_push_out_a_slow_handshake() {
+        assert_eq!(oldest_of_largest_group(["handshake", "silent", "other", "silent"].iter()), Some(1));
+        assert_eq!(oldest_of_largest_group(["b", "a", "c"].iter()), Some(0));
+    }
 }

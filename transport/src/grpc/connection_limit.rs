@@ -5,6 +5,9 @@
 //! new connections, because the callers may be other nodes. If such a caller is not a node, the server closes its connection after
 //! [`FIRST_CALL_TIMEOUT`].
 //!
+//! If one certificate has more connections than the new caller, one of these makes room, even if it is busy. So no client can take all
+//! connections.
+//!
 //! Every new connection must make a call within [`FIRST_CALL_TIMEOUT`].
 
 use std::collections::BTreeMap;
@@ -35,6 +38,8 @@ struct Connections {
 
 /// The remote side of a connection.
 pub(super) struct Remote {
+    /// The name in the certificate, or an empty name.
+    name: String,
     pub(super) services: Services,
     pub(super) endpoint: Arc<dyn Endpoint>,
     /// If the caller is a stranger, all its calls get this error.
@@ -82,6 +87,7 @@ impl Registry {
         caller: Result<Caller, String>,
     ) -> Option<Registration> {
         let refusal = caller.as_ref().err().cloned();
+        let name = caller.as_ref().map(|caller| caller.name.clone()).unwrap_or_default();
         let connected = caller.ok().and_then(|caller| endpoint.connected(caller));
         let (endpoint, account) =
             connected.unwrap_or_else(|| (endpoint.clone(), Budget::new(usize::MAX).account()));
@@ -90,18 +96,26 @@ impl Registry {
         let count = others().count();
         let mut is_over_limit = false;
         if count >= self.connections_max && !account.is_trusted() {
-            endpoint.count_rejection(
-                Rejection::Connections,
-                &format!("the limit of {} connections is reached", self.connections_max),
+            let mut counts = BTreeMap::from([(&name, 1)]);
+            others().for_each(|remote| *counts.entry(&remote.name).or_default() += 1);
+            let (greedy, most) = counts.iter().max_by_key(|(other, count)| (**count, ***other == name))?;
+            let text = format!(
+                "the limit of {} connections is reached; {greedy:?} has the most",
+                self.connections_max
             );
-            let idle = others().filter_map(|remote| Some((remote.idle_since()?, remote)));
-            match idle.min_by_key(|(since, _)| *since) {
-                Some((_, remote)) => remote.close(),
+            endpoint.count_rejection(Rejection::Connections, &text);
+            let of_greedy = || others().filter(|remote| counts[&remote.name] == *most);
+            let idle = of_greedy()
+                .filter_map(|remote| Some((remote.idle_since()?, remote)))
+                .min_by_key(|(since, _)| *since);
+            match idle.map(|(_, remote)| remote).or_else(|| of_greedy().find(|_| **greedy != name)) {
+                Some(remote) => remote.close(),
                 None if count >= self.connections_max + RESERVED_PEER_CONNECTIONS => return None,
                 None => is_over_limit = true,
             }
         }
         let remote = Arc::new(Remote {
+            name,
             services: Services::new(endpoint.clone()),
             endpoint,
             refusal,
@@ -156,6 +170,9 @@ impl Remote {
             let may_stay = lock(&self.calls).any && (!self.is_over_limit || self.account.is_trusted());
             if may_stay {
                 self.close.notified().await;
+            } else if self.refusal.is_none() && !self.is_over_limit {
+                self.endpoint
+                    .count_rejection(Rejection::Timeout, "a new connection has made no allowed call");
             }
         }
     }

@@ -5,8 +5,10 @@ use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use lovebird_core::ports::access::Action;
+use futures_util::TryFutureExt;
+use lovebird_core::ports::access::{Action, Rejection};
 use lovebird_core::ports::transport::{Endpoint, TransportError, TransportResult};
+use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::codegen::{BoxFuture, Service};
@@ -64,7 +66,10 @@ impl Service<Request<Body>> for Router {
             request.extensions_mut().remove::<Arc<Remote>>().expect("each connection has its caller");
         let admitted = match action_of(request.uri().path()) {
             Some(action) => admit(&remote, action).map_err(to_status),
-            None => Err(tonic::Status::unimplemented("unknown method")),
+            None => {
+                remote.endpoint.count_rejection(Rejection::Malformed, "it has called an unknown method");
+                Err(tonic::Status::unimplemented("unknown method"))
+            }
         };
         let call = match admitted {
             Ok(call) => call,
@@ -72,7 +77,15 @@ impl Service<Request<Body>> for Router {
         };
         let mut request = request.map(|body| Body::new(CountedBody::new(body, &remote.account)));
         request.extensions_mut().insert(call);
-        remote.services.clone().call(request)
+        let response = remote.services.clone().call(request);
+        Box::pin(response.inspect_ok(move |response| {
+            let code = response.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
+            if let Some(Code::InvalidArgument | Code::OutOfRange | Code::Internal) = code {
+                remote
+                    .endpoint
+                    .count_rejection(Rejection::Malformed, "its request is too large or cannot be decoded");
+            }
+        }))
     }
 }
 

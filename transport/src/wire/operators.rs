@@ -199,17 +199,21 @@ impl Wire for ChangeReply {
     type Proto = proto::ChangeReply;
 
     fn into_proto(self) -> proto::ChangeReply {
+        let in_doubt = matches!(self, ChangeReply::Unknown { .. });
         let kind = match self {
             ChangeReply::CatchingUp { node, following, last, remaining_ms } => {
                 let following = Some(following.into_proto());
                 change_reply::Kind::CatchingUp(proto::CatchingUp { node, following, last, remaining_ms })
+            }
+            ChangeReply::Unknown { reason } => {
+                change_reply::Kind::Refused(proto::Refused { reason, retry: true })
             }
             ChangeReply::Done { version } => change_reply::Kind::Done(version.into_proto()),
             ChangeReply::Refused { reason, retry } => {
                 change_reply::Kind::Refused(proto::Refused { reason, retry })
             }
         };
-        proto::ChangeReply { kind: Some(kind) }
+        proto::ChangeReply { kind: Some(kind), in_doubt }
     }
 
     fn from_proto(proto: proto::ChangeReply) -> TransportResult<Self> {
@@ -217,6 +221,9 @@ impl Wire for ChangeReply {
             change_reply::Kind::CatchingUp(proto::CatchingUp { node, following, last, remaining_ms }) => {
                 let following = convert_required(following, "progress of the node")?;
                 ChangeReply::CatchingUp { node, following, last, remaining_ms }
+            }
+            change_reply::Kind::Refused(proto::Refused { reason, .. }) if proto.in_doubt => {
+                ChangeReply::Unknown { reason }
             }
             change_reply::Kind::Done(version) => ChangeReply::Done { version: Wire::from_proto(version)? },
             change_reply::Kind::Refused(proto::Refused { reason, retry }) => {

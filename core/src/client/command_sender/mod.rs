@@ -179,6 +179,7 @@ impl CommandSender {
                     self.waiting.update_all(|command| command.failure = Some(failure.clone()));
                     if self.denials.are_final(&nodes, endpoint, &error) {
                         self.waiting.refuse_all(&failure);
+                        self.drop_abandoned();
                     }
                     return Err(());
                 }

@@ -76,7 +76,7 @@ impl Discovery {
         // While a disk is replaced, its node is a member twice.
         addresses.dedup();
         let new = addresses.into_iter().map(|address| (address.clone(), self.transport.endpoint(address)));
-        nodes.update(new, |address| {
+        nodes.update(status.members.len(), new, |address| {
             self.given.contains(address) || status.members.iter().any(|member| member.address == *address)
         });
     }

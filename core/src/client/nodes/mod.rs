@@ -29,12 +29,14 @@ struct Ring {
     nodes: VecDeque<KnownNode>,
     /// Grows by one whenever the client switches to another node.
     turn: usize,
+    /// Number of members, if the client has asked for them. Some known addresses may belong to former members.
+    members: Option<usize>,
 }
 
 impl Nodes {
     pub(super) fn new(nodes: Vec<KnownNode>, options: &ClientOptions) -> Self {
         assert!(!nodes.is_empty(), "a client needs the address of at least one node");
-        let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0 });
+        let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0, members: None });
         Nodes { cluster: options.cluster, group: options.group, ring, end: OnceLock::new() }
     }
 
@@ -75,13 +77,14 @@ impl Nodes {
     }
 
     /// Adds nodes, and forgets the addresses that `keep` refuses. `keep` must accept at least one known address.
-    fn update(&self, new: impl Iterator<Item = KnownNode>, keep: impl Fn(&String) -> bool) {
+    fn update(&self, members: usize, new: impl Iterator<Item = KnownNode>, keep: impl Fn(&String) -> bool) {
         let mut ring = lock(&self.ring);
         if !keep(&ring.nodes[0].0) {
             ring.turn = ring.turn.wrapping_add(1);
         }
         ring.nodes.retain(|(address, _)| keep(address));
         ring.nodes.extend(new);
+        ring.members = Some(members);
     }
 }
 
@@ -104,7 +107,8 @@ impl Denials {
         self.0.push(node.clone());
         let all = nodes.all();
         let has_denied = |(_, known): &&KnownNode| self.0.iter().any(|other| Arc::ptr_eq(other, known));
-        let is_final = 2 * all.iter().filter(has_denied).count() > all.len();
+        let count = all.len().min(lock(&nodes.ring).members.unwrap_or(usize::MAX));
+        let is_final = 2 * all.iter().filter(has_denied).count() > count;
         if is_final {
             self.clear();
         }

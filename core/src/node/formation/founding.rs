@@ -73,6 +73,15 @@ impl Formation {
         if hello.claim == 0 || Some(hello.from.node) != self.founder() || !takes_claim() {
             return Ok(None);
         }
+        if self.replaces() && hello.claim != Claim::SETTLED {
+            crate::throttled!(
+                warn,
+                "node {} wants to form a new cluster, but this node replaces a disk of an existing one. If that node has lost its disk \
+                 too, start it with --replace. If the cluster was never formed, start this node without --replace",
+                hello.from.node
+            );
+            return Ok(Some(Claim { number: 0, incarnation: 0 }));
+        }
         let asked = Claim { number: hello.claim, incarnation: hello.from.incarnation };
         let held = self.metadata.get().claim;
         if asked.number > OUTBIDDING_MAX

@@ -376,7 +376,7 @@ pub trait Endpoint: Send + Sync + 'static {
         Err(TransportError::Refused("this node makes no reports".to_owned()))
     }
 
-    /// Changes the members for an operator. The last reply is [`ChangeReply::Done`] or [`ChangeReply::Refused`].
+    /// Changes the members for an operator. The replies report the progress, and the last one reports the result.
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>>;
 
     /// Makes the leader hand over its leadership to another node.

@@ -191,7 +191,12 @@ pub enum ChangeReply {
         /// The version of the new membership.
         version: MembershipVersion,
     },
-    /// The change was refused, or its outcome is unknown. This is the last reply.
+    /// The change may have taken effect, or may take effect later. This is the last reply.
+    Unknown {
+        /// The reason, as a sentence.
+        reason: String,
+    },
+    /// The change was refused. This is the last reply.
     Refused {
         /// The reason, as a sentence.
         reason: String,

@@ -142,19 +142,21 @@ impl LogClock {
     /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of each set of voters has
     /// answered, including this node. Waiting does no harm, because the leader needs the same majorities to commit anything.
     async fn ask(&self, peers: &Peers, membership: impl Fn() -> Membership) -> Vec<ClockReading> {
+        let mut timeout = self.timeout;
         loop {
             let membership = &membership();
             let is_other_voter = |id: &&RaftId| **id != peers.local() && membership.is_voter(**id);
             let others = membership.members.keys().filter(is_other_voter);
-            let asked = others.map(|&id| async move {
-                Some((id, peers.status(id, membership, self.timeout).await?.clock))
-            });
+            let asked = others
+                .map(|&id| async move { Some((id, peers.status(id, membership, timeout).await?.clock)) });
             let mut clocks: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
             clocks.insert(peers.local(), Some(self.reading()));
             let has_answered = |id: &&RaftId| clocks.contains_key(id);
             if membership.voters.iter().all(|set| 2 * set.iter().filter(has_answered).count() > set.len()) {
                 return clocks.into_values().flatten().collect();
             }
+            // On an overloaded machine, every answer may be late.
+            timeout = (timeout * 2).min(self.timeout * 8);
             runtime::sleep(RETRY_INTERVAL).await;
         }
     }

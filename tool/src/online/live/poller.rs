@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{NodeId, Operator, OperatorError, Report, Status, TransportError};
+use lovebird::{
+    Health, Member, NodeId, Operator, OperatorError, Report, Role, Standing, Status, TransportError,
+};
 use lovebird_core::ports::runtime;
 
 use crate::failure::Failure;
@@ -52,13 +54,12 @@ impl<'a> Poller<'a> {
         addresses.dedup();
         let answers = join_all(addresses.into_iter().map(async |address| {
             let node = Operator::over(&self.cluster.transport, [address.clone()]);
-            let answer = match runtime::timeout(REPLY_TIMEOUT, node.reports()).await {
-                Ok(mut reports) => reports.remove(0).1,
-                Err(_) => Err(TransportError::Unreachable {
+            let answer = runtime::timeout(REPLY_TIMEOUT, report_of(&node)).await.unwrap_or_else(|_| {
+                Err(TransportError::Unreachable {
                     address: address.clone(),
                     reason: "no answer in time".to_owned(),
-                }),
-            };
+                })
+            });
             (address.clone(), (node, answer))
         }));
         let answers = answers.await;
@@ -66,20 +67,36 @@ impl<'a> Poller<'a> {
     }
 
     fn adopt_members(&mut self) {
-        let statuses = self.reports().map(|(_, report)| &report.status);
-        let newest = match statuses.max_by_key(|status| (status.version, status.cluster.key)) {
-            Some(status) => Some(status)
-                .filter(|status| self.newest.as_ref().is_none_or(|known| status.version >= known.version)),
-            // Only a given address can lead to another cluster, such as one that was restored from a backup.
-            None => self
-                .cluster
-                .nodes
-                .iter()
-                .find_map(|address| Some(&self.answers.get(address)?.1.as_ref().ok()?.status)),
+        let newest = self.other_cluster().or_else(|| {
+            let statuses = self.newest.iter().chain(self.reports().map(|(_, report)| &report.status));
+            statuses.max_by_key(|status| (status.version, status.cluster.key))
+        });
+        self.newest = newest.cloned();
+    }
+
+    /// Returns the first cluster that answers, or the one that has taken its place after a rescue or a restore. That cluster must have the
+    /// same name, and be ready at a given address, while no node of the known cluster is ready.
+    fn other_cluster(&self) -> Option<&Status> {
+        let mut given =
+            self.cluster.nodes.iter().filter_map(|address| self.answers.get(address)?.1.as_ref().ok());
+        let is_ready = |report: &Report| report.health == Health::Ready;
+        let report = match &self.newest {
+            None => given.min_by_key(|report| !is_ready(report)),
+            Some(_) if self.reports().any(|(_, report)| is_ready(report)) => None,
+            Some(known) => {
+                given.find(|report| is_ready(report) && report.status.cluster.name == known.cluster.name)
+            }
         };
-        if let Some(newest) = newest.cloned() {
-            self.newest = Some(newest);
-        }
+        Some(&report?.status)
+    }
+
+    /// Describes each node's health, or why it has sent no report.
+    pub(crate) fn describe(&self) -> String {
+        let describe = |node: PolledNode<'_>| match node.report {
+            Ok(report) => format!("{}: {}", node.address, report.health),
+            Err(reason) => reason,
+        };
+        self.nodes().into_iter().map(describe).collect::<Vec<_>>().join("; ")
     }
 
     /// The latest reports of the cluster's nodes, each with its address.
@@ -110,6 +127,9 @@ impl<'a> Poller<'a> {
                 let report =
                     self.reports().map(|(_, report)| report).find(|report| Some(report.status.id) == id);
                 let report = report.ok_or_else(|| match self.answers.get(address) {
+                    Some((_, Err(TransportError::Broken { .. }))) => {
+                        format!("the connection to {address} broke")
+                    }
                     Some((_, Err(error))) => error.to_string(),
                     _ => format!("another node answers at {address}"),
                 });
@@ -128,4 +148,27 @@ impl<'a> Poller<'a> {
             _ => Ok(()),
         }
     }
+}
+
+/// Asks for a report. Older releases make none, so their health is estimated from their status.
+async fn report_of(node: &Operator) -> Result<Report, TransportError> {
+    match node.reports().await.remove(0).1 {
+        Err(TransportError::Broken { .. }) => {}
+        answer => return answer,
+    }
+    let status = node.statuses().await.remove(0).1?;
+    let answers = |member: &&Member| {
+        member.standing != Standing::Learner
+            && member.following.and_then(|progress| progress.silent_ms).is_some_and(|ms| ms < 2000)
+    };
+    let has_majority = 2 * (1 + status.members.iter().filter(answers).count()) > status.voters().len();
+    let health = match (status.role, status.leader) {
+        (Role::Leader, _) if has_majority => Health::Ready,
+        (Role::Leader, _) | (_, None) => Health::NoLeader,
+        // Nothing shows whether a follower is up to date.
+        (_, Some(_)) => Health::CatchingUp,
+    };
+    let troubles =
+        vec!["this node sends no report, so its health is a guess: it may run an older release".to_owned()];
+    Ok(Report { status, health, measurements: Default::default(), troubles, events: Vec::new() })
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lovebird::OperatorError;
+use lovebird_core::ports::runtime::Instant;
 use serde_json::json;
 
 use super::view::{Lane, Observer, TASK, View};
@@ -29,14 +30,19 @@ pub(crate) async fn top(cluster: &Cluster, output: &mut Output) -> Result<(), Fa
 
 pub(crate) async fn top_once(cluster: &Cluster) -> Result<Answer, Failure> {
     let mut observer = Observer::start(cluster).await?;
-    // A rate needs two rounds.
-    observer.next().await;
-    let lanes = &observer.view.nodes;
-    if lanes.iter().all(|lane| lane.figures.is_none()) {
-        let reasons: Vec<String> = lanes.iter().flat_map(|lane| lane.troubles.clone()).collect();
-        return Err(cluster.failure(TASK, OperatorError::Unavailable(reasons.join("; ")), "status"));
+    let deadline = Instant::now() + cluster.timeout;
+    loop {
+        // A rate needs two rounds.
+        observer.next().await;
+        let lanes = &observer.view.nodes;
+        if lanes.iter().any(|lane| lane.figures.is_some()) {
+            return Ok(answer(&observer.view));
+        }
+        if Instant::now() >= deadline {
+            let reasons: Vec<String> = lanes.iter().flat_map(|lane| lane.troubles.clone()).collect();
+            return Err(cluster.failure(TASK, OperatorError::Unavailable(reasons.join("; ")), "status"));
+        }
     }
-    Ok(answer(&observer.view))
 }
 
 fn answer(view: &View) -> Answer {

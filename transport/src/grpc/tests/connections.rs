@@ -71,3 +71,17 @@ async fn only_peers_may_exceed_the_connection_limit() {
     let closed = select(node.remote.clone().closed().boxed(), client.remote.clone().closed().boxed());
     assert!(matches!(in_time(closed).await, Either::Right(_)), "the connection of the node is closed");
 }
+
+#[tokio::test]
+async fn one_certificate_cannot_take_all_connections() {
+    use lovebird_core::ports::access::{Caller, CallerRole};
+
+    let endpoint: Arc<dyn Endpoint> = ScriptedNode::new(Behavior::Answer).0;
+    let registry = Registry::new(3);
+    let register = |name| registry.register(&endpoint, Ok(Caller::new(CallerRole::Client, name))).unwrap();
+    let greedy = ["greedy"; 3].map(register);
+    let _calls = greedy.each_ref().map(|connection| connection.remote.call());
+    let (honest, _more) = (register("honest"), register("greedy"));
+    assert!(greedy[0].remote.clone().closed().now_or_never().is_some());
+    assert!(honest.remote.clone().closed().now_or_never().is_none());
+}

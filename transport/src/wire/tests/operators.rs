@@ -146,10 +146,10 @@ fn a_change_without_a_kind_is_malformed() {
 #[test]
 fn replies_without_a_kind_are_malformed() {
     let text = "malformed: missing kind";
-    assert_eq!(ChangeReply::from_proto(proto::ChangeReply { kind: None }).unwrap_err().to_string(), text);
+    assert_eq!(ChangeReply::from_proto(proto::ChangeReply::default()).unwrap_err().to_string(), text);
     assert_eq!(HandOverReply::from_proto(proto::HandOverReply { kind: None }).unwrap_err().to_string(), text);
     let kind = Some(proto::change_reply::Kind::CatchingUp(proto::CatchingUp::default()));
-    let error = ChangeReply::from_proto(proto::ChangeReply { kind }).unwrap_err();
+    let error = ChangeReply::from_proto(proto::ChangeReply { kind, in_doubt: false }).unwrap_err();
     assert_eq!(error.to_string(), "malformed: missing progress of the node");
 }
 
