@@ -159,7 +159,7 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Accepts connections without TLS on any address. **Anybody who reaches the port can then read and destroy the data.**
     ///
-    /// Together with [`NodeBuilder::tls`], the node uses both kinds of connections. Use this only while you switch a running cluster to TLS.
+    /// If you also call [`NodeBuilder::tls`], the node connects with and without TLS. Combine them only to switch a running cluster to TLS.
     pub fn insecure(mut self) -> Self {
         self.settings.is_insecure = true;
         self

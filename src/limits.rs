@@ -1,6 +1,6 @@
 //! Limits for the callers of a node, and what the node does when a caller exceeds them.
 //!
-//! In the table, *memory* means [`Limits::held_bytes`], which all callers share. One connection may use up to a quarter of the memory that
+//! In the table, *memory* means [`Limits::held_bytes`], which all clients share. One connection may use up to a quarter of the memory that
 //! is still free. If this quarter is less than [`EACH_BYTES`], the connection may still use [`EACH_BYTES`]. Connections from other nodes do
 //! not have this limit. Set [`Limits`] with [`NodeBuilder::limits`](crate::NodeBuilder::limits). All other limits are fixed.
 //!
@@ -9,14 +9,14 @@
 //!
 //! | resource | role | limit | beyond the limit |
 //! |---|---|---|---|
-//! | new connections | not known yet | [`NEW_CONNECTIONS_MAX`], and 1/8 of the files that the process may open | the node closes the oldest one of the address that has the most; silent connections count apart from handshakes |
+//! | new connections | not known yet | [`NEW_CONNECTIONS_MAX`], and 1/8 of the files that the process may open | see below |
 //! | time for the first byte and the handshake | not known yet | [`HANDSHAKE_TIMEOUT`] | the node closes the connection |
 //! | connections | stranger | [`STRANGER_CONNECTIONS_MAX`], and 1/32 of the files | the node closes the oldest one |
 //! | bytes | stranger | [`STRANGER_BYTES_MAX`]; every call is refused | the node closes the connection |
 //! | connections | client | [`Limits::connections`], and half of the files | the client with the most connections loses one, an idle one if possible |
 //! | connections | operator | [`OPERATOR_CONNECTIONS_MAX`], and 1/32 of the files | as for clients |
 //! | connections, memory | node | no limit | |
-//! | memory | operator | [`OPERATOR_HELD_BYTES`], apart from that of the clients | the node refuses the call |
+//! | memory | operator | [`OPERATOR_HELD_BYTES`], separate from the clients' memory | the node refuses the call |
 //! | size of a request | operator | [`OPERATOR_MESSAGE_BYTES_MAX`] | the call ends |
 //! | time until the first allowed call on a connection | all | [`FIRST_CALL_TIMEOUT`] | the node closes the connection |
 //! | time without an answer to a ping | all | [`KEEPALIVE_INTERVAL`] and [`KEEPALIVE_TIMEOUT`] | the node closes the connection |
@@ -31,6 +31,9 @@
 //! | records and state for subscribers | client | memory | the node sends more slowly; it drops a subscriber that reads nothing for 30 s |
 //! | a snapshot export | operator | memory, 2 MiB | the export is refused |
 //! | sessions and idempotency keys | client | [`lovebird_core::session`] | new ones are refused |
+//!
+//! If there are too many new connections, the node groups them by IP address, and by whether they have sent a byte. It closes the oldest
+//! connection of the largest group.
 //!
 //! Without TLS, all callers count as clients, and any caller can claim to be another node.
 

@@ -30,7 +30,7 @@ const BUCKETS: [f64; 16] =
 /// Interval at which the exporter sorts new samples into the buckets. Until then, each sample takes memory.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Logs to the standard error, at the level `info` or as `RUST_LOG` says. The lines of openraft appear only if it has the level `debug`.
+/// Logs to the standard error, at the level `info` or as `RUST_LOG` says. The lines of openraft appear only at the level `debug`.
 pub fn start_logging() {
     let asked = std::env::var("RUST_LOG").ok().and_then(|filter| filter.parse::<Targets>().ok());
     let mut filter = asked.unwrap_or_else(|| Targets::new().with_default(Level::INFO));

@@ -10,7 +10,7 @@
 //!
 //! # Limits
 //!
-//! Nodes do not authenticate their callers. So no cluster can survive the following messages, and no input produces them:
+//! Without TLS, nodes do not authenticate callers. So no such cluster can survive the following messages, and no input produces them:
 //!
 //! - A believable forgery of a leader: appends with a plausible later term, or with the real leader's vote. (Empty heartbeats with the real
 //!   leader's vote are sent.)

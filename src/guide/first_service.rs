@@ -122,6 +122,6 @@
 //!   another node, so clients notice only a short delay.
 //! - Give the nodes [certificates](crate::security). Without them, a node listens only on loopback.
 //!
-//! `examples/arithmetic` in the repository shows how to do the first two points, and how to serve HTTP.
+//! `examples/arithmetic` in the repository shows how to do all three, and how to serve HTTP.
 //!
 //! Next: [test the service](super::testing).

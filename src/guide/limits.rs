@@ -51,3 +51,5 @@
 //! - If `query` panics, only the caller of this query gets an error.
 //! - If `apply` panics, every node stops at that command. [`StateMachine`](crate::StateMachine#a-record-that-panics) describes how to
 //!   recover.
+//!
+//! Next: [security](crate::security), and then [monitoring](super::monitoring).

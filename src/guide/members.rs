@@ -59,6 +59,8 @@
 //! The state of the node at 127.0.0.1:7001 as of log index 5 is in jobs.snapshot (448 bytes).
 //! ```
 //!
+//! `docs/backups.md` in the repository shows how to make regular backups.
+//!
 //! You can start a new cluster from a backup. You cannot load a backup into a running cluster. This command creates the data directory for
 //! the first node of the new cluster:
 //!

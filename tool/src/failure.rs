@@ -20,7 +20,7 @@ pub(crate) enum Failure {
     },
     /// A command on a data directory failed. Holds the message.
     Offline(String),
-    /// A file could not be written. Holds the message.
+    /// Any other failure, for example of a file, a certificate or a socket. Holds the message.
     File(String),
     /// The output could not be printed.
     Output(io::Error),

@@ -11,7 +11,7 @@
 //!
 //! # Rules
 //!
-//! 1. Every successful command prints what it has done. It also prints a command with which the user can check the result.
+//! 1. Every successful command prints what it has done. After a change of the cluster, it also prints a command to check the result.
 //! 2. Every failure prints the reason and the next step to the standard error. The exit code is 1. For a wrong command line, clap
 //!    prints the error and the exit code is 2.
 //! 3. The cluster decides whether a change is allowed, because another operator may be changing the members at the same time. There is one

@@ -34,7 +34,7 @@ impl<Info> Connection<Info> {
         Connection { stream, info, close_signal: Some(close_signal.boxed()) }
     }
 
-    /// Returns an error if the connection must close. Otherwise returns the TCP stream, and wakes the current task as soon as the
+    /// Returns an error if the connection must close. Otherwise returns the socket, and wakes the current task as soon as the
     /// connection must close.
     fn open_stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Socket>>> {
         if self.close_signal.as_mut().is_none_or(|close_signal| close_signal.poll_unpin(cx).is_ready()) {

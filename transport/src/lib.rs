@@ -29,7 +29,7 @@
 //! |---|---|---|
 //! | `Unreachable` | no connection within the connect timeout, or an invalid address | none: the request was never sent |
 //! | `Refused` | the node refused the request, or the request is over the size limit | `FAILED_PRECONDITION` |
-//! | `Denied` | the caller may not make the call, or a certificate was not accepted | `PERMISSION_DENIED`, or none after a failed handshake |
+//! | `Denied` | the caller lacks permission, or a certificate was refused | `PERMISSION_DENIED`, or none after a failed handshake |
 //! | `Malformed` | the node could not decode the request | `INVALID_ARGUMENT` |
 //! | `Broken` | any other error, for example a reply that is too large or cannot be decoded | `UNAVAILABLE` from Lovebird, any other code from gRPC itself |
 //!
@@ -41,6 +41,7 @@
 //! [`limits`] lists all limits. **Callers must set their own timeouts**: on a healthy connection, a call lasts as long as its handler runs.
 //! The transport limits only:
 //!
+//! - handshakes: [`limits::HANDSHAKE_TIMEOUT`]. With TLS, this is also the timeout for connecting;
 //! - idle connections: the first call must come within [`limits::FIRST_CALL_TIMEOUT`];
 //! - connecting: [`limits::CONNECT_TIMEOUT`], or the timeout given to [`GrpcTransport::with_connect_timeout`]. If several calls start while
 //!   a connection is being opened, all of them wait for the same attempt. This attempt continues even if the first caller gives up. A later
@@ -60,7 +61,8 @@
 //! - The rules for what a caller may do. The transport finds out who the caller is, and asks the node before each call.
 //! - Retries: a request may have arrived although its call failed. Only the caller knows whether such a request is safe to repeat.
 //! - Compression.
-//! - A check that a message has reached the right node: the node itself compares the route with its own identity.
+//! - A check that a message has reached the right node: the node itself compares the route with its own identity. TLS checks only the
+//!   cluster name and the node id in the certificate.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

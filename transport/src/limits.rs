@@ -37,10 +37,10 @@ pub const NEW_CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of connections from operators with a certificate.
 pub const OPERATOR_CONNECTIONS_MAX: usize = 64;
 
-/// Maximum number of connections that stay open only to learn why they are refused.
+/// Maximum number of connections from strangers. The server keeps them open only to tell the reason for the refusal.
 pub const STRANGER_CONNECTIONS_MAX: usize = 64;
 
-/// Number of bytes that the server reads from such a connection.
+/// Maximum number of bytes that the server reads from a stranger's connection.
 pub const STRANGER_BYTES_MAX: u64 = 64 << 10;
 
 /// Time within which a new connection must make its first call.

@@ -59,7 +59,7 @@ pub struct CatchingUp {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum OperatorError {
     /// The cluster refused the request. If you repeat the request, the cluster refuses it again until the reason for the refusal is gone.
-    /// Every call returns this error if most of the given nodes deny access.
+    /// A call also returns this error if most of the given nodes deny access.
     #[error("{0}")]
     Refused(String),
     /// No node confirmed the request in time. The cluster may have carried out the request. You can safely repeat it.

@@ -155,7 +155,7 @@ impl Changer {
         progress: &ProgressSender,
     ) -> Result<MembershipVersion, Refusal> {
         let ChangeRequest { change, expected, .. } = request;
-        // A replaced leader would answer from old members, and could report a change as done that nobody has made.
+        // A replaced leader would use an old membership, and could report a change as done that nobody has made.
         if !matches!(
             runtime::timeout(REPLY_TIMEOUT, self.consensus.read_index(Confirm::Quorum)).await,
             Ok(Ok(_))

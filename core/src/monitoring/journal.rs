@@ -1,7 +1,7 @@
 //! Decides when to report that a trouble has begun or ended.
 //!
-//! Dashboards get every beginning and every end. The log gets at most one beginning of each trouble a minute, and the end that belongs
-//! to it. If a trouble lasts, the log gets a reminder every ten minutes.
+//! Dashboards get every beginning and every end. The log gets at most one warning a minute for each trouble, and a line when a logged
+//! trouble ends. If a trouble lasts, the log gets a reminder every ten minutes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

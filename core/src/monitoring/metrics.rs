@@ -1,10 +1,10 @@
-//! The metrics of a node. `docs/monitoring.md` has the same list, and a test compares the two.
+//! The metrics of a node. `docs/monitoring.md` has the same list, and a test compares the names.
 
 use metrics::{Counter, Gauge, Histogram, Label, SharedString};
 
 use crate::format::identity::Identity;
 
-/// The name of a metric, which ends with its unit, and its description.
+/// The name of a metric, which ends with its unit if it has one, and its description.
 #[derive(Clone, Copy)]
 pub(crate) struct Metric(&'static str, &'static str);
 

@@ -109,7 +109,7 @@ impl Telemetry {
         self.labels.counter(metrics::SNAPSHOT_FAILURES).increment(1);
     }
 
-    /// Counts refusals. Logs one of each reason a minute.
+    /// Counts refusals. Warns of each reason at most once a minute.
     pub(crate) fn reject(&self, reason: Rejection, count: u64, text: &str) {
         let (counter, throttle) = &self.rejections[&reason];
         counter.increment(count);

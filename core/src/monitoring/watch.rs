@@ -33,7 +33,7 @@ impl NodeState {
 
     /// Whether this node is the leader, and a majority answers it.
     ///
-    /// This is no lock. A leader notices only after two election timeouts that it is cut off. Another node may lead by then.
+    /// Do not use this as a lock. A leader notices only after two election timeouts that it is cut off. Another node may lead by then.
     pub fn leads(&self) -> bool {
         self.role == Role::Leader && self.leader.is_some()
     }

@@ -40,11 +40,11 @@ pub(super) struct Monitor {
     silence_max: Duration,
     began: Instant,
     journal: Journal,
-    /// The raft indexes that the leader has held lately, oldest first.
+    /// Recent samples of the leader's last raft index, oldest first.
     targets: VecDeque<(Instant, u64)>,
     /// The recent timings of replies and of syncs, oldest first.
     timings: VecDeque<(Instant, Timings, Timings)>,
-    /// The peers of this leader, each with the time since which the leader expects answers, and the last log index at that time.
+    /// For each peer of this leader: the time of its first sample, and the leader's last log index at that time.
     peers: BTreeMap<NodeId, (Instant, u64)>,
     /// The last term whose leader was announced.
     announced_term: Option<u64>,
@@ -207,7 +207,7 @@ impl Monitor {
             let Some(progress) = member.following else { continue };
             let (since, last_then) = *self.peers.entry(member.id).or_insert((now, status.last));
             let expected = since.until(now);
-            // Until a peer has answered this leader, only the records since then are known to be missing.
+            // Until a peer has answered this leader, its lag counts only the records since its first sample.
             let is_known = progress.held > 0 || (progress.silent_ms.is_some() && expected > self.silence_max);
             let held = if is_known { progress.held } else { last_then };
             let silence = progress.silent_ms.map_or(expected, Duration::from_millis);

@@ -36,7 +36,7 @@ pub(crate) struct Peers {
     /// Addresses of some nodes of the cluster, for a node that does not know the members yet.
     contacts: Vec<String>,
     book: Mutex<AddressBook>,
-    /// The connections to other nodes, by address.
+    /// The connections to other nodes.
     endpoints: Mutex<Endpoints>,
 }
 
@@ -225,7 +225,7 @@ impl Peers {
         self.endpoints().entry((address.to_owned(), Some(node))).or_insert_with(make).clone()
     }
 
-    /// The end of this node's certificate, in seconds since the Unix epoch.
+    /// Expiry time of this node's certificate, in seconds since the Unix epoch.
     pub(crate) fn certificate_expiry_s(&self) -> Option<u64> {
         self.transport.certificate_expiry_s()
     }

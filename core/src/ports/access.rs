@@ -127,7 +127,7 @@ impl Denied {
 /// A function that replaces [`default_rules`].
 pub type Authorizer = Arc<dyn Fn(&Caller, &Action) -> Result<(), Denied> + Send + Sync>;
 
-/// The rules of a node whose program sets no others.
+/// The rules that apply unless the program sets its own.
 ///
 /// | caller | may |
 /// |---|---|
@@ -163,7 +163,7 @@ pub enum Rejection {
     Denied,
     /// The node has too many connections.
     Connections,
-    /// A new connection has stayed silent for too long.
+    /// A new connection has not completed its handshake, or made an allowed call, in time.
     Timeout,
     /// The caller's requests or replies use too much memory.
     Memory,

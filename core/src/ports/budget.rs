@@ -1,10 +1,12 @@
 //! Limits the memory that a node uses for its callers.
 //!
-//! One [`Budget`] covers everything that a node keeps in memory for callers: waiting requests, unread replies, open calls. Each connection
+//! A [`Budget`] covers everything that a node keeps in memory for callers: waiting requests, unread replies, open calls. Each connection
 //! has an [`Account`]. An account may use up to a quarter of the free bytes. Every account may use [`EACH_BYTES`], even if fewer bytes are
 //! free. So a few callers may use much memory, and the node still serves callers that need little.
 //!
 //! Subscribers wait until memory is free. If any other request does not fit, the node refuses it with the error [`BUSY`].
+//!
+//! Operators with a certificate share a second budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

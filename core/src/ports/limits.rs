@@ -10,9 +10,9 @@ use crate::format::entry::BODY_BYTES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum number of connections from clients. If the system lets the process open only a few files, the node accepts
-    /// fewer connections. This limit does not include connections from other nodes, and from operators with a certificate.
+    /// fewer connections. This limit does not include connections from other nodes, or from operators with a certificate.
     pub connections: usize,
-    /// Maximum number of bytes that the node holds for all callers together; see [`crate::ports::budget`]. Choose at least eight times the
+    /// Maximum number of bytes that the node holds for all clients together; see [`crate::ports::budget`]. Choose at least eight times the
     /// size of your largest command or reply. Otherwise such a command may always time out.
     ///
     /// This limit does not include bytes that the node has received but not read: up to 32 MiB for each connection.

@@ -450,7 +450,7 @@ async fn reconcile(log: &Arc<dyn LogStore>, snapshots: &Arc<dyn SnapshotStore>) 
 }
 
 fn stopped(error: impl std::fmt::Display) -> TransportError {
-    // If this is no shutdown, the node logs the reason when it stops.
+    // The node itself logs the reason when it stops.
     tracing::debug!(%error, "refuses a call");
     TransportError::Refused(STOPPED.to_owned())
 }

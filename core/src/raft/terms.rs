@@ -1,7 +1,7 @@
 //! Refuses messages with terms that no honest node can have.
 //!
 //! A node adopts the highest term that it receives, and saves it. After a message with the highest possible term, no new leader could ever
-//! be elected, because no later term exists. Anybody who can reach a node could send such a message. So a node refuses a message if its
+//! be elected, because no later term exists. Without TLS, anybody could send such a message. So a node refuses a message if its
 //! term is more than [`AHEAD_MAX`] higher than the node's own term.
 //!
 //! Honest clusters never get near this limit. Only elections increase the term. Even a cluster with ten elections a second would need 13

@@ -2,7 +2,7 @@
 //!
 //! A connection is *new* until its first byte has arrived and its TLS handshake, if any, has ended. Each new connection has its own task.
 //! Then the connection enters the [`Registry`] for its role. New connections and each role have separate limits. So a stranger never
-//! pushes out a known caller.
+//! evicts a caller that has completed its handshake.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -185,7 +185,7 @@ impl Acceptor {
     }
 }
 
-/// Returns the position of the connection that must make room. A crowd of similar connections pushes out only its own members.
+/// Returns the position of the connection to close. A flood of similar connections evicts only connections of its own group.
 fn oldest_of_largest_group<G: Ord>(groups: impl Iterator<Item = G>) -> Option<usize> {
     let mut sizes = BTreeMap::new();
     for (position, group) in groups.enumerate() {

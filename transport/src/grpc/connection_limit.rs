@@ -5,8 +5,8 @@
 //! new connections, because the callers may be other nodes. If such a caller is not a node, the server closes its connection after
 //! [`FIRST_CALL_TIMEOUT`].
 //!
-//! If one certificate has more connections than the new caller, one of these makes room, even if it is busy. So no client can take all
-//! connections.
+//! With TLS, the server closes only a connection of the caller that has the most. If that is not the new caller, the server may close even
+//! a busy connection. So no client can take all connections.
 //!
 //! Every new connection must make a call within [`FIRST_CALL_TIMEOUT`].
 

@@ -40,7 +40,7 @@ type HandlerFuture<T> = BoxFuture<'static, TransportResult<T>>;
 pub(super) struct Proxy {
     outbound: Link,
     inbound: Link,
-    /// The node that the caller means; `None` for any node.
+    /// The node that the caller expects; `None` for any node.
     expected: Option<NodeId>,
 }
 

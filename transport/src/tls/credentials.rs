@@ -119,7 +119,7 @@ impl Credentials {
     }
 }
 
-/// The end of a certificate, in seconds since the Unix epoch. webpki tells this time only in the error for an expired certificate. So this
+/// Expiry time of a certificate, in seconds since the Unix epoch. webpki tells it only in the error for an expired certificate. So this
 /// function verifies the certificate for a time at which all certificates have expired.
 pub(super) fn expiry_s(certificate: &CertificateDer<'_>) -> Option<u64> {
     let certificate = EndEntityCert::try_from(certificate).ok()?;

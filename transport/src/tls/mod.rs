@@ -80,7 +80,7 @@ impl Security {
 }
 
 impl Tls {
-    /// Reads three PEM files. `ca` holds one or more CAs. `certificate` holds the own certificate, followed by its intermediate CAs, if any.
+    /// Reads three PEM files. `ca` holds one or more CAs. `certificate` holds this process's certificate, then any intermediate CAs.
     ///
     /// # Errors
     /// Fails if a file cannot be read, if the key belongs to another certificate, or if the certificate has expired or lacks its

@@ -1,4 +1,4 @@
-//! The owner of a certificate. It stands in a URI among the subject's alternative names: `lovebird://CLUSTER/ROLE/NAME`.
+//! The owner of a certificate. A URI among the subject alternative names identifies the owner: `lovebird://CLUSTER/ROLE/NAME`.
 
 use std::fmt;
 

@@ -14,12 +14,12 @@ use crate::format::identity::ClusterId;
 use crate::ports::runtime;
 use crate::ports::transport::{Endpoint, Member, MembershipVersion, Status, Transport};
 
-/// Pause between two questions for the members.
+/// Pause between two requests for the membership.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// If a member does not answer at its address, the client tries again after this many questions.
+/// If a member does not answer at its address, the client tries again after this many rounds.
 const RETRY_ROUNDS: u64 = 5;
 
 /// Starts a task that runs as long as a client or a subscription uses these nodes.
@@ -51,7 +51,7 @@ impl Discovery {
         }
     }
 
-    /// Returns the status of the first node that knows the members at least as well as this client.
+    /// Returns the status of the first node whose membership is at least as new as the client's.
     async fn ask(&self, nodes: &Nodes) -> Option<Status> {
         for (address, endpoint) in nodes.all() {
             let Some(status) = status_of(nodes, &*endpoint).await else { continue };

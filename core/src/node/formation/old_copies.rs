@@ -16,8 +16,8 @@
 //! beginning of each stream of appends. The follower then checks that its log holds this entry. Second, vote requests and their replies
 //! list the sender's runs. So a node can refuse the vote requests and the votes of a node on an older copy ([`Peers::check_runs`]).
 //!
-//! Anybody can send a message in a member's name, but only the real member answers at the member's address. So before a node believes such
-//! a message, it contacts the member at that address.
+//! Without TLS, anybody can send a message in a member's name. But only the real member answers at the member's address. So before a node
+//! believes such a message, it contacts the member at that address. If it cannot reach a leader, the leader's certificate is proof enough.
 //!
 //! If no reachable node knows about the newer data, these checks cannot detect a copy. So never start a node on a copy.
 
@@ -182,7 +182,7 @@ impl Formation {
 
     /// Checks whether this node still holds an entry. A message in the name of `leader` says that this node has acknowledged the entry. If
     /// the entry is missing, this function asks the leader itself. If the leader confirms the acknowledgement, returns an error.
-    /// A leader with a certificate need not confirm it.
+    /// Also returns an error if this node cannot ask the leader, but the message came with the leader's certificate.
     pub(crate) async fn follows(
         &self,
         consensus: &Consensus,

@@ -396,13 +396,13 @@ pub trait Transport: Send + Sync + 'static {
     /// same address share its connection.
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint>;
 
-    /// Like [`Transport::endpoint`], for a caller that means one particular node. If the transport uses certificates, the proxy talks only
+    /// Like [`Transport::endpoint`], for a caller that expects a certain node. If the transport uses certificates, the proxy talks only
     /// to that node.
     fn endpoint_of(&self, _node: NodeId, address: &str) -> Arc<dyn Endpoint> {
         self.endpoint(address)
     }
 
-    /// The end of this side's certificate, in seconds since the Unix epoch. `None` if the transport uses no certificates.
+    /// Expiry time of this side's certificate, in seconds since the Unix epoch. `None` if the transport uses no certificates.
     fn certificate_expiry_s(&self) -> Option<u64> {
         None
     }

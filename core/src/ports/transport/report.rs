@@ -94,7 +94,7 @@ pub struct NodeEvent {
     pub id: u64,
     /// Milliseconds since the event. An age stays right even if the node's clock is wrong.
     pub age_ms: u64,
-    /// Whether the event is the beginning of a trouble.
+    /// Whether the event is a warning: the beginning of a trouble, a pause, or a refused caller.
     pub is_warning: bool,
     /// The event as a sentence.
     pub text: String,

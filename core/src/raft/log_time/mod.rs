@@ -17,7 +17,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::ClockReading;
 use crate::raft::log_time::rules::{LogTime, initial_time};
 
-/// A node doubts a log time that is further ahead of its own estimate than this.
+/// If a received log time exceeds the node's own estimate by more than this, the node asks the leader.
 const TOLERANCE: Duration = Duration::from_secs(1);
 
 /// Timeout for asking the leader for log time.
@@ -74,7 +74,7 @@ impl LogClock {
     }
 
     /// Processes the log time `time` from a message. The message claims to come from the leader of `term`. If `time` is 0, the message
-    /// contains no log time. Anybody can send a message with a wrong log time. Log time never goes back, so a wrong value could not be
+    /// contains no log time. Without TLS, anybody can send a wrong log time. Log time never goes back, so a wrong value could not be
     /// corrected. If `time` is far ahead of this node's own estimate, the node therefore ignores the value and asks the leader for log
     /// time.
     pub(crate) fn hear(self: &Arc<Self>, term: u64, time: u64, leader: RaftId, peers: &Arc<Peers>) {

@@ -150,7 +150,7 @@ impl<'a> Poller<'a> {
     }
 }
 
-/// Asks for a report. Older releases make none, so their health is estimated from their status.
+/// Asks for a report. Older releases send none, so this function estimates their health from their status.
 async fn report_of(node: &Operator) -> Result<Report, TransportError> {
     match node.reports().await.remove(0).1 {
         Err(TransportError::Broken { .. }) => {}

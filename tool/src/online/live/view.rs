@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::online::Cluster;
 use crate::render;
 
-/// Pause between two rounds of questions.
+/// Pause between two polls of the nodes.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Number of points in a curve: five minutes.
