@@ -56,7 +56,7 @@
 //!
 //! ```text
 //! $ lovebird export jobs.snapshot --node 127.0.0.1:7001
-//! The state of the node at 127.0.0.1:7001 as of log index 5 is in jobs.snapshot (448 bytes).
+//! The state of the node at 127.0.0.1:7001 as of log index 5 is in jobs.snapshot (448 bytes, verified).
 //! ```
 //!
 //! `docs/backups.md` in the repository shows how to make regular backups.

@@ -94,8 +94,8 @@ impl Operator {
         Operator { nodes, group: 0, timeout: TIMEOUT }
     }
 
-    /// Sets how long the handle retries. By default 30 s. While a new member catches up, this time starts again whenever the member makes
-    /// progress.
+    /// Sets how long the handle retries. By default 30 s. While a new member catches up, this time starts again whenever the member answers
+    /// the leader.
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -183,7 +183,7 @@ impl Operator {
                 if let (Err(error), false) = (&asked, in_doubt) {
                     denials.check(error)?;
                 }
-                match follow(address, asked, &mut on_progress).await {
+                match follow(address, asked, self.timeout, &mut on_progress).await {
                     // An earlier attempt got no answer, but may have made the change. Perhaps this is the reason for the refusal. So do not
                     // return the refusal, but ask again.
                     Ok(Err(OperatorError::Refused(refused))) if in_doubt => reason = refused,
@@ -341,6 +341,7 @@ struct Retry {
 async fn follow(
     address: &str,
     asked: TransportResult<Replies<ChangeReply>>,
+    timeout: Duration,
     progress: &mut impl FnMut(CatchingUp),
 ) -> Result<Result<MembershipVersion, OperatorError>, Retry> {
     let lost = |reason: String| Retry { reason, lost: true };
@@ -349,11 +350,18 @@ async fn follow(
         lost: matches!(error, TransportError::Broken { .. }),
     };
     let mut replies = asked.map_err(failed)?;
+    let began = Instant::now();
     loop {
         match within(SILENCE_MAX, address, async { Ok(replies.next().await) }).await {
             Ok(Some(Ok(ChangeReply::CatchingUp { node, following, last, remaining_ms }))) => {
                 let remaining = remaining_ms.map(Duration::from_millis);
                 progress(CatchingUp { node, following, last, remaining });
+                let silence = following.silent_ms.map_or(Duration::MAX, Duration::from_millis);
+                if silence.min(began.until(Instant::now())) > timeout.max(REPLY_TIMEOUT) {
+                    return Ok(Err(OperatorError::Unavailable(format!(
+                        "node {node} does not answer the leader, and stays a learner"
+                    ))));
+                }
             }
             Ok(Some(Ok(ChangeReply::Done { version }))) => return Ok(Ok(version)),
             Ok(Some(Ok(ChangeReply::Refused { reason, retry: false }))) => {

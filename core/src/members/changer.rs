@@ -21,8 +21,8 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    Change, ChangeReply, ChangeRequest, Confirm, FollowerProgress, MembershipVersion, Replies, Role,
-    Standing, TransportError, TransportResult,
+    Change, ChangeReply, ChangeRequest, FollowerProgress, MembershipVersion, Replies, Role, Standing,
+    TransportError, TransportResult,
 };
 use crate::raft::Refusal;
 use crate::raft::{Consensus, MembershipFailure, STOPPED};
@@ -156,12 +156,7 @@ impl Changer {
     ) -> Result<MembershipVersion, Refusal> {
         let ChangeRequest { change, expected, .. } = request;
         // A replaced leader would use an old membership, and could report a change as done that nobody has made.
-        if !matches!(
-            runtime::timeout(REPLY_TIMEOUT, self.consensus.read_index(Confirm::Quorum)).await,
-            Ok(Ok(_))
-        ) {
-            return Err(Refusal::temporary("no majority of the voters answers the leader"));
-        }
+        self.hand_over.confirm_leadership().await?;
         let _turn = self.acquire_permit(&change.to_string())?;
         let (mut version, mut now) = self.latest_membership().await?;
         if self
@@ -202,6 +197,7 @@ impl Changer {
             if now.members.get(&moved) == Some(&address) {
                 return Ok(version);
             }
+            self.check_move(moved, &address, &now).await?;
             return self
                 .commit_membership(|| self.consensus.set_address(moved, address.clone(), version))
                 .await;
@@ -393,6 +389,18 @@ impl Changer {
             }
             runtime::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Refuses to move a voter to an address at which it does not answer, unless the other voters are a majority without it.
+    async fn check_move(&self, moved: RaftId, address: &str, now: &Membership) -> Result<(), Refusal> {
+        let stays = |id: &&RaftId| **id == self.peers.local() || (**id != moved && self.is_reachable(**id));
+        if now.voters.iter().all(|set| 2 * set.iter().filter(stays).count() > set.len()) {
+            return Ok(());
+        }
+        let (node, endpoint) = (moved.node, self.peers.endpoint_at(moved.node, address));
+        let answer = runtime::timeout(REPLY_TIMEOUT, endpoint.hello(self.peers.hello())).await;
+        let reason = format!("node {node} does not answer at {address}, and the majority needs it");
+        matches!(answer, Ok(Ok(hello)) if hello.id == moved).then_some(()).ok_or(Refusal::permanent(reason))
     }
 
     fn is_reachable(&self, id: RaftId) -> bool {

@@ -24,7 +24,7 @@ use crate::format::identity::{NodeId, RaftId};
 use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{HandOverReply, HandOverRequest, Role, Standing};
+use crate::ports::transport::{Confirm, HandOverReply, HandOverRequest, Role, Standing};
 use crate::raft::Refusal;
 use crate::raft::{Consensus, STOPPED};
 
@@ -97,11 +97,19 @@ impl HandOver {
         }
     }
 
+    /// Asks a majority whether this node still leads. A leader that was cut off may have been replaced without knowing it.
+    pub(super) async fn confirm_leadership(&self) -> Result<(), Refusal> {
+        match runtime::timeout(self.election * 2, self.consensus.read_index(Confirm::Quorum)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(Refusal::temporary("no majority of the voters answers the leader")),
+        }
+    }
+
     async fn try_serve(&self, request: HandOverRequest) -> Result<NodeId, Refusal> {
         let now = self.consensus.leadership();
         if now.role == Role::Leader {
             return match request.to {
-                Some(to) if to == self.peers.local().node => Ok(to),
+                Some(to) if to == self.peers.local().node => self.confirm_leadership().await.map(|()| to),
                 to => self.run(self.voter(to)?).await.map(|successor| successor.node),
             };
         }
@@ -115,9 +123,6 @@ impl HandOver {
             |leader: &RaftId| *leader != self.peers.local() && membership.members.contains_key(leader);
         let leader = now.leader.filter(may_be_asked);
         let leader = leader.ok_or_else(|| Refusal::temporary("no leader is known"))?;
-        if request.to == Some(leader.node) {
-            return Ok(leader.node);
-        }
         let endpoint = self.peers.endpoint_of(leader, &membership);
         let asked = endpoint.hand_over(HandOverRequest {
             forwarded: true,

@@ -98,7 +98,7 @@ impl Sample {
             }
             Health::NoLeader => add(
                 Trouble::NoLeader,
-                "this node is no member yet: it waits until the cluster forms or adds it",
+                "this node is not a member yet: it waits until the cluster forms or adds it",
             ),
             Health::CatchingUp => {
                 add(Trouble::CatchingUp, "this node has not applied the latest commands yet")

@@ -79,7 +79,10 @@ pub(super) fn begin(
     match copy {
         Ok(copy) => applying.awaited.keep(LeaderStart { token, numbering, version_entry, sessions, copy }),
         Err(panic) => {
-            crate::throttled!(error, %panic, "`clone` of the service panicked: this node cannot lead as the primary yet, and will try again");
+            crate::throttled!(
+                error, %panic,
+                "`clone` of the service panicked: this node cannot lead as the primary yet, and will try again"
+            );
         }
     }
 }

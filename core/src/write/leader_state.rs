@@ -323,7 +323,10 @@ impl LeaderState {
             Err(panic) if planted::is(Bug::StopAtRequest) => panic!("{panic}"),
             Err(panic) => {
                 crate::sometimes!("a request makes the primary panic, and is refused");
-                crate::throttled!(error, index, %panic, "the service panicked on a request; the request is refused, and the primary copies its state again");
+                crate::throttled!(
+                    error, index, %panic,
+                    "the service panicked on a request; the request is refused, and the primary copies its state again"
+                );
                 self.is_poisoned = true;
                 Err(Decision::Refused(final_refusal(
                     "the service panicked on the request; see the primary's log",

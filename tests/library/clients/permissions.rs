@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use lovebird::security::{Action, Caller, CallerRole, Denied, default_rules};
-use lovebird::{NodeBuilder, OperatorError, ProposeError, Read, SubscribeError, TransportError};
+use lovebird::{
+    Client, ClientOptions, NodeBuilder, OperatorError, ProposeError, Read, SubscribeError, TransportError,
+};
 use lovebird_core::ports::access::Authorizer;
 use lovebird_core::ports::transport::{Hello, Transport};
 use lovebird_tests::harness::ports;
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, Sum, operator, quick, three_nodes};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, Sum, operator, quick, three_nodes, until};
 
 /// Three nodes with certificates. Those in `ruled` use `rules`.
 async fn cluster_with(ruled: &[u64], rules: Authorizer) -> Cluster<Sum> {
@@ -78,4 +80,16 @@ async fn a_builder_keeps_to_loopback_and_applies_its_rules() {
     assert!(refused.to_string().starts_with("not committed: access denied: not 127."), "{refused}");
     node.client().with_timeout(LONG).propose(1).await.unwrap();
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_two_addresses_denies_only_once() {
+    let rules: Authorizer =
+        Arc::new(|_, action| if *action == Action::Status { Ok(()) } else { Err(Denied::new("no")) });
+    let cluster = cluster_with(&[1], rules.clone()).await;
+    cluster.network.register("alias", cluster.node(1).endpoint_with(rules));
+    let transport = Arc::new(cluster.network.transport("shop"));
+    let client = Client::<Sum>::discovering(transport, ["alias".to_owned()], ClientOptions::default());
+    until("the client knows all members", || (client.addresses().len() == 4).then_some(())).await;
+    client.with_timeout(LONG).propose(1).await.unwrap();
 }

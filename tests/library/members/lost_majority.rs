@@ -54,10 +54,15 @@ async fn a_deposed_leader_reports_no_change_as_done() {
     add(&mut cluster, &[2, 3], 4, Standing::Learner).await;
     operator(&cluster, &[1, 2, 3]).change(Change::Remove { node: 4 }, None, |_| {}).await.unwrap();
     assert!(!knows(&cluster, leader, 4), "node 4 is still a member");
+    operator(&cluster, &[1]).with_timeout(Duration::ZERO).hand_over(Some(1)).await.unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_replaces_its_disk_helps_to_form_no_second_cluster() {
+async fn a_member_that_replaces_its_disk_or_joins_helps_to_form_no_second_cluster() {
+    tokio::join!(lose_all_initial_disks(IfEmpty::Replace), lose_all_initial_disks(IfEmpty::Wait));
+}
+
+async fn lose_all_initial_disks(if_empty: IfEmpty) {
     let mut cluster = Cluster::start_with(2, steady(), |_| Sum::default()).await;
     for node in [3, 4, 5] {
         add(&mut cluster, &[1, 2], node, Standing::Voter).await;
@@ -68,10 +73,34 @@ async fn a_member_that_replaces_its_disk_helps_to_form_no_second_cluster() {
         cluster.lose_disk(id);
     }
     cluster.partition(&[1, 2]);
-    cluster.start_again(2, IfEmpty::Replace).await.unwrap();
+    cluster.start_again(2, if_empty).await.unwrap();
     // A refused start is a good outcome.
     let _ = cluster.start_again(1, IfEmpty::Form).await;
     let client = cluster.client_at("reader", &[1, 2]).with_timeout(Duration::from_secs(6));
     let read = client.query((), Read::Linearizable).await;
     assert!(read.is_err(), "a second cluster answers: {read:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_necessary_voter_is_not_moved_to_a_wrong_address() {
+    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
+    add(&mut cluster, &[1], 2, Standing::Voter).await;
+    let typo = Change::Move { node: 2, address: "nowhere".to_owned() };
+    let result = operator(&cluster, &[1]).change(typo, None, |_| {}).await;
+    assert!(
+        matches!(&result, Err(OperatorError::Refused(text)) if text.contains("does not answer")),
+        "{result:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_waits_for_a_dead_learner_times_out() {
+    let mut cluster = three_nodes::<Sum>(steady()).await;
+    add(&mut cluster, &[1], 4, Standing::Learner).await;
+    cluster.kill(4).await;
+    cluster.client().propose(1).await.unwrap();
+    let operator = operator(&cluster, &[1]).with_timeout(SHORT);
+    let result =
+        tokio::time::timeout(SHORT * 7, operator.change(Change::Promote { node: 4 }, None, |_| {})).await;
+    assert!(matches!(result, Ok(Err(OperatorError::Unavailable(_)))), "{result:?}");
 }

@@ -55,7 +55,14 @@ pub(super) async fn run(
     let failure = |error| cluster.failure(task(&change), error, "members");
     if let Change::Remove { node } = change {
         let leader = cluster.leader().await.map_err(failure)?;
-        check_is_member(node, &leader).map_err(failure)?;
+        if let Err(refusal) = check_is_member(node, &leader) {
+            // The status may be old or uncommitted. The cluster confirms it if the change leaves this version as it is.
+            let version = cluster.operator.change(change.clone(), expected, |_| {}).await.map_err(failure)?;
+            return match Some(version) == leader.version {
+                true => Err(failure(refusal)),
+                false => Ok(answer(&change, version, &cluster.command_line("members"))),
+            };
+        }
     }
     let on_progress = |catching_up: CatchingUp| output.progress(&progress(&catching_up));
     match cluster.operator.change(change.clone(), expected, on_progress).await {

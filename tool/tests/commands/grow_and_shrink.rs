@@ -151,7 +151,7 @@ fn export_state(scenario: &mut Scenario) {
     assert_eq!(
         out,
         format!(
-            "The state of the node at {address} as of log index {applied} is in {file} ({size} bytes).\n\
+            "The state of the node at {address} as of log index {applied} is in {file} ({size} bytes, verified).\n\
              Check: ls -l {file}\n"
         )
     );

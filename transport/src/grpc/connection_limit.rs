@@ -99,10 +99,8 @@ impl Registry {
             let mut counts = BTreeMap::from([(&name, 1)]);
             others().for_each(|remote| *counts.entry(&remote.name).or_default() += 1);
             let (greedy, most) = counts.iter().max_by_key(|(other, count)| (**count, ***other == name))?;
-            let text = format!(
-                "the limit of {} connections is reached; {greedy:?} has the most",
-                self.connections_max
-            );
+            let blame = if greedy.is_empty() { String::new() } else { format!("; {greedy:?} has the most") };
+            let text = format!("the limit of {} connections is reached{blame}", self.connections_max);
             endpoint.count_rejection(Rejection::Connections, &text);
             let of_greedy = || others().filter(|remote| counts[&remote.name] == *most);
             let idle = of_greedy()

@@ -116,3 +116,12 @@ impl<C: Client> Caller<C> {
         Ok(self.acknowledged)
     }
 }
+
+/// Reads the keys of all callers back at the same time. Stores their values in `acknowledged`.
+pub(super) async fn check_all<C: Client>(callers: Vec<Caller<C>>, acknowledged: &mut [Value]) -> Outcome<()> {
+    let checks: Vec<_> = callers.into_iter().map(|caller| tokio::spawn(caller.check())).collect();
+    for (key, check) in checks.into_iter().enumerate() {
+        acknowledged[key] = check.await??;
+    }
+    Ok(())
+}

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use lovebird_benchmark::{Latencies, lock};
 
-use super::caller::{Caller, Mix, Value};
+use super::caller::{Caller, Mix, Value, check_all};
 use crate::process::{Usage, device_written_bytes};
 use crate::system::{Client, Outcome};
 
@@ -83,10 +83,7 @@ pub(crate) async fn closed<C: Client>(
     for caller in calling {
         callers.push(caller.await??);
     }
-    let checks: Vec<_> = callers.into_iter().map(|caller| tokio::spawn(caller.check())).collect();
-    for (key, check) in checks.into_iter().enumerate() {
-        acknowledged[key] = check.await??;
-    }
+    check_all(callers, acknowledged).await?;
     let mut all = Latencies::new();
     for some in &*latencies {
         all.add(&lock(some));

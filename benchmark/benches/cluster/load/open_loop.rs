@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use lovebird_benchmark::Latencies;
 
-use super::caller::{Caller, Mix, Value};
+use super::caller::{Caller, Mix, Value, check_all};
 use crate::system::{Client, Outcome};
 
 /// Maximum number of calls in flight. Further calls wait, and the waiting time counts as latency.
@@ -46,10 +46,7 @@ pub(crate) async fn paced<C: Client>(
         callers.push(caller);
     }
     // The checks run at the same time. One after another, they can take more than a minute on a slow machine.
-    let checks: Vec<_> = callers.into_iter().map(|caller| tokio::spawn(caller.check())).collect();
-    for (key, check) in checks.into_iter().enumerate() {
-        acknowledged[key] = check.await??;
-    }
+    check_all(callers, acknowledged).await?;
     Ok(all)
 }
 

@@ -76,7 +76,8 @@ impl Discovery {
         // While a disk is replaced, its node is a member twice.
         addresses.dedup();
         let new = addresses.into_iter().map(|address| (address.clone(), self.transport.endpoint(address)));
-        nodes.update(status.members.len(), new, |address| {
+        let members = status.members.iter().map(|member| member.address.clone()).collect();
+        nodes.update(members, new, |address| {
             self.given.contains(address) || status.members.iter().any(|member| member.address == *address)
         });
     }

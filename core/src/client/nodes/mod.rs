@@ -29,14 +29,14 @@ struct Ring {
     nodes: VecDeque<KnownNode>,
     /// Grows by one whenever the client switches to another node.
     turn: usize,
-    /// Number of members, if the client has asked for them. Some known addresses may belong to former members.
-    members: Option<usize>,
+    /// The members' addresses, if the client has asked for them.
+    members: Vec<String>,
 }
 
 impl Nodes {
     pub(super) fn new(nodes: Vec<KnownNode>, options: &ClientOptions) -> Self {
         assert!(!nodes.is_empty(), "a client needs the address of at least one node");
-        let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0, members: None });
+        let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0, members: Vec::new() });
         Nodes { cluster: options.cluster, group: options.group, ring, end: OnceLock::new() }
     }
 
@@ -61,6 +61,15 @@ impl Nodes {
         lock(&self.ring).nodes.iter().cloned().collect()
     }
 
+    /// One address for each member. A given address may be a second name of a member, or belong to a former member. If the client cannot
+    /// use the addresses of most members, returns all nodes.
+    fn distinct(&self) -> Vec<KnownNode> {
+        let ring = lock(&self.ring);
+        let members: Vec<_> =
+            ring.nodes.iter().filter(|(address, _)| ring.members.contains(address)).cloned().collect();
+        if 2 * members.len() > ring.members.len() { members } else { ring.nodes.iter().cloned().collect() }
+    }
+
     /// Whether the client knows only one node.
     pub(crate) fn is_single(&self) -> bool {
         lock(&self.ring).nodes.len() == 1
@@ -77,14 +86,19 @@ impl Nodes {
     }
 
     /// Adds nodes, and forgets the addresses that `keep` refuses. `keep` must accept at least one known address.
-    fn update(&self, members: usize, new: impl Iterator<Item = KnownNode>, keep: impl Fn(&String) -> bool) {
+    fn update(
+        &self,
+        members: Vec<String>,
+        new: impl Iterator<Item = KnownNode>,
+        keep: impl Fn(&String) -> bool,
+    ) {
         let mut ring = lock(&self.ring);
         if !keep(&ring.nodes[0].0) {
             ring.turn = ring.turn.wrapping_add(1);
         }
         ring.nodes.retain(|(address, _)| keep(address));
         ring.nodes.extend(new);
-        ring.members = Some(members);
+        ring.members = members;
     }
 }
 
@@ -105,10 +119,9 @@ impl Denials {
         let TransportError::Denied(reason) = error else { return false };
         crate::throttled!(warn, "a client was denied access: {reason}");
         self.0.push(node.clone());
-        let all = nodes.all();
+        let all = nodes.distinct();
         let has_denied = |(_, known): &&KnownNode| self.0.iter().any(|other| Arc::ptr_eq(other, known));
-        let count = all.len().min(lock(&nodes.ring).members.unwrap_or(usize::MAX));
-        let is_final = 2 * all.iter().filter(has_denied).count() > count;
+        let is_final = 2 * all.iter().filter(has_denied).count() > all.len();
         if is_final {
             self.clear();
         }

@@ -73,11 +73,11 @@ impl Formation {
         if hello.claim == 0 || Some(hello.from.node) != self.founder() || !takes_claim() {
             return Ok(None);
         }
-        if self.replaces() && hello.claim != Claim::SETTLED {
+        if self.if_empty != IfEmpty::Form && hello.claim != Claim::SETTLED {
             crate::throttled!(
                 warn,
-                "node {} wants to form a new cluster, but this node replaces a disk of an existing one. If that node has lost its disk \
-                 too, start it with --replace. If the cluster was never formed, start this node without --replace",
+                "node {} wants to form a new cluster, but this node expects an existing one. If that node has lost its disk \
+                 too, start it with --replace. If the cluster was never formed, start this node without --replace and --join",
                 hello.from.node
             );
             return Ok(Some(Claim { number: 0, incarnation: 0 }));

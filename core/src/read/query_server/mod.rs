@@ -403,7 +403,10 @@ fn answer_queries(
             match machine.query(context, &query, answers) {
                 Ok(()) => *group_count += 1,
                 Err(panic) => {
-                    crate::throttled!(error, index, %panic, "the state machine panicked on a query; the caller gets an error, and the node continues");
+                    crate::throttled!(
+                        error, index, %panic,
+                        "the state machine panicked on a query; the caller gets an error, and the node continues"
+                    );
                     panicked.push(at);
                 }
             }
