@@ -31,7 +31,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Uses the CA that this tool has created in `directory`. If there is none, creates `ca.pem` and `ca.key`.
+    /// Opens this tool's CA in `directory`. Creates `ca.pem` and `ca.key` if both files are missing.
     ///
     /// # Errors
     /// Fails if a file cannot be read or written, or if the CA comes from another program.

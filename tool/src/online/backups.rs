@@ -27,7 +27,7 @@ use crate::output::{Answer, Output};
 /// Pause after a failed backup. It doubles with each failure, up to the interval of the backups.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 
-/// Shortest and longest time that a node has to take its snapshot. The time begins at `--patience`, and doubles after each timeout.
+/// Bounds of the timeout for a node's snapshot. The command line sets the first timeout. It doubles whenever a node exceeds it.
 const SNAPSHOT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
