@@ -29,7 +29,7 @@ use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     ClusterInfo, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
 };
-use crate::service::state_machine::Snapshot;
+use crate::service::machine::read_state;
 use crate::service::{Model, Service};
 
 /// Pause between two attempts.
@@ -174,6 +174,7 @@ impl<S: Service> Subscription<S> {
     /// - [`SubscribeError::Purged`]: no reachable node holds the next record any more. Subscribe again, and call [`Subscription::or_state`]
     ///   to begin with the state.
     /// - [`SubscribeError::Codec`]: this build cannot decode the record. The next call continues with the following record.
+    ///   If this build cannot read the state, the next call fetches the state again.
     /// - [`SubscribeError::Ended`]: the node of this client has stopped, or the async runtime of this client has ended. Subscribe through
     ///   another client. The subscription also ends if most nodes deny this client access.
     /// - [`SubscribeError::OtherCluster`]: the nodes now belong to a new cluster, in which each log index refers to another record.
@@ -338,10 +339,15 @@ impl<S: Service> Subscription<S> {
 
     fn restored(&mut self, index: u64) -> Result<Event<S>, SubscribeError> {
         let bytes = std::mem::take(&mut self.state);
+        // After an error or a panic, the next call must ask for the state again. The later records are useless without it.
+        let stream = self.stream.take();
+        let unreadable = |error| SubscribeError::Codec {
+            index,
+            reason: format!("the state up to this record is unreadable: {error}"),
+        };
+        let snapshot = read_state(&mut &bytes[..]).map_err(unreadable)?;
+        self.stream = stream;
         self.next = index + 1 + u64::from(planted::is(Bug::SkipBehindState));
-        match S::Snapshot::read(&mut &bytes[..]) {
-            Ok(snapshot) => Ok(Event::State { index, snapshot }),
-            Err(error) => Err(SubscribeError::Codec { index, reason: error.to_string() }),
-        }
+        Ok(Event::State { index, snapshot })
     }
 }

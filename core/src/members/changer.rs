@@ -77,6 +77,12 @@ impl Changer {
     /// If this node leads, carries out the change. Otherwise forwards the request to the leader.
     pub(crate) async fn serve(self: &Arc<Self>, request: ChangeRequest) -> Replies<ChangeReply> {
         let refused = |refusal| stream::iter([Ok(to_reply(refusal))]).boxed();
+        if let Change::Move { node, address } = request.change.clone() {
+            // Without the moved node, this attempt may find no leader or no majority. The caller's retry then uses the new address.
+            let (peers, membership, timeout) =
+                (self.peers.clone(), self.consensus.membership(), self.election * 2);
+            runtime::spawn(async move { peers.look_for(node, &address, &membership, timeout).await });
+        }
         let now = self.consensus.leadership();
         if now.role == Role::Leader {
             return self.begin(request);
@@ -356,60 +362,6 @@ impl Changer {
             "the change removes the leader, which has now handed over to node {}",
             successor.node
         )))
-    }
-
-    /// Refuses the new voters if no majority of them answers.
-    async fn check_quorum_is_reachable(
-        &self,
-        now: &Membership,
-        goal: &Goal,
-        ready: &BTreeSet<RaftId>,
-    ) -> Result<(), Refusal> {
-        if now.voters.last() == Some(&goal.voters) {
-            return Ok(());
-        }
-        // A node that is not a member yet counts as present. It must catch up before it becomes a voter, and an absent node cannot catch
-        // up.
-        let is_there =
-            |id: &RaftId| !now.members.contains_key(id) || ready.contains(id) || self.is_reachable(*id);
-        let begun = Instant::now();
-        loop {
-            let absent: Vec<u64> = goal.voters.iter().filter(|id| !is_there(id)).map(|id| id.node).collect();
-            if absent.len() < goal.voters.len().div_ceil(2) {
-                return Ok(());
-            }
-            // A new leader has not heard from the other members yet. So the leader waits a while before it refuses the change.
-            if begun.until(Instant::now()) > self.election * 2 {
-                crate::sometimes!("a change that would leave no majority is refused");
-                let voters: Vec<u64> = goal.voters.iter().map(|id| id.node).collect();
-                return Err(Refusal::temporary(format!(
-                    "the new voters would be {voters:?}, but the nodes {absent:?} do not answer: the cluster would stop. \
-                     Start these nodes, or remove or replace one of them first"
-                )));
-            }
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Refuses to move a voter to an address at which it does not answer, unless the other voters are a majority without it.
-    async fn check_move(&self, moved: RaftId, address: &str, now: &Membership) -> Result<(), Refusal> {
-        let stays = |id: &&RaftId| **id == self.peers.local() || (**id != moved && self.is_reachable(**id));
-        if now.voters.iter().all(|set| 2 * set.iter().filter(stays).count() > set.len()) {
-            return Ok(());
-        }
-        let (node, endpoint) = (moved.node, self.peers.endpoint_at(moved.node, address));
-        let answer = runtime::timeout(REPLY_TIMEOUT, endpoint.hello(self.peers.hello())).await;
-        let reason = format!("node {node} does not answer at {address}, and the majority needs it");
-        matches!(answer, Ok(Ok(hello)) if hello.id == moved).then_some(()).ok_or(Refusal::permanent(reason))
-    }
-
-    fn is_reachable(&self, id: RaftId) -> bool {
-        id == self.peers.local()
-            || self
-                .consensus
-                .replication(id)
-                .and_then(|replication| replication.silent_ms)
-                .is_some_and(|silent| Duration::from_millis(silent) < self.election * 2)
     }
 
     /// Waits until a learner holds the log.

@@ -131,10 +131,11 @@ impl Goal {
     }
 
     /// The goal of a half-done change, computed from its joint membership. The second set of voters becomes the only set of voters. Members
-    /// that are in neither set stay learners.
+    /// that are in neither set stay learners, unless they were replaced.
     pub(crate) fn of_joint(now: &Membership) -> Goal {
         let voters = now.voters.last().cloned().unwrap_or_default();
-        let stays = |id: &RaftId| voters.contains(id) || !now.is_voter(*id);
+        let stays =
+            |id: &RaftId| voters.contains(id) || (!now.is_voter(*id) && now.replacement(*id).is_none());
         let members =
             now.members.iter().filter(|(id, _)| stays(id)).map(|(id, a)| (*id, a.clone())).collect();
         Goal { voters, members, replaces: now.replaces.clone(), learner: None }
@@ -227,6 +228,18 @@ mod tests {
             }
             assert!(way.len() < 9, "the change never ends: {way:?}");
         }
+    }
+
+    #[test]
+    fn next_leader_removes_a_replaced_learner_too() {
+        let (second, third) = (RaftId::new(3, 700), RaftId::new(3, 800));
+        let mut now = membership(&[1, 2, 3], &[]);
+        now.members.insert(second, "node-3".to_owned());
+        now.replaces.insert(second, [id(3)].into());
+        let change = Change::Replace { old: 3, node: 3, address: "node-3".to_owned() };
+        let goal = goal(&change, &now, Some(third)).unwrap();
+        let joint = way(now, &goal).0.into_iter().find(Membership::is_joint).unwrap();
+        assert_eq!(Goal::of_joint(&joint).members, goal.members);
     }
 
     #[test]

@@ -6,6 +6,9 @@
 //! start. After each failure it tries the other address. A wrong address does no harm. Every message names the incarnation that should
 //! receive it, and all other nodes refuse the message.
 //!
+//! A `move` needs a majority to enter the log, and the majority may need the moved node. So a node uses the address in a `move` at once,
+//! if the member answers only there ([`Peers::look_for`]).
+//!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
 
 pub(crate) mod cluster;
@@ -51,6 +54,8 @@ struct AddressBook {
     /// Members whose address on the command line differs from their address in the log. This node now uses the address from the log for
     /// them.
     by_log: BTreeSet<RaftId>,
+    /// Addresses from a `move` that is not in the log yet. Each is used until a message to the member fails.
+    found: BTreeMap<RaftId, String>,
     /// The snapshot transfers in progress.
     sending: BTreeMap<RaftId, SnapshotProgress>,
     /// Members that have received a snapshot and are still catching up, each with the snapshot's last entry.
@@ -138,9 +143,15 @@ impl Peers {
 
     /// Stores the members' addresses from the log. Closes connections to addresses that no member uses any more.
     pub(crate) fn update_addresses(&self, membership: &Membership) {
-        let others = self.others(membership);
+        let mut others = self.others(membership);
+        others.extend(self.book().found.values().cloned());
         self.endpoints().retain(|(address, _), _| others.contains(address));
         let mut book = self.book();
+        let AddressBook { found, recorded, by_log, .. } = &mut *book;
+        by_log.extend(
+            found.iter().filter(|(id, at)| membership.members.get(id) == Some(at)).map(|(id, _)| *id),
+        );
+        found.retain(|id, _| recorded.get(id) == membership.members.get(id));
         book.recorded.clone_from(&membership.members);
         book.by_log.retain(|id| membership.members.contains_key(id));
         book.sending.retain(|id, _| membership.members.contains_key(id));
@@ -150,6 +161,9 @@ impl Peers {
     /// [`Peers::update_addresses`] has not stored an address for this member yet.
     pub(crate) fn address(&self, id: RaftId, recorded: &str) -> String {
         let book = self.book();
+        if let Some(found) = book.found.get(&id) {
+            return found.clone();
+        }
         let recorded = book.recorded.get(&id).map_or(recorded, String::as_str);
         match self.given.get(&id.node).filter(|_| !book.by_log.contains(&id)) {
             Some(given) => given.clone(),
@@ -160,6 +174,7 @@ impl Peers {
     /// Reports a failed message to a member. If the member has two addresses, the next message goes to the other address.
     pub(crate) fn report_failure(&self, id: RaftId) {
         let mut book = self.book();
+        book.found.remove(&id);
         let given = self.given.get(&id.node);
         if given.is_some() && book.recorded.get(&id).is_some_and(|recorded| Some(recorded) != given) {
             crate::sometimes!("a member is looked for at its other address");
@@ -195,9 +210,39 @@ impl Peers {
         membership: &Membership,
         timeout: Duration,
     ) -> Option<HelloReply> {
-        let endpoint = self.known_endpoint(id, membership)?;
+        self.greet_through(&*self.known_endpoint(id, membership)?, id, timeout).await
+    }
+
+    /// Whether the member answers at `address` within `timeout`.
+    pub(crate) async fn answers_at(&self, id: RaftId, address: &str, timeout: Duration) -> bool {
+        self.greet_through(&*self.endpoint_at(id.node, address), id, timeout).await.is_some()
+    }
+
+    async fn greet_through(
+        &self,
+        endpoint: &dyn Endpoint,
+        id: RaftId,
+        timeout: Duration,
+    ) -> Option<HelloReply> {
         let answer = runtime::timeout(timeout, endpoint.hello(self.hello())).await.ok()?.ok()?;
-        (answer.id == id).then_some(answer)
+        (answer.id == id && !self.cluster.excludes(answer.cluster, answer.cluster_key)).then_some(answer)
+    }
+
+    /// Sends the next messages for `node` to `address`, if the node answers there and not at its present address.
+    pub(crate) async fn look_for(
+        &self,
+        node: NodeId,
+        address: &str,
+        membership: &Membership,
+        timeout: Duration,
+    ) {
+        for id in membership.members.keys().copied().filter(|id| id.node == node && *id != self.local) {
+            if self.answers_at(id, address, timeout).await
+                && self.greet(id, membership, timeout).await.is_none()
+            {
+                self.book().found.insert(id, address.to_owned());
+            }
+        }
     }
 
     /// The proxy for a member. `None` if this node does not know the member's address.

@@ -69,7 +69,7 @@ impl Metadata {
 
     /// Whether `peer` runs on an older copy of its data directory. `runs` is the list of runs in the peer's current directory. In an older
     /// copy, this list lacks the run that this node saw last.
-    pub(crate) fn is_older_copy(&self, peer: RaftId, runs: &[Run]) -> bool {
+    pub fn is_older_copy(&self, peer: RaftId, runs: &[Run]) -> bool {
         let (Some(seen), Some(oldest)) = (self.peers.get(&peer), runs.first()) else { return false };
         seen.number >= oldest.number && !runs.contains(seen)
     }

@@ -36,8 +36,12 @@ impl CapturedState {
         self.meta.sessions_bytes = sessions.len() as u64;
         let mut writer = snapshots.create(&self.meta)?;
         writer.write_all(&sessions)?;
-        (self.state)(&mut writer)?;
-        check(self.check, &mut *writer, sessions.len() as u64)?;
+        let fingerprint = (self.state)(&mut writer)?;
+        if check(self.check, &mut *writer, sessions.len() as u64)? != fingerprint {
+            return Err(io::Error::other(
+                "the state has other enum variants after it is read back: put variants with `#[serde(skip)]` last",
+            ));
+        }
         writer.finish()
     }
 }
@@ -47,7 +51,7 @@ impl CapturedState {
 /// Some types can be written, but not read back. For some types, this happens only with certain values. If the written state cannot be
 /// read, the log is the only usable copy of the state. The user's `read` must not run at the same time as `write`, because both may take
 /// the same lock.
-fn check(read: StateCheck, writer: &mut dyn SnapshotWriter, sessions_bytes: u64) -> io::Result<()> {
+fn check(read: StateCheck, writer: &mut dyn SnapshotWriter, sessions_bytes: u64) -> io::Result<u64> {
     let mut written = writer.read_back()?;
     io::copy(&mut written.by_ref().take(sessions_bytes), &mut io::sink())?;
     let outcome = contain(|| read(&mut written)).unwrap_or_else(|panic| Err(io::Error::other(panic)));

@@ -17,11 +17,11 @@ use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
 use crate::service::state_machine::{Snapshot, StateMachine};
 
-/// Writes a captured state. This function does not run on the state machine's thread.
-pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
+/// Writes a captured state, and returns its fingerprint. This function does not run on the state machine's thread.
+pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<u64> + Send>;
 
-/// Checks whether a written state can be read. Reads the whole state, and then drops it.
-pub(crate) type StateCheck = fn(&mut dyn Read) -> io::Result<()>;
+/// Checks whether a written state can be read. Reads the whole state, and returns its fingerprint.
+pub(crate) type StateCheck = fn(&mut dyn Read) -> io::Result<u64>;
 
 /// Decodes a proposed command. Returns the version of the service that the command needs.
 pub(crate) type Validator = fn(&[u8]) -> Result<u32, CodecError>;
@@ -185,18 +185,18 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     fn capture(&self) -> Result<Capture, String> {
         let snapshot = UserValue::new(contain(|| self.machine.snapshot())?);
         Ok(Box::new(move |out| {
-            contain(|| snapshot.write(out)).unwrap_or_else(|panic| {
+            contain(|| snapshot.write(out).and_then(|()| snapshot.fingerprint())).unwrap_or_else(|panic| {
                 Err(io::Error::other(format!("the state machine panicked in `Snapshot::write`: {panic}")))
             })
         }))
     }
 
     fn state_check(&self) -> StateCheck {
-        |input| read_state::<S>(input).map(drop)
+        |input| read_state::<S::Snapshot>(input)?.fingerprint()
     }
 
     fn restore(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        self.machine.restore(read_state::<S>(input)?);
+        self.machine.restore(read_state(input)?);
         Ok(())
     }
 
@@ -223,8 +223,8 @@ fn decode_command<S: StateMachine>(
 }
 
 /// Reads a whole state. Fails if bytes remain after the state: the user's type then reads less than it writes.
-fn read_state<S: StateMachine>(input: &mut dyn Read) -> io::Result<S::Snapshot> {
-    let snapshot = S::Snapshot::read(input)?;
+pub(crate) fn read_state<T: Snapshot>(input: &mut dyn Read) -> io::Result<T> {
+    let snapshot = T::read(input)?;
     match io::copy(&mut input.take(1), &mut io::sink())? {
         0 => Ok(snapshot),
         _ => Err(io::Error::new(

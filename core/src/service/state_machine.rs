@@ -256,6 +256,12 @@ pub trait Snapshot: Sized + Send + 'static {
     ///   `restore` fails, the node stops, or does not start. In a subscription, the subscriber gets the error or the panic.
     /// - **Do not** stop before the last byte. If bytes remain, the node treats the read as failed.
     fn read(input: &mut dyn Read) -> io::Result<Self>;
+
+    /// A number that must be the same before a state is written and after it is read.
+    #[doc(hidden)]
+    fn fingerprint(&self) -> io::Result<u64> {
+        Ok(0)
+    }
 }
 
 impl<T: Data> Snapshot for T {
@@ -265,5 +271,9 @@ impl<T: Data> Snapshot for T {
 
     fn read(input: &mut dyn Read) -> io::Result<Self> {
         codec::read_from(input)
+    }
+
+    fn fingerprint(&self) -> io::Result<u64> {
+        codec::variant_sum(self)
     }
 }

@@ -57,16 +57,21 @@ impl MetadataFile {
     }
 }
 
+/// Reads the metadata in `dir`. Returns the default if the file does not exist.
+pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Metadata> {
+    let path = dir.join(METADATA);
+    if !disk.exists(&path)? {
+        return Ok(Metadata::default());
+    }
+    decode(&text_file::read(disk, &path)?).map_err(|reason| {
+        lovebird_core::sometimes!("a damaged metadata file is refused");
+        io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
+    })
+}
+
 impl MetadataStore for MetadataFile {
     fn load(&self) -> io::Result<Metadata> {
-        let path = self.dir.join(METADATA);
-        if !self.disk.exists(&path)? {
-            return Ok(Metadata::default());
-        }
-        decode(&text_file::read(&*self.disk, &path)?).map_err(|reason| {
-            lovebird_core::sometimes!("a damaged metadata file is refused");
-            io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
-        })
+        read(&*self.disk, &self.dir)
     }
 
     fn save(&self, metadata: &Metadata) -> io::Result<()> {

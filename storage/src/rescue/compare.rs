@@ -32,6 +32,8 @@ pub struct Comparison {
     pub voters_present: BTreeSet<RaftId>,
     /// All other voters of the newest membership in the chosen log.
     pub voters_missing: BTreeSet<RaftId>,
+    /// Nodes that do not count as present. The directory of such a node is an older copy, or its metadata file is damaged.
+    pub not_counted: BTreeSet<RaftId>,
     /// Whether `voters_present` are a majority. If they are, no acknowledged data is lost. These voters can elect a leader, so no rescue is
     /// necessary.
     pub is_majority: bool,
@@ -47,7 +49,12 @@ impl Comparison {
 
     /// The first log index at which an acknowledged record may be lost. `None` if no acknowledged record is lost.
     pub fn lost_from(&self) -> Option<u64> {
-        (!self.is_majority).then_some(self.last_index + 1)
+        (!self.is_majority).then_some(self.first_uncertain_index())
+    }
+
+    /// A later leader may have acknowledged other records in the place of the uncertain ones.
+    fn first_uncertain_index(&self) -> u64 {
+        self.committed_index.min(self.last_index) + 1
     }
 }
 
@@ -74,6 +81,18 @@ pub enum CompareError {
         other: PathBuf,
         /// The cluster of the other directory.
         other_cluster: ClusterId,
+    },
+    /// Two directories belong to different clusters that have the same name and the same initial members.
+    #[error(
+        "{} and {} belong to two different clusters with the same name: leave out the one from the other cluster",
+        directory.display(),
+        other.display()
+    )]
+    Namesakes {
+        /// Path of the first directory.
+        directory: PathBuf,
+        /// Path of the other directory.
+        other: PathBuf,
     },
     /// Two directories belong to services with different models. All nodes of a cluster have the same model, so one of the directories is
     /// from another cluster.
@@ -139,7 +158,11 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
     // The chosen log contains every entry that an undamaged survivor reports as committed. A damaged survivor may report an entry that the
     // chosen log does not contain, so ignore damaged survivors.
     let committed_index = sound.clone().map(|(_, survey)| survey.committed_index).max().unwrap_or(0);
-    let here: BTreeSet<RaftId> = sound.map(|(_, survey)| survey.identity.id).collect();
+    let ids = |may_vote: bool| {
+        let selected = sound.clone().filter(|(_, survey)| is_current(survey, surveys) == may_vote);
+        selected.map(|(_, survey)| survey.identity.id).collect::<BTreeSet<RaftId>>()
+    };
+    let (here, not_counted) = (ids(true), ids(false));
     let voters: BTreeSet<RaftId> = best.membership.voters.iter().flatten().copied().collect();
     Ok(Comparison {
         chosen,
@@ -150,8 +173,21 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         committed_index,
         voters_present: voters.intersection(&here).copied().collect(),
         voters_missing: voters.difference(&here).copied().collect(),
+        not_counted,
         is_majority: is_majority(&best.membership, &here),
     })
+}
+
+/// Whether the directory's metadata is readable, and no survey shows that the directory is an older copy.
+fn is_current(survey: &Survey, all: &[Survey]) -> bool {
+    let Some(own) = &survey.metadata else { return false };
+    let mut witnesses = all.iter().filter_map(|other| other.metadata.as_ref());
+    // A directory without runs is from release 0.1. If a peer has seen a run, the node has been upgraded since.
+    let id = survey.identity.id;
+    !own.is_old_copy
+        && !witnesses.any(|witness| {
+            witness.is_older_copy(id, &own.runs) || (own.runs.is_empty() && witness.peers.contains_key(&id))
+        })
 }
 
 fn check(surveys: &[Survey]) -> Result<(), CompareError> {
@@ -166,6 +202,9 @@ fn check(surveys: &[Survey]) -> Result<(), CompareError> {
             if ours.cluster != theirs.cluster {
                 let (cluster, other_cluster) = (ours.cluster, theirs.cluster);
                 return Err(CompareError::Clusters { directory, cluster, other, other_cluster });
+            }
+            if survey.cluster_key.zip(before.cluster_key).is_some_and(|(ours, theirs)| ours != theirs) {
+                return Err(CompareError::Namesakes { directory, other });
             }
             if ours.model != theirs.model {
                 let (model, other_model) = (ours.model, theirs.model);
@@ -204,11 +243,17 @@ impl fmt::Display for Comparison {
                 "continue from {directory}, the directory of {node}. Its log is the most up to date. It ends at entry {last} and log index \
                  {last_index}. Only {here} of {all} voters are here, which is no majority: acknowledged records from log index {} on \
                  may be lost",
-                last_index + 1
+                self.first_uncertain_index()
+            )?;
+        }
+        for node in &self.not_counted {
+            write!(
+                f,
+                ". {node} is not counted: its directory is an older copy, or its metadata file is damaged"
             )?;
         }
         let Some(range) = self.in_doubt() else {
-            return write!(f, ". All of its records were committed");
+            return write!(f, ". All records of the chosen log were committed");
         };
         let (first, last) = range.into_inner();
         match first == last {

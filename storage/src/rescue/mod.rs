@@ -17,7 +17,7 @@
 //! # What is kept, and what may be lost
 //!
 //! - All entries of the chosen log are kept. Perhaps some of these entries were never acknowledged, but nobody can check this without the
-//!   lost nodes.
+//!   lost nodes. A later leader may have acknowledged other records with the same log indexes. Those records are lost.
 //! - Acknowledged data after the end of the chosen log is lost. If the survivors are a majority of the voters, there is no such data.
 //!   Choose the survivor with the greatest last entry: compare the terms first, and then the raft indexes. The log of this survivor
 //!   contains all acknowledged data that any survivor has. Raft uses the same rule for votes (Ongaro's thesis, section 3.6.1).

@@ -5,15 +5,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use lovebird_core::format::codec::{Bincode, Codec};
-use lovebird_core::format::entry::{Entry, EntryId};
+use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::identity::{ClusterId, Identity, Membership, RaftId};
+use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::log_store::{LogState, Vote};
+use lovebird_core::ports::metadata_store::Metadata;
 use lovebird_core::ports::snapshot_store::SnapshotMeta;
 
 use super::GROUP;
 use super::error::{RescueError, unusable};
 use crate::directory::identity::{self, IDENTITY, UnfinishedTask};
-use crate::directory::{LOG, SNAPSHOTS};
+use crate::directory::{LOG, SNAPSHOTS, metadata};
 use crate::disk::Disk;
 use crate::log::OpenError;
 use crate::log::inspect::{self, GroupView, Inspection, Report, Verdict};
@@ -29,6 +31,8 @@ pub struct Survey {
     pub directory: PathBuf,
     /// The identity in the directory.
     pub identity: Identity,
+    /// The random key that distinguishes clusters with the same name and the same initial members, if it is known.
+    pub cluster_key: Option<u64>,
     /// The new id of the cluster, if a rescue of this directory is unfinished. Otherwise `None`.
     pub unfinished: Option<ClusterId>,
     /// Condition of the log. Displayed as text, this value is a sentence.
@@ -53,6 +57,9 @@ pub struct Survey {
     pub membership_at: Option<EntryId>,
     /// The address at which other members reach this node. It comes from the newest membership that contains the node.
     pub address: Option<String>,
+    /// The starts of this node and of its peers. `None` if the metadata file is damaged: then no node starts from this directory, but it
+    /// can be rescued.
+    pub metadata: Option<Metadata>,
 }
 
 /// Position of a snapshot in the log.
@@ -114,7 +121,11 @@ pub(super) fn read_directory(disk: &dyn Disk, path: &Path) -> Result<DirectorySt
     // A node writes a snapshot before it purges the log. So read the snapshots after the log: they then contain all data that the log has
     // already purged.
     let snapshots = snapshots(disk, path).map_err(RescueError::Disk)?;
-    Ok(summarize(path, &identity, unfinished, &inspection, &snapshots))
+    let metadata = match metadata::read(disk, path) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+        read => Some(read.map_err(RescueError::Disk)?),
+    };
+    Ok(summarize(path, &identity, unfinished, metadata, &inspection, &snapshots))
 }
 
 /// Checks that `path` is a data directory. Call this before you take the lock. Taking the lock creates a file, even if `path` is not a data
@@ -148,6 +159,7 @@ fn summarize(
     path: &Path,
     identity: &Identity,
     unfinished: Option<ClusterId>,
+    metadata: Option<Metadata>,
     inspection: &Inspection,
     snapshots: &[SnapshotView],
 ) -> DirectoryState {
@@ -166,6 +178,8 @@ fn summarize(
         directory: path.into(),
         identity: identity.clone(),
         unfinished,
+        cluster_key: cluster_key(log, snapshot)
+            .or(metadata.as_ref().map(|metadata| metadata.cluster_key).filter(|key| *key != 0)),
         verdict: inspection.report.verdict.clone(),
         problems: problems(inspection, &state, snapshots, snapshot, last, decode_error),
         vote: state.vote,
@@ -181,8 +195,27 @@ fn summarize(
         membership: current.map(|(_, membership)| membership.clone()).unwrap_or_default(),
         membership_at: current.map(|(at, _)| *at),
         address: address(&memberships, identity.id),
+        metadata,
     };
     DirectoryState { survey, snapshot: snapshot.cloned().map(Box::new), newest }
+}
+
+/// Finds the cluster's key in the snapshot, or in a version entry that is committed and valid.
+fn cluster_key(log: Option<&GroupView>, snapshot: Option<&SnapshotMeta>) -> Option<u64> {
+    let of_log = || {
+        let log = log?;
+        let position = |raft_index| Some(log.at(raft_index)?.1?.position);
+        let committed = log
+            .state()
+            .committed
+            .filter(|id| log.at(id.raft_index).is_some_and(|(there, _)| there == *id))?;
+        let counts = |index: u64| {
+            index <= committed.raft_index && position(index) > index.checked_sub(1).and_then(position)
+        };
+        let entry = log.entries_of(EntryKind::Version).find(|entry| counts(entry.header.raft_index))?;
+        Some(Bincode::decode::<VersionEntry>(&entry.body).ok()?.cluster_key)
+    };
+    snapshot.map(|meta| meta.version_entry.cluster_key).filter(|key| *key != 0).or_else(of_log)
 }
 
 fn newest_snapshot(snapshots: &[SnapshotView]) -> Option<&SnapshotMeta> {
@@ -211,7 +244,7 @@ fn memberships(
     snapshot: Option<&SnapshotMeta>,
 ) -> (Vec<(EntryId, Membership)>, Option<String>) {
     let mut known = Vec::new();
-    for entry in log.iter().flat_map(|log| log.memberships()) {
+    for entry in log.iter().flat_map(|log| log.entries_of(EntryKind::Membership)) {
         match decode(entry) {
             Ok(membership) => known.push((entry.id(), membership)),
             Err(problem) => return (Vec::new(), Some(problem)),
@@ -273,6 +306,7 @@ fn problems(
         problems.push("the log is empty: its node was never in a working cluster".to_owned());
     }
     problems.extend(snapshots.iter().filter_map(|view| match &view.state {
+        State::Refused(_) if view.is_superseded(snapshots) => None,
         State::Refused(sentence) | State::Newer(sentence) => Some(sentence.clone()),
         _ => None,
     }));

@@ -34,6 +34,19 @@ pub struct SnapshotView {
     pub state: State,
 }
 
+impl SnapshotView {
+    /// Whether `all` contains a valid snapshot that is newer than this one. Then no node needs this file.
+    pub fn is_superseded(&self, all: &[SnapshotView]) -> bool {
+        // The names of a group's snapshots sort by age.
+        let is_newer = |other: &SnapshotView| {
+            other.group == self.group
+                && other.path > self.path
+                && matches!(other.state, State::Finished { .. })
+        };
+        self.path.to_string_lossy().ends_with(SUFFIX) && all.iter().any(is_newer)
+    }
+}
+
 /// Says what kind of file it is, and whether it is valid.
 #[derive(Clone, Debug)]
 pub enum State {

@@ -119,9 +119,8 @@ impl SnapshotDirectory {
             lovebird_core::sometimes!("a snapshot that was left unfinished is removed at open");
             disk.remove(path)?;
         }
-        if !unfinished.is_empty() {
-            disk.sync_dir(&dir)?;
-        }
+        // An earlier process may have ended between the rename of a snapshot and the sync. The node will purge its log up to this snapshot.
+        disk.sync_dir(&dir)?;
         let mut finished: Vec<Arc<OpenSnapshot>> = Vec::new();
         // The list of names begins with the oldest snapshot. Reverse it to begin with the newest one.
         for name in disk.list(&dir)?.iter().rev() {

@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lovebird_core::format::entry::Entry;
+use lovebird_core::format::codec::{Bincode, Codec};
+use lovebird_core::format::entry::{Entry, EntryKind};
 use lovebird_core::format::identity::{ClusterId, Membership};
+use lovebird_core::format::versions::VersionEntry;
+use lovebird_core::ports::metadata_store::{Metadata, MetadataStore, Run};
 use lovebird_core::service::Model;
 use lovebird_storage::rescue::{CompareError, Survey, compare, survey};
-use lovebird_storage::{Disk, MemoryDisk};
+use lovebird_storage::{Disk, MemoryDisk, MetadataFile};
 
 use super::support::*;
 
@@ -47,12 +50,12 @@ fn single_survivor_of_three_may_lack_acknowledged_records() {
     assert!(!comparison.is_majority);
     assert_eq!(comparison.voters_present, [raft_id(2)].into());
     assert_eq!(comparison.voters_missing, [raft_id(1), raft_id(3)].into());
-    assert_eq!(comparison.lost_from(), Some(30));
+    assert_eq!(comparison.lost_from(), Some(25));
     assert_eq!(comparison.in_doubt(), Some(25..=29));
     assert_eq!(
         comparison.to_string(),
         "continue from /data/2, the directory of 2#22. Its log is the most up to date. It ends at entry 1:30 and log index 29. \
-         Only 1 of 3 voters are here, which is no majority: acknowledged records from log index 30 on may be lost. \
+         Only 1 of 3 voters are here, which is no majority: acknowledged records from log index 25 on may be lost. \
          Records 25 to 29 may never have been acknowledged, and are kept"
     );
 }
@@ -71,7 +74,7 @@ fn surviving_majority_needs_no_rescue() {
     assert!(compare(&everybody).unwrap().to_string().contains("is needed: start them. The log of"));
     let all = compare(&[survey_of(2, history(30), 30), survey_of(3, history(28), 10)]).unwrap();
     assert_eq!(all.in_doubt(), None);
-    assert!(all.to_string().ends_with("All of its records were committed"), "{all}");
+    assert!(all.to_string().ends_with("All records of the chosen log were committed"), "{all}");
 }
 
 #[test]
@@ -157,4 +160,42 @@ fn directories_that_do_not_belong_together_are_not_compared() {
         let error = compare(&[one.clone(), other]).unwrap_err().to_string();
         assert!(error.contains(&words), "{error}");
     }
+}
+
+#[test]
+fn older_copy_does_not_count_as_a_voter() {
+    let with_metadata = |node, metadata: Metadata| {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let path = PathBuf::from(format!("/data/{node}"));
+        create_directory(&disk, &path, node, history(20), None);
+        MetadataFile::new(disk.clone(), &path).save(&metadata).unwrap();
+        survey(&*disk, &path).unwrap()
+    };
+    let [first, second] = [1, 2].map(|number| Run { number, token: 70 + number });
+    let witness = with_metadata(1, Metadata { peers: [(raft_id(2), second)].into(), ..Metadata::default() });
+    let beside_witness = |runs: &[Run], is_old_copy| {
+        let metadata = Metadata { runs: runs.to_vec(), is_old_copy, ..Metadata::default() };
+        compare(&[witness.clone(), with_metadata(2, metadata)]).unwrap()
+    };
+    assert_eq!(beside_witness(&[first, second], false).lost_from(), None);
+    for copy in
+        [beside_witness(&[first], false), beside_witness(&[], false), beside_witness(&[first, second], true)]
+    {
+        assert_eq!(copy.lost_from(), Some(1));
+        assert!(copy.to_string().contains("2#22 is not counted"), "{copy}");
+    }
+}
+
+#[test]
+fn directory_of_another_cluster_with_the_same_name_is_not_compared() {
+    let with_key = |node, cluster_key, committed| {
+        let body = Bincode::encode(&VersionEntry { cluster_key, ..VersionEntry::default() }).unwrap();
+        let mut version = Entry { body: body.into(), ..command(1, 2, 1) };
+        (version.header.kind, version.header.record_count) = (EntryKind::Version, 0);
+        survey_of(node, [history(1), vec![version]].concat(), committed)
+    };
+    assert!(matches!(compare(&[with_key(1, 7, 2), with_key(2, 8, 2)]), Err(CompareError::Namesakes { .. })));
+    compare(&[with_key(1, 7, 2), with_key(2, 7, 2)]).unwrap();
+    // A later leader may have replaced an uncommitted key.
+    compare(&[with_key(1, 7, 2), with_key(2, 8, 1)]).unwrap();
 }

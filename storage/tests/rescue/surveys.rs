@@ -213,3 +213,14 @@ fn survey_changes_nothing_and_needs_no_lock() {
     assert_eq!(directory_contents(&path), before);
     drop(running);
 }
+
+#[test]
+fn damaged_older_snapshot_is_no_problem() {
+    let (memory, disk, path) = disk();
+    create_directory(&disk, &path, 2, history(60), Some(id(1, 55)));
+    for at in [30, 40] {
+        take_snapshot(&disk, &path, &meta_at(&*log(&disk, &path), at, &members(&[1, 2, 3], &[])));
+    }
+    memory.flip_bit(1000, |path| path.to_string_lossy().contains("00030-")).unwrap();
+    assert_eq!(survey_of(&disk, &path).problems, Vec::<String>::new());
+}

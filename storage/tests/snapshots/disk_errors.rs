@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 
 use lovebird_core::ports::snapshot_store::SnapshotStore;
 use lovebird_storage::disk::Fault;
-use lovebird_storage::{Compression, MemoryDisk};
+use lovebird_storage::{Compression, Disk, MemoryDisk};
 
 use super::support::{
     BOTH, Contents, MIB, content, files, latest, meta, noise, open, raw, read, receive, take,
@@ -103,4 +103,19 @@ fn failed_transfer_starts_again_from_the_beginning() {
     assert!(receiver.write(&raw(&*sent)[100..200]).is_err() && receiver.finish().is_err());
     assert_eq!(store.receive(sent.id()).unwrap().offset(), 0);
     receive(&*store, sent.id(), &raw(&*sent)).unwrap();
+}
+
+#[test]
+fn snapshot_that_is_found_at_the_start_survives_a_power_failure() {
+    let disk = MemoryDisk::new();
+    take(&*open(&disk, Compression::Lz4), 3, &content(3, 9000)).unwrap();
+    // Leaves the disk like a process that ended after the rename, and before the sync of the directory.
+    let finished = files(&disk).remove(0);
+    let partial = finished.with_extension("partial");
+    disk.rename(&finished, &partial).unwrap();
+    disk.sync_dir(finished.parent().unwrap()).unwrap();
+    disk.rename(&partial, &finished).unwrap();
+    assert_eq!(latest(&*open(&disk, Compression::Lz4)), Some(3));
+    disk.crash();
+    assert_eq!(latest(&*open(&disk, Compression::Lz4)), Some(3));
 }

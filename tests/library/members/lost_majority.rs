@@ -84,13 +84,40 @@ async fn lose_all_initial_disks(if_empty: IfEmpty) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_necessary_voter_is_not_moved_to_a_wrong_address() {
     let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
+    for node in [2, 3] {
+        add(&mut cluster, &[1], node, Standing::Voter).await;
+    }
+    let operator = operator(&cluster, &[1]);
+    let mistype = |node| operator.change(Change::Move { node, address: "nowhere".to_owned() }, None, |_| {});
+    assert!(mistype(1).await.unwrap_err().to_string().contains("it is the leader"));
+    mistype(2).await.unwrap();
+    assert!(mistype(3).await.unwrap_err().to_string().contains("the majority needs it"));
+    operator.with_timeout(Duration::ZERO).change(Change::Remove { node: 3 }, None, |_| {}).await.unwrap_err();
+    assert!(knows(&cluster, 1, 3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_necessary_voter_is_moved_after_it_was_started_at_its_new_address() {
+    tokio::join!(start_elsewhere_and_move(&[2]), start_elsewhere_and_move(&[1, 2]));
+}
+
+async fn start_elsewhere_and_move(restarted: &[u64]) {
+    let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
     add(&mut cluster, &[1], 2, Standing::Voter).await;
-    let typo = Change::Move { node: 2, address: "nowhere".to_owned() };
-    let result = operator(&cluster, &[1]).change(typo, None, |_| {}).await;
-    assert!(
-        matches!(&result, Err(OperatorError::Refused(text)) if text.contains("does not answer")),
-        "{result:?}"
-    );
+    let client = cluster.client_at("writer", &[1]);
+    client.propose(1).await.unwrap();
+    cluster.kill(2).await;
+    // After this command, node 1 has the longer log. So node 2 cannot lead.
+    client.with_timeout(Duration::from_millis(300)).propose(0).await.unwrap_err();
+    if restarted.contains(&1) {
+        cluster.kill(1).await;
+        cluster.restart(1).await;
+    }
+    cluster.move_to(2, "elsewhere");
+    cluster.restart(2).await;
+    let change = Change::Move { node: 2, address: "elsewhere".to_owned() };
+    operator(&cluster, &[1]).change(change, None, |_| {}).await.unwrap();
+    assert_eq!(cluster.client().propose(1).await.unwrap().reply, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -79,3 +79,45 @@ async fn a_large_state_that_cannot_be_decoded_does_not_replace_an_older_snapshot
     assert_eq!(cluster.node(1).status().snapshot, status.snapshot);
     cluster.kill_all().await;
 }
+
+/// serde writes `Paid` as variant 1, and reads variant 1 as `Refunded`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+enum Order {
+    #[default]
+    #[serde(skip)]
+    Draft,
+    Paid,
+    Refunded,
+}
+
+impl StateMachine for Order {
+    type Command = ();
+    type Reply = String;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = Order;
+
+    fn apply(&mut self, _: &Context, (): ()) -> String {
+        format!("{:?}", std::mem::replace(self, Order::Paid))
+    }
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self) -> Order {
+        self.clone()
+    }
+
+    fn restore(&mut self, order: Order) {
+        *self = order;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_that_would_be_read_as_another_does_not_replace_the_log() {
+    let mut cluster = Cluster::start(1, Order::default).await;
+    cluster.client().propose(()).await.unwrap();
+    cluster.node(1).endpoint().take_snapshot(0).await.unwrap_err();
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    assert_eq!(cluster.client().propose(()).await.unwrap().reply, "Paid");
+}

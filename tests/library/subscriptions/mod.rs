@@ -4,3 +4,4 @@ mod delivery;
 mod purged_records;
 mod whole_state;
 mod failover;
+mod unreadable_state;

@@ -40,12 +40,25 @@ impl ser::Error for Error {
 }
 
 /// Writes one value to `W`.
-pub(super) struct Encoder<W>(pub(super) W);
+pub(super) struct Encoder<W> {
+    out: W,
+    /// Sum of the numbers of all enum variants so far.
+    pub(super) variant_sum: u64,
+}
 
 impl<W: Write> Encoder<W> {
+    pub(super) fn new(out: W) -> Self {
+        Encoder { out, variant_sum: 0 }
+    }
+
+    fn variant(&mut self, number: u32) -> Result<(), Error> {
+        self.variant_sum = self.variant_sum.wrapping_add(number.into());
+        self.integer(number.into())
+    }
+
     #[inline]
     fn put(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.0.write_all(bytes).map_err(Error::Output)
+        self.out.write_all(bytes).map_err(Error::Output)
     }
 
     /// A small integer takes one byte. For a larger integer, the first byte says how many bytes follow.
@@ -180,7 +193,7 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
     }
 
     fn serialize_unit_variant(self, _: &'static str, variant: u32, _: &'static str) -> Result<(), Error> {
-        self.integer(variant.into())
+        self.variant(variant)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -198,7 +211,7 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
         _: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        self.integer(variant.into())?;
+        self.variant(variant)?;
         value.serialize(self)
     }
 
@@ -222,7 +235,7 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
         _: &'static str,
         _: usize,
     ) -> Result<Self, Error> {
-        self.integer(variant.into())?;
+        self.variant(variant)?;
         Ok(self)
     }
 
@@ -242,7 +255,7 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
         _: &'static str,
         _: usize,
     ) -> Result<Self, Error> {
-        self.integer(variant.into())?;
+        self.variant(variant)?;
         Ok(self)
     }
 

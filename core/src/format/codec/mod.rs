@@ -33,6 +33,9 @@ const DEPTH_DECODED_MAX: u32 = 2 * DEPTH_MAX;
 pub const MEMORY_MAX: usize = 256 << 20;
 
 /// Types that can be a command, a reply, a query or an answer: all serde types that own their data.
+///
+/// Enum variants with `#[serde(skip)]` must come last. serde counts them when it writes, but not when it reads. So each later variant would
+/// be read as the wrong one. A node refuses to take a snapshot of such a state, but it does not notice the mistake in other values.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}
@@ -97,12 +100,12 @@ impl Codec for Bincode {
 
     fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
         let mut bytes = Vec::new();
-        value.serialize(&mut Encoder(&mut bytes)).map_err(|error| CodecError(error.to_string()))?;
+        value.serialize(&mut Encoder::new(&mut bytes)).map_err(|error| CodecError(error.to_string()))?;
         Ok(bytes)
     }
 
     fn encode_into<T: Serialize>(value: &T, out: &mut impl BufMut) -> Result<(), CodecError> {
-        value.serialize(&mut Encoder(out.writer())).map_err(|error| CodecError(error.to_string()))
+        value.serialize(&mut Encoder::new(out.writer())).map_err(|error| CodecError(error.to_string()))
     }
 
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
@@ -116,10 +119,18 @@ impl Codec for Bincode {
 
 /// Writes a value of any size to `out`.
 pub fn write_to(value: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    value.serialize(&mut Encoder(out)).map_err(|error| match error {
+    value.serialize(&mut Encoder::new(out)).map_err(|error| match error {
         encoder::Error::Output(error) => error,
         encoder::Error::Value(reason) => io::Error::new(io::ErrorKind::InvalidInput, reason),
     })
+}
+
+/// Sums the numbers of all enum variants in a value. The sum does not depend on the order of a hash map.
+pub(crate) fn variant_sum(value: &impl Serialize) -> io::Result<u64> {
+    let mut sink = io::sink();
+    let mut encoder = Encoder::new(&mut sink as &mut dyn Write);
+    value.serialize(&mut encoder).map_err(io::Error::other)?;
+    Ok(encoder.variant_sum)
 }
 
 /// Reads a value of any size from `input`. Use this only for trusted input. Snapshots are trusted, because their checksums are verified

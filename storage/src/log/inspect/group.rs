@@ -16,18 +16,21 @@ use crate::sync::lock;
 /// The log of one group, in the state that a node would find when it opens the log.
 pub(crate) struct GroupView {
     group: Group,
-    memberships: Memberships,
+    control_entries: ControlEntries,
 }
 
-/// Membership entries by raft index. If the log had two membership entries with the same raft index, this map contains only the later
+/// Membership entries and version entries, by raft index. If the log had two entries with the same raft index, this map contains only the later
 /// entry. Some of these entries may no longer be in the log, because the log was truncated or purged later.
 #[derive(Default)]
-pub(super) struct Memberships(BTreeMap<u64, Entry>);
+pub(super) struct ControlEntries(BTreeMap<u64, Entry>);
 
-impl Memberships {
-    /// Selects the membership entries among `entries` and stores them.
+impl ControlEntries {
+    /// Selects the membership entries and version entries among `entries` and stores them.
     pub(super) fn keep(&mut self, entries: Vec<Entry>) {
-        for mut entry in entries.into_iter().filter(|entry| entry.header.kind == EntryKind::Membership) {
+        for mut entry in entries
+            .into_iter()
+            .filter(|entry| matches!(entry.header.kind, EntryKind::Membership | EntryKind::Version))
+        {
             // Copy the body, because the original bytes would keep the whole segment in memory.
             entry.body = Bytes::copy_from_slice(&entry.body);
             self.0.insert(entry.header.raft_index, entry);
@@ -36,8 +39,8 @@ impl Memberships {
 }
 
 impl GroupView {
-    pub(super) fn new(group: Group, memberships: Memberships) -> GroupView {
-        GroupView { group, memberships }
+    pub(super) fn new(group: Group, control_entries: ControlEntries) -> GroupView {
+        GroupView { group, control_entries }
     }
 
     /// The group.
@@ -57,11 +60,15 @@ impl GroupView {
         Some((point.id, point.numbering))
     }
 
-    /// The membership entries that the log contains, newest first.
-    pub(crate) fn memberships(&self) -> impl Iterator<Item = &Entry> {
+    /// The membership entries or the version entries that the log contains, newest first.
+    pub(crate) fn entries_of(&self, kind: EntryKind) -> impl Iterator<Item = &Entry> {
         let is_in_log =
             |entry: &Entry| self.at(entry.header.raft_index).is_some_and(|(id, _)| id == entry.id());
-        self.memberships.0.values().rev().filter(move |entry| is_in_log(entry))
+        self.control_entries
+            .0
+            .values()
+            .rev()
+            .filter(move |entry| entry.header.kind == kind && is_in_log(entry))
     }
 
     pub(super) fn report(&self) -> GroupReport {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lovebird_core::format::identity::GroupId;
 
-use super::group::{GroupView, Memberships};
+use super::group::{ControlEntries, GroupView};
 use super::report::{Report, Seal, SegmentReport, Verdict};
 use crate::disk::Disk;
 use crate::disk::stable_read::stable_read;
@@ -73,7 +73,7 @@ fn replay(
         return Err(OpenError::NoLog { dir: dir.into() }.into());
     };
     let last = last.clone();
-    let mut memberships = BTreeMap::new();
+    let mut control_entries = BTreeMap::new();
     let mut observe = |replay: &Replay, header: &SegmentHeader, scan: &Scan| {
         let segment = replay.segments.back().expect("a segment that was just replayed");
         let seal =
@@ -84,7 +84,7 @@ fn replay(
             path: segment.path.clone(),
             bytes_used: scan.end,
             frames: scan.frames.len() as u64,
-            operations: frames.map(|payload| operations(payload, &mut memberships)).sum(),
+            operations: frames.map(|payload| operations(payload, &mut control_entries)).sum(),
             seal,
         });
         Ok(())
@@ -97,20 +97,20 @@ fn replay(
         _ => Verdict::Good,
     };
     let views = replay.disk_states.into_iter().map(|(id, disk_state)| {
-        GroupView::new(Group::new(id, disk_state, 0), memberships.remove(&id).unwrap_or_default())
+        GroupView::new(Group::new(id, disk_state, 0), control_entries.remove(&id).unwrap_or_default())
     });
     Ok((verdict, views.collect()))
 }
 
-/// Counts the operations of a frame. Adds the membership entries in these operations to `memberships`.
-fn operations(mut payload: Bytes, memberships: &mut BTreeMap<GroupId, Memberships>) -> u64 {
+/// Counts the operations of a frame. Adds the membership entries in these operations to `control_entries`.
+fn operations(mut payload: Bytes, control_entries: &mut BTreeMap<GroupId, ControlEntries>) -> u64 {
     let mut operations = 0;
     while !payload.is_empty()
         && let Ok((group, operation)) = Operation::decode(&mut payload)
     {
         operations += 1;
         if let Operation::Append(entries) = operation {
-            memberships.entry(group).or_default().keep(entries);
+            control_entries.entry(group).or_default().keep(entries);
         }
     }
     operations

@@ -1,0 +1,99 @@
+//! Refuses changes after which no majority could be reached.
+//!
+//! A member may still answer on an old stream although its address is wrong by now. So these checks make a new call to each voter.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::changer::Changer;
+use super::goal::Goal;
+use crate::format::identity::{Membership, NodeId, RaftId};
+use crate::ports::runtime::{self, Instant};
+use crate::raft::Refusal;
+
+/// Pause before the voters are checked again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Changer {
+    /// Refuses the new voters if no majority of them answers. The learners in `ready` have just caught up.
+    pub(super) async fn check_quorum_is_reachable(
+        &self,
+        now: &Membership,
+        goal: &Goal,
+        ready: &BTreeSet<RaftId>,
+    ) -> Result<(), Refusal> {
+        if now.voters.last() == Some(&goal.voters) {
+            return Ok(());
+        }
+        // A node that is not a member yet counts as present. It must catch up before it becomes a voter, and an absent node cannot catch
+        // up.
+        let asked: Vec<RaftId> = goal
+            .voters
+            .iter()
+            .copied()
+            .filter(|id| now.members.contains_key(id) && !ready.contains(id))
+            .collect();
+        let begun = Instant::now();
+        loop {
+            let absent = self.absent(&asked, now).await;
+            if absent.len() < goal.voters.len().div_ceil(2) {
+                return Ok(());
+            }
+            // A new leader has not heard from the other members yet. So the leader waits a while before it refuses the change.
+            if begun.until(Instant::now()) > self.election * 2 {
+                crate::sometimes!("a change that would leave no majority is refused");
+                let voters: Vec<u64> = goal.voters.iter().map(|id| id.node).collect();
+                return Err(Refusal::temporary(format!(
+                    "the new voters would be {voters:?}, but the nodes {absent:?} do not answer: the cluster would stop. \
+                     Start these nodes, or remove or replace one of them first"
+                )));
+            }
+            runtime::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Refuses to move a member to an address at which it does not answer, unless the cluster works without this member.
+    pub(super) async fn check_move(
+        &self,
+        moved: RaftId,
+        address: &str,
+        now: &Membership,
+    ) -> Result<(), Refusal> {
+        let others: Vec<RaftId> =
+            now.members.keys().copied().filter(|id| now.is_voter(*id) && *id != moved).collect();
+        let answering = others.len() - self.not_answering(&others, now).await.len();
+        let reason = match now.is_voter(moved) {
+            _ if moved == self.peers.local() => "it is the leader: start it there first",
+            true if 2 * answering <= others.len() + 1 => "the majority needs it: start it there first",
+            _ => return Ok(()),
+        };
+        if self.peers.answers_at(moved, address, self.election * 2).await {
+            return Ok(());
+        }
+        Err(Refusal::permanent(format!("node {} does not answer at {address}, and {reason}", moved.node)))
+    }
+
+    /// Returns the members that have not answered this leader's appends lately, or do not answer at their address now.
+    async fn absent(&self, members: &[RaftId], now: &Membership) -> Vec<NodeId> {
+        let follows = |id: &RaftId| {
+            let silence = self.consensus.replication(*id).and_then(|replication| replication.silent_ms);
+            *id == self.peers.local()
+                || silence.is_some_and(|ms| Duration::from_millis(ms) < self.election * 2)
+        };
+        let (following, silent): (Vec<_>, Vec<_>) = members.iter().copied().partition(follows);
+        let absent: BTreeSet<RaftId> =
+            self.not_answering(&following, now).await.into_iter().chain(silent).collect();
+        absent.iter().map(|id| id.node).collect()
+    }
+
+    async fn not_answering(&self, members: &[RaftId], now: &Membership) -> Vec<RaftId> {
+        self.peers.update_addresses(now);
+        let others = members.iter().copied().filter(|id| *id != self.peers.local());
+        let calls = others.map(|id| async move {
+            self.peers.greet(id, now, self.election * 2).await.is_none().then_some(id)
+        });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+}
