@@ -25,16 +25,21 @@ struct Large(u64);
 struct SumSnapshot(u64);
 
 /// The bytes that are computed from `seed`, one block at a time (xorshift64, Marsaglia 2003).
+///
+/// Random bytes are slow to compute, so they repeat after 256 KiB. LZ4 looks back only 64 KiB and cannot compress them. Each block begins
+/// with its number, so no two blocks are equal.
 fn blocks(seed: u64) -> impl Iterator<Item = [u8; 4096]> {
     let mut state = seed.wrapping_mul(2).wrapping_add(1);
-    (0..SNAPSHOT_BYTES / 4096).map(move |_| {
-        let mut block = [0; 4096];
-        for word in block.chunks_exact_mut(8) {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            word.copy_from_slice(&state.to_le_bytes());
-        }
+    let mut pool = vec![[0_u8; 4096]; 64];
+    for word in pool.as_flattened_mut().chunks_exact_mut(8) {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        word.copy_from_slice(&state.to_le_bytes());
+    }
+    (0..SNAPSHOT_BYTES / 4096).map(move |number| {
+        let mut block = pool[number as usize % pool.len()];
+        block[..8].copy_from_slice(&number.to_le_bytes());
         block
     })
 }
@@ -115,9 +120,9 @@ async fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks(
             last = last.max(caller.await.unwrap());
         }
     }
-    until("the leader has purged entries that the follower needs", || {
-        let status = cluster.node(leader).status();
-        (status.snapshot > 0 && status.first > 1).then_some(())
+    until("every possible leader has purged entries that the follower needs", || {
+        let mut statuses = (1..=3).filter(|id| *id != behind).map(|id| cluster.node(id).status());
+        statuses.all(|status| status.snapshot > 0 && status.first > 1).then_some(())
     })
     .await;
     cluster.restart(behind).await;

@@ -158,7 +158,7 @@ impl<S: Service> Cluster<S> {
             initial_members: (1..=size).collect(),
             hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
             running: BTreeMap::new(),
-            options,
+            options: Options { listens_before_founding: false, ..options },
             clocks: BTreeMap::new(),
             make: Box::new(make),
             starts: 0,
@@ -167,6 +167,7 @@ impl<S: Service> Cluster<S> {
         for id in 1..=size {
             cluster.restart(id).await;
         }
+        cluster.options = options;
         cluster
     }
 
@@ -375,12 +376,15 @@ impl<S: Service> Cluster<S> {
     /// # Panics
     /// If two states differ. The cause is an `apply` that is not deterministic, or a `restore` that does not restore everything.
     pub async fn assert_equal_states(&self) {
-        let leader = self.leader().await;
-        let committed = self.node(leader).status().committed;
+        // A new leader does not know the commit index yet. But it will commit its whole log.
+        until("all nodes have applied their whole log", || {
+            let statuses = self.running.values().map(|running| running.node.status());
+            let indexes: BTreeSet<u64> = statuses.flat_map(|status| [status.applied, status.last]).collect();
+            (indexes.len() == 1).then_some(())
+        })
+        .await;
         let mut states = BTreeMap::new();
         for (id, RunningNode { node, .. }) in &self.running {
-            until("a node has applied all commands", || (node.status().applied >= committed).then_some(()))
-                .await;
             let first = runtime::timeout(TIMEOUT, node.client().subscribe_with_state().next()).await;
             let Ok(Ok(Event::State { index, snapshot })) = first else {
                 panic!("node {id} does not give its state: {first:?}");

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use lovebird::{Change, Health, Node, NodeState, NodeWatch, Report, Service, Standing};
 use lovebird_core::ports::runtime::unix_time;
-use lovebird_tests::in_memory::{Cluster, LONG, Sum, operator, quick, steady, three_nodes, until};
+use lovebird_tests::in_memory::{
+    Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, steady, three_nodes, until,
+};
 
 async fn state_where(watch: &mut NodeWatch, holds: impl Fn(&NodeState) -> bool) -> NodeState {
     loop {
@@ -45,35 +47,23 @@ async fn a_watch_reports_leader_members_health_and_the_end() {
     assert_eq!(watch.next().await, None);
 }
 
-/// Needs five seconds for a command if the flag is set.
-struct Slow(bool);
-
-impl lovebird::StateMachine for Slow {
-    type Command = ();
-    type Reply = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = ();
-
-    fn apply(&mut self, _: &lovebird::Context, (): ()) {
-        std::thread::sleep(Duration::from_secs(if self.0 { 5 } else { 0 }));
-    }
-
-    fn query(&self, _: &lovebird::Context, (): ()) {}
-
-    fn snapshot(&self) {}
-
-    fn restore(&mut self, (): ()) {}
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_applies_slowly_is_not_ready() {
-    let cluster = Cluster::start_with(3, quick(), |id| Slow(id == 3)).await;
+    let gate = Gate::default();
+    let (shared, closed) = (gate.clone(), gate.close());
+    let make = HookedSum::factory(move |node, call| {
+        if node == 3 && matches!(call, ServiceCall::Apply(_)) {
+            shared.pass();
+        }
+    });
+    let cluster = Cluster::start_with(3, quick(), make).await;
     cluster.make_leader(1).await;
     let mut watch = cluster.node(3).watch();
     state_where(&mut watch, |state| state.health == Health::Ready).await;
-    cluster.client().propose(()).await.unwrap();
+    cluster.client().propose(1).await.unwrap();
+    gate.until_blocking().await;
     state_where(&mut watch, |state| state.health == Health::CatchingUp).await;
+    drop(closed);
     state_where(&mut watch, |state| state.health == Health::Ready).await;
 }
 

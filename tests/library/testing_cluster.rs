@@ -121,6 +121,8 @@ async fn a_killed_node_is_not_the_leader_and_its_links_stay_cut() {
     let leader = cluster.leader().await;
     assert_ne!(leader, killed);
     assert!(cluster.network.is_cut(&cluster.address(killed), &cluster.address(leader)));
+    // The new leader may not know yet that the command is committed.
+    cluster.applied(1).await;
     cluster.assert_equal_states().await;
     tokio::time::timeout(Duration::from_millis(20), cluster.make_leader(4)).await.unwrap_err();
 }

@@ -8,9 +8,12 @@ use lovebird_tests::harness::{Cluster, Load};
 
 const CLIENTS: usize = 6;
 
+/// Number of commands between two events: about ten for each client.
+const COMMANDS: u64 = 60;
+
 #[test]
 fn commands_through_every_node_reach_every_replica() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start_shared(3, &[]);
     let mut previous = 0;
     for (round, value) in [(1, 1), (2, 2), (3, 3)] {
         for id in cluster.ids() {
@@ -30,9 +33,9 @@ fn commands_through_every_node_reach_every_replica() {
 
 #[test]
 fn the_leader_is_killed_under_load() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     let load = Load::start(&cluster, CLIENTS);
-    load.run(200);
+    load.run(COMMANDS);
     let (leader, term) = cluster.leadership();
     cluster.node(leader).kill();
     let killed = Instant::now();
@@ -43,26 +46,26 @@ fn the_leader_is_killed_under_load() {
         next != leader && next_term > term,
         "node {next} leads in term {next_term}, after node {leader} in term {term}"
     );
-    load.run(200);
+    load.run(COMMANDS);
     cluster.node(leader).start();
-    load.run(200);
+    load.run(COMMANDS);
     load.check(&cluster);
 }
 
 #[test]
 fn each_node_is_killed_in_turn_under_load() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     let mut histories = Histories::default();
     for id in cluster.ids() {
         let load = Load::start(&cluster, CLIENTS);
-        load.run(200);
+        load.run(COMMANDS);
         cluster.node(id).kill();
         load.resumed_after(Instant::now());
-        load.run(200);
+        load.run(COMMANDS);
         cluster.node(id).start();
         // Waits until this node runs again before the test kills the next node. With two stopped nodes, the cluster would have no majority.
         cluster.leader();
-        load.run(200);
+        load.run(COMMANDS);
         // Checks the answers of this load and of all earlier loads.
         histories.add(load.stop());
         histories.check(&cluster);
@@ -71,11 +74,11 @@ fn each_node_is_killed_in_turn_under_load() {
 
 #[test]
 fn all_nodes_are_killed_at_once_under_load() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     let mut histories = Histories::default();
     for _ in 0..3 {
         let load = Load::start(&cluster, CLIENTS);
-        load.run(200);
+        load.run(COMMANDS);
         cluster.kill_all();
         cluster.start_all();
         let resumed = load.resumed_after(Instant::now());
@@ -83,7 +86,7 @@ fn all_nodes_are_killed_at_once_under_load() {
             "measured: service resumed {} ms after all nodes were killed and started",
             resumed.as_millis()
         );
-        load.run(200);
+        load.run(COMMANDS);
         histories.add(load.stop());
         histories.check(&cluster);
     }

@@ -6,14 +6,14 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::Duration;
 
-use lovebird_tests::harness::Cluster;
 use lovebird_tests::harness::links::Links;
 use lovebird_tests::harness::load::History;
 use lovebird_tests::harness::process::Process;
+use lovebird_tests::harness::{Cluster, until};
 
 #[test]
 fn a_link_cut_in_one_direction_holds_bytes_only_there() {
-    let mut cluster = Cluster::stopped(2, &[]);
+    let mut cluster = Cluster::stopped_shared(2, &[]);
     let links = Links::new(&mut cluster);
     // The test takes the place of both nodes: it opens a connection from node 1 to node 2.
     let listener = TcpListener::bind(&cluster.node(2).raft).unwrap();
@@ -99,7 +99,7 @@ fn a_history_with_a_wrong_answer_fails_the_check() {
 fn the_memory_of_a_running_process_can_be_read() {
     let (program, output) = (Path::new("/bin/cat"), Path::new("/dev/null"));
     let mut process = Process::start(program, &["/dev/zero".to_owned()], output);
-    let memory = process.memory();
-    assert!(memory.peak_bytes >= memory.resident_bytes && memory.peak_bytes > 0, "{memory:?}");
+    let memory = until("the program is loaded", || Some(process.memory()).filter(|now| now.peak_bytes > 0));
+    assert!(memory.peak_bytes >= memory.resident_bytes, "{memory:?}");
     process.kill();
 }

@@ -7,7 +7,7 @@ use lovebird_tests::harness::{Cluster, until};
 
 /// Returns a cluster in which `x` is 5 and node 3 was killed.
 fn without_node_3() -> Cluster {
-    let mut cluster = Cluster::start_light(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");
     cluster.agree(&[]);
     cluster.node(3).kill();
@@ -87,7 +87,7 @@ fn another_list_of_initial_members_is_refused() {
 
 #[test]
 fn a_directory_in_use_is_refused() {
-    let cluster = Cluster::start_light(1, &[]);
+    let cluster = Cluster::start_shared(1, &[]);
     cluster.propose(1, "x+=5");
     // Starts the same node again, with other ports.
     let mut second = Cluster::duplicate_of(&cluster, 1);
@@ -101,7 +101,7 @@ fn a_directory_in_use_is_refused() {
 
 #[test]
 fn nodes_of_different_clusters_do_not_form_one() {
-    let mut cluster = Cluster::stopped(3, &[]);
+    let mut cluster = Cluster::stopped_shared(3, &[]);
     cluster.node(3).cluster = "another".to_owned();
     cluster.start_all();
     let (output, status) = until("a node meets the other cluster", || {
@@ -116,7 +116,7 @@ fn nodes_of_different_clusters_do_not_form_one() {
 
 #[test]
 fn addresses_change_from_one_start_to_the_next() {
-    let mut cluster = Cluster::start_light(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");
     cluster.kill_all();
     cluster.change_all_addresses();
@@ -128,7 +128,7 @@ fn addresses_change_from_one_start_to_the_next() {
 
 #[test]
 fn fresh_deletes_a_nodes_directory() {
-    let mut cluster = Cluster::start_light(1, &[]);
+    let mut cluster = Cluster::start_shared(1, &[]);
     cluster.propose(1, "x+=5");
     assert!(cluster.node(1).terminate().success());
     cluster.node(1).flags.push("--fresh".to_owned());
@@ -139,7 +139,7 @@ fn fresh_deletes_a_nodes_directory() {
 
 #[test]
 fn fresh_deletes_only_directories_of_nodes() {
-    let mut cluster = Cluster::stopped(1, &["--fresh"]);
+    let mut cluster = Cluster::stopped_shared(1, &["--fresh"]);
     let data = cluster.node(1).data.clone();
     fs::create_dir(&data).unwrap();
     fs::write(data.join("thesis.txt"), "all my work").unwrap();

@@ -108,8 +108,10 @@ impl Scenario {
 
     /// Waits until all running nodes follow the same leader, and returns the status of this leader.
     fn status(&self) -> Status {
-        let leader = self.cluster.leader();
-        until("the leader answers with its status", || self.cluster.nodes[leader as usize - 1].status())
+        until("the leader answers with its status", || {
+            let leader = self.cluster.leader();
+            self.cluster.nodes[leader as usize - 1].status().filter(|status| status.leader == Some(leader))
+        })
     }
 
     fn followers(&self, status: &Status) -> Vec<u64> {
@@ -193,7 +195,14 @@ impl Scenario {
             }
             (Event::HandOver, Some(successor), _) => {
                 let operator = self.operator();
-                assert_eq!(self.runtime.block_on(operator.hand_over(Some(successor))).unwrap(), successor);
+                // The leader refuses a successor that is still catching up after the previous event.
+                let next = until("the leader hands over", || {
+                    match self.runtime.block_on(operator.hand_over(Some(successor))) {
+                        Err(OperatorError::Refused(_)) => None,
+                        result => Some(result.unwrap()),
+                    }
+                });
+                assert_eq!(next, successor);
             }
             (Event::TerminateLeader, ..) => {
                 assert!(self.cluster.node(leader).terminate().success());

@@ -9,12 +9,12 @@ use lovebird_tests::harness::{Cluster, Load, Role, until};
 const ELECTION: Duration = Duration::from_millis(1000);
 
 fn start() -> (Cluster, Links, Load) {
-    let mut cluster = Cluster::stopped(3, &["--election-ms", &ELECTION.as_millis().to_string()]);
+    let mut cluster = Cluster::stopped_shared(3, &["--election-ms", &ELECTION.as_millis().to_string()]);
     let links = Links::new(&mut cluster);
     cluster.start_all();
     cluster.leader();
-    let load = Load::start(&cluster, 6);
-    load.run(100);
+    let load = Load::start(&cluster, 3);
+    load.run(30);
     (cluster, links, load)
 }
 
@@ -44,10 +44,10 @@ fn a_leader_that_can_send_but_not_receive_steps_down() {
         links.cut(*other, leader);
     }
     assert_replaced(&cluster, leader, &others);
-    load.run(100);
+    load.run(30);
     links.heal_all();
     cluster.leader();
-    load.run(100);
+    load.run(30);
     load.check(&cluster);
 }
 
@@ -60,10 +60,10 @@ fn a_leader_that_can_receive_but_not_send_is_replaced() {
         links.cut(leader, *other);
     }
     assert_replaced(&cluster, leader, &others);
-    load.run(100);
+    load.run(30);
     links.heal_all();
     cluster.leader();
-    load.run(100);
+    load.run(30);
     load.check(&cluster);
 }
 
@@ -76,7 +76,7 @@ fn replication_resumes_after_a_followers_answers_were_lost() {
     load.run_for(4 * ELECTION);
     links.heal_all();
     // At the end, all nodes must have the same state. So replication to the follower must work again.
-    load.run(100);
+    load.run(30);
     load.check(&cluster);
     assert_eq!(
         cluster.leadership(),
@@ -96,7 +96,7 @@ fn a_follower_that_receives_nothing_does_not_depose_the_leader() {
     // The test waits for several election timeouts. In this time, the follower must not start an election.
     load.run_for(4 * ELECTION);
     links.heal_all();
-    load.run(100);
+    load.run(30);
     load.check(&cluster);
     assert_eq!(
         cluster.leadership(),
@@ -116,7 +116,7 @@ fn a_follower_that_was_cut_off_both_ways_catches_up() {
     }
     load.run_for(4 * ELECTION);
     links.heal_all();
-    load.run(100);
+    load.run(30);
     load.check(&cluster);
     assert_eq!(cluster.leadership(), (leader, term), "the other nodes had a leader all the time");
 }

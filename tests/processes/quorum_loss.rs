@@ -27,7 +27,7 @@ enum Survivor {
 }
 
 fn two_of_three_down(survivor: Survivor) {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     let (_, acknowledged) = cluster.propose(1, "x+=10");
     let leader = cluster.leader();
     let survivor = match survivor {

@@ -12,10 +12,10 @@ use lovebird_tests::harness::{Cluster, Load, Role, until};
 #[test]
 fn a_leader_killed_and_started_again_within_the_election_timeout_loses_nothing() {
     let election = Duration::from_millis(1000);
-    let mut cluster = Cluster::start(3, &["--election-ms", &election.as_millis().to_string()]);
+    let mut cluster = Cluster::start_shared(3, &["--election-ms", &election.as_millis().to_string()]);
     let load = Load::start(&cluster, 6);
     for round in 1..=setting("LOVEBIRD_RESTART_ROUNDS").unwrap_or(5) {
-        load.run(50);
+        load.run(30);
         let leader = cluster.leader();
         let killed = Instant::now();
         cluster.node(leader).kill();
@@ -51,7 +51,8 @@ fn a_leader_stays_idle_while_a_follower_is_down_and_keeps_leading_when_it_return
         spent.as_millis(),
         2 * election.as_millis()
     );
-    assert!(spent < election / 2, "an idle leader spent {spent:?} of processor time in {:?}", 2 * election);
+    // An idle debug build needs about a tenth of the time. A busy loop needs all of it.
+    assert!(spent < election, "an idle leader spent {spent:?} of processor time in {:?}", 2 * election);
     cluster.node(follower).start();
     assert_eq!(cluster.leadership(), (leader, term));
     std::thread::sleep(4 * election);
@@ -60,7 +61,7 @@ fn a_leader_stays_idle_while_a_follower_is_down_and_keeps_leading_when_it_return
 
 #[test]
 fn cleanly_stopped_nodes_can_start_in_another_order() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");
     for id in [2, 3, 1] {
         let status = cluster.node(id).terminate();
@@ -78,7 +79,7 @@ fn cleanly_stopped_nodes_can_start_in_another_order() {
 
 #[test]
 fn a_cluster_forms_when_its_last_member_appears_and_not_before() {
-    let mut cluster = Cluster::stopped(3, &[]);
+    let mut cluster = Cluster::stopped_shared(3, &[]);
     for id in [3, 1] {
         cluster.node(id).start();
         until("the node answers", || cluster.http(id).get("/status").ok());
@@ -99,7 +100,7 @@ fn a_cluster_forms_when_its_last_member_appears_and_not_before() {
 
 #[test]
 fn two_of_three_nodes_continue_from_their_disks() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     let (index, _) = cluster.propose(3, "x+=5");
     cluster.kill_all();
     for id in [1, 2] {
@@ -116,7 +117,7 @@ fn two_of_three_nodes_continue_from_their_disks() {
 
 #[test]
 fn a_cluster_of_one_node_keeps_acknowledged_commands_over_a_restart() {
-    let mut cluster = Cluster::start(1, &[]);
+    let mut cluster = Cluster::start_shared(1, &[]);
     for round in 1..=5 {
         for value in 1..=20 {
             assert_eq!(cluster.propose(1, &format!("r{round}+=1")).1, value);

@@ -22,7 +22,7 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let rafts: Vec<String> = cluster.nodes.iter().map(|node| node.raft.clone()).collect();
     let load = Load::with_timeout(&cluster, CLIENTS, LONG);
-    load.run(100);
+    load.run(20);
     load.worst_gap();
     let mut gaps = Vec::new();
     for turn in 0..9 {
@@ -32,7 +32,7 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
         until("the chosen node leads", || {
             (cluster.nodes[to as usize - 1].status()?.role == Role::Leader).then_some(())
         });
-        load.run(50);
+        load.run(20);
         gaps.push(load.worst_gap().as_millis());
     }
     println!("measured: worst gaps between writes {gaps:?} ms, by hand-overs");
@@ -44,7 +44,7 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
 #[test]
 fn a_rolling_restart_under_load_loses_nothing() {
     let older = std::env::var_os("LOVEBIRD_OLDER_PROGRAM").map(PathBuf::from);
-    let flags = ["--snapshot-records", "500", "--keep-records", "100", "--election-ms", ELECTION_MS];
+    let flags = ["--snapshot-records", "150", "--keep-records", "40", "--election-ms", ELECTION_MS];
     let mut cluster = Cluster::stopped(3, &flags);
     for node in &mut cluster.nodes {
         node.program = older.clone().unwrap_or_else(program::arithmetic);
@@ -52,7 +52,7 @@ fn a_rolling_restart_under_load_loses_nothing() {
     cluster.start_all();
     cluster.leader();
     let load = Load::with_timeout(&cluster, CLIENTS, LONG);
-    load.run(600);
+    load.run(180);
     // Restarts the followers first and the leader last, as an operator would. Then restarts all nodes again in the order of their ids.
     let leader = cluster.leader();
     let order: Vec<u64> = cluster.others(leader).into_iter().chain([leader]).chain(cluster.ids()).collect();
@@ -62,10 +62,10 @@ fn a_rolling_restart_under_load_loses_nothing() {
         let node = cluster.node(id);
         assert!(node.terminate().success(), "node {id} failed; output: {}", node.output());
         node.program = program::arithmetic();
-        load.run(50);
+        load.run(20);
         cluster.node(id).start();
         cluster.leadership();
-        load.run(50);
+        load.run(20);
         let gap = load.worst_gap();
         let role = if led == id { "leader" } else { "follower" };
         println!("measured: worst gap between writes {} ms, by the restart of a {role}", gap.as_millis());

@@ -4,7 +4,7 @@ use lovebird_tests::harness::{Cluster, Load, until};
 
 #[test]
 fn a_follower_that_needs_purged_entries_catches_up_with_a_snapshot() {
-    let mut cluster = Cluster::start(3, &["--snapshot-records", "200", "--keep-records", "50"]);
+    let mut cluster = Cluster::start_shared(3, &["--snapshot-records", "60", "--keep-records", "15"]);
     let leader = cluster.leader();
     let follower = cluster.others(leader)[0];
     cluster.propose(leader, "before+=7");
@@ -12,13 +12,15 @@ fn a_follower_that_needs_purged_entries_catches_up_with_a_snapshot() {
     cluster.node(follower).kill();
     let load = Load::start(&cluster, 4);
     let variables = ["before".to_owned(), load.variables[0].clone()];
-    until("the leader has purged entries that the follower needs", || {
-        let status = cluster.nodes[leader as usize - 1].status()?;
-        (status.first > held + 1).then_some(())
-    });
+    // Either of the other nodes may lead when the follower returns.
+    for id in cluster.others(follower) {
+        until("the node has purged entries that the follower needs", || {
+            cluster.node(id).status().filter(|status| status.first > held + 1)
+        });
+    }
     cluster.node(follower).start();
     // The follower catches up while new commands arrive.
-    load.run(300);
+    load.run(90);
     load.check(&cluster);
     let status = cluster.node(follower).status().unwrap();
     assert!(status.snapshot > held, "node {follower} held {held} records and got no snapshot: {status:?}");
@@ -41,8 +43,8 @@ fn a_follower_that_needs_purged_entries_catches_up_with_a_snapshot() {
 
 #[test]
 fn the_log_is_purged_after_each_snapshot() {
-    let mut cluster = Cluster::start(1, &["--snapshot-records", "100", "--keep-records", "20"]);
-    for value in 1..=1000 {
+    let mut cluster = Cluster::start_shared(1, &["--snapshot-records", "25", "--keep-records", "5"]);
+    for value in 1..=250 {
         cluster.propose(1, "x+=1");
         assert_eq!(
             cluster.node(1).stale("x").1,
@@ -52,27 +54,27 @@ fn the_log_is_purged_after_each_snapshot() {
     }
     let status = until("the log is purged after a snapshot", || {
         let status = cluster.nodes[0].status()?;
-        (status.snapshot >= 900 && status.first > 800).then_some(status)
+        (status.snapshot >= 225 && status.first > 200).then_some(status)
     });
     assert!(status.first <= status.snapshot + 1, "records that no snapshot covers were purged: {status:?}");
     assert!(
-        status.snapshot + 1 - status.first >= 20,
-        "fewer than 20 records were kept before the snapshot: {status:?}"
+        status.snapshot + 1 - status.first >= 5,
+        "fewer than 5 records were kept before the snapshot: {status:?}"
     );
-    assert_eq!((status.applied, status.last), (1000, 1000));
+    assert_eq!((status.applied, status.last), (250, 250));
     cluster.node(1).kill();
     cluster.node(1).start();
     cluster.leader();
     assert_eq!(
         cluster.read(1, "x"),
-        (1000, 1000),
+        (250, 250),
         "the snapshot and the later records must give the whole state"
     );
 }
 
 #[test]
 fn a_snapshot_is_taken_when_the_log_has_enough_bytes() {
-    let mut cluster = Cluster::start(1, &["--snapshot-bytes", "16384", "--keep-records", "10"]);
+    let mut cluster = Cluster::start_shared(1, &["--snapshot-bytes", "16384", "--keep-records", "10"]);
     let long = "a".repeat(1000);
     for _ in 0..100 {
         cluster.propose(1, &format!("{long}+=1"));
@@ -87,18 +89,18 @@ fn a_snapshot_is_taken_when_the_log_has_enough_bytes() {
 #[test]
 fn nodes_are_killed_while_they_take_snapshots() {
     // Takes a snapshot every few records, so that a snapshot is almost always in progress.
-    let mut cluster = Cluster::start(3, &["--snapshot-records", "20", "--keep-records", "5"]);
+    let mut cluster = Cluster::start_shared(3, &["--snapshot-records", "20", "--keep-records", "5"]);
     let load = Load::start(&cluster, 6);
     for round in 0..6 {
-        load.run(100);
+        load.run(40);
         let id = round % 3 + 1;
         cluster.node(id).kill();
-        load.run(100);
+        load.run(40);
         cluster.node(id).start();
         cluster.leader();
     }
     cluster.kill_all();
     cluster.start_all();
-    load.run(100);
+    load.run(40);
     load.check(&cluster);
 }

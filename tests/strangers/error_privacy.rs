@@ -77,7 +77,8 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
 async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
     let make = HookedSum::factory(|_, call| assert_ne!(call, ServiceCall::Apply(13), "the account of Alice"));
     let mut cluster = Cluster::start_with(1, quick(), make).await;
-    cluster.leader_among(&[1]).await;
+    // The stranger does not retry, so the leader must be ready for commands.
+    cluster.client().propose(1).await.unwrap();
     let stranger = cluster.network.transport("stranger").endpoint(&cluster.address(1));
     let requests = stream::iter([one_command(13)]).chain(stream::pending()).boxed();
     let mut received = vec![first(stranger.propose(ProposeOpen::default(), requests).await).await];

@@ -109,6 +109,7 @@ async fn members_elect_a_leader_after_their_terms_were_driven_apart() {
 async fn a_leader_steps_down_after_a_false_vote_request_in_its_name() {
     let mut cluster = Cluster::start(3, Sum::default).await;
     cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
     let leader = cluster.leader().await;
     let (from, follower) = (route(&cluster, leader).to, cluster.others(leader)[0]);
     let term = cluster.node(leader).status().term + 1;

@@ -160,7 +160,7 @@ async fn open(Erased(machine): Erased, parts: Parts, options: Options) -> Result
         metadata.clone(),
         if_empty,
         replica.supported(),
-        election,
+        &options,
     ));
     let tasks = Arc::new(Tasks::default());
     let wiring =

@@ -92,6 +92,9 @@ pub struct Options {
     pub client: ClientOptions,
     /// Limits on the connections and the memory of callers on other machines.
     pub limits: Limits,
+    /// Whether a founder first listens for members of a former cluster. Only tests on a new network may switch this off.
+    #[doc(hidden)]
+    pub listens_before_founding: bool,
 }
 
 impl Default for Options {
@@ -106,6 +109,7 @@ impl Default for Options {
             wall_clock: runtime::unix_time,
             client: ClientOptions::default(),
             limits: Limits::default(),
+            listens_before_founding: true,
         }
     }
 }

@@ -190,8 +190,9 @@ fn older_copy_does_not_count_as_a_voter() {
 fn directory_of_another_cluster_with_the_same_name_is_not_compared() {
     let with_key = |node, cluster_key, committed| {
         let body = Bincode::encode(&VersionEntry { cluster_key, ..VersionEntry::default() }).unwrap();
-        let mut version = Entry { body: body.into(), ..command(1, 2, 1) };
-        (version.header.kind, version.header.record_count) = (EntryKind::Version, 0);
+        let mut version = Entry::new(EntryKind::Version, body.into());
+        let header = &mut version.header;
+        (header.term, header.raft_index, header.fence) = (1, 2, command(1, 2, 1).header.fence);
         survey_of(node, [history(1), vec![version]].concat(), committed)
     };
     assert!(matches!(compare(&[with_key(1, 7, 2), with_key(2, 8, 2)]), Err(CompareError::Namesakes { .. })));

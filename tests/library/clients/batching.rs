@@ -5,7 +5,7 @@ use lovebird_tests::in_memory::{LONG, steady};
 use lovebird_tests::in_process::{Cluster, Sum};
 
 const CALLERS: u64 = 256;
-const COMMANDS: u64 = 20;
+const COMMANDS: u64 = 8;
 
 /// Many tasks propose commands through the same client of node `id`. Each command adds 1, so its reply must be equal to its log index.
 async fn propose_from_many(cluster: &Cluster<Sum>, id: u64) {

@@ -15,12 +15,11 @@ use lovebird_transport::GrpcTransport;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_leaves_a_node_that_is_cut_off_from_the_others() {
     let mut cut_off = Cluster::<Sum>::start(3, Options::default()).await;
-    let members = cut_off.leader().await;
-    let survivor = members;
+    let mut healthy = Cluster::<Sum>::start(1, Options::default()).await;
+    let survivor = cut_off.leader().await;
     for id in (1..=3).filter(|id| *id != survivor) {
         cut_off.stop(id).await;
     }
-    let mut healthy = Cluster::<Sum>::start(1, Options::default()).await;
     until("the single node leads", || (healthy.node(1).status().role == Role::Leader).then_some(())).await;
     let address = |cluster: &Cluster<Sum>, id: u64| {
         let members = cluster.node(id).status().members;

@@ -29,9 +29,16 @@ async fn a_replica_that_is_cut_off_reports_its_applied_index_and_answers_only_st
     let follower = cluster.others(leader)[0];
     cluster.isolate(follower);
     increment(&cluster, &cluster.others(follower), 2).await;
-    let client = cluster.node(follower).client().with_timeout(Duration::from_secs(1));
+    let client = cluster.node(follower).client();
     for read in [Read::Linearizable, Read::AtLeast(4), Read::Lease] {
-        let error = client.query((), read).await.unwrap_err();
+        let mut timeout = Duration::from_millis(250);
+        let error = loop {
+            match client.with_timeout(timeout).query((), read).await.unwrap_err() {
+                // The client gave up before the node's refusal arrived.
+                QueryError::Unavailable { applied: None, .. } if timeout < LONG / 10 => timeout *= 2,
+                error => break error,
+            }
+        };
         let QueryError::Unavailable { applied: Some(3), .. } = error else { panic!("{read:?}: {error:?}") };
     }
     let client = client.with_timeout(LONG);

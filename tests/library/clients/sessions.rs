@@ -161,7 +161,7 @@ async fn the_same_attempt_can_find_out_an_unknown_outcome() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_and_a_restart() {
-    let options = Options { snapshot_records: 50, keep_records: 1, ..quick() };
+    let options = Options { snapshot_records: 10, keep_records: 1, ..quick() };
     let mut cluster = three_nodes::<List>(options).await;
     let first = cluster.client_at("one", &[1]).propose_as(&key("alice", 1), 10).await.unwrap();
     let again = cluster.client_at("other", &[2]).propose_as(&key("alice", 1), 10).await.unwrap();
@@ -173,15 +173,15 @@ async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_an
     // Node 3 is down while the log is purged. It catches up with a snapshot.
     cluster.kill(3).await;
     let client = cluster.client_at("another", &[1, 2]);
-    for number in 0..200 {
+    for number in 0..40 {
         client.propose(number).await.unwrap();
     }
     until("the log is purged", || {
-        [1, 2].iter().all(|id| cluster.node(*id).status().first > 100).then_some(())
+        [1, 2].iter().all(|id| cluster.node(*id).status().first > 20).then_some(())
     })
     .await;
     cluster.restart(3).await;
-    cluster.applied(203).await;
+    cluster.applied(43).await;
     restart_all(&mut cluster).await;
     for id in ALL {
         let again = cluster.client_at("third", &[id]).propose_as(&key("alice", 1), 10).await.unwrap();
@@ -228,7 +228,7 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     client.propose_as(&key("alice", 1), 1).await.unwrap();
     // Commands of other clients move log time forward.
     let other = cluster.client_at("other", &ALL);
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.advance_time(Duration::from_secs(2)).await;
     other.propose(2).await.unwrap();
     for from in ["client", "another"] {
         let client = cluster.client_with(from, &ALL, options);

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use lovebird::Client;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
@@ -12,7 +12,7 @@ use lovebird_core::ports::transport::{AppendRequest, Route};
 
 use super::service::{Command, Leases, Reply};
 use lovebird_tests::fake_node::empty_append;
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, Sum, quick, restart_all};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, Sum, quick, restart_all, until};
 use tracing_subscriber::filter::LevelFilter;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -62,6 +62,12 @@ async fn run_with_wrong_clock(clock: fn() -> u64) {
         let shown_ms = cluster.node(wrong).status().clock.unwrap().ahead_ms().unwrap().abs();
         assert!((shown_ms - off_ms).abs() < 10_000, "the wrong clock is shown as {shown_ms} ms off");
     }
+    // A node warns only after its clock has been wrong for a second. It logs the warning before it updates its report.
+    until("the node reports its wrong clock", || {
+        let report = cluster.node(wrong).endpoint().report(0).now_or_never()?.ok()?;
+        report.troubles.concat().contains("check the clocks").then_some(())
+    })
+    .await;
     restart_all(&mut cluster).await;
     leases_end_on_time(&client, "after all nodes had stopped").await;
     cluster.kill_all().await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Change, Node, Operator, Read, Role, Standing, connect};
+use lovebird::{Change, Node, Operator, Options, Read, Role, Standing, connect};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::transport::{Endpoint, Transport};
 use lovebird_storage::{LogOptions, MemoryDisk};
@@ -36,7 +36,8 @@ async fn no_connection_stays_open_to_an_address_from_a_refused_change() {
     let mut parts = in_memory::parts(&network, disk, id, members, &LogOptions::default());
     let made = Arc::new(Mutex::new(Vec::new()));
     parts.transport = Arc::new(TrackingTransport { inner: network.transport("alone"), made: made.clone() });
-    let node = Node::open(Sum::default(), parts, in_memory::quick()).await.unwrap();
+    let options = Options { listens_before_founding: false, ..in_memory::quick() };
+    let node = Node::open(Sum::default(), parts, options).await.unwrap();
     network.register("alone", node.endpoint());
     node.join().await.unwrap();
     until("the node leads", || (node.status().role == Role::Leader).then_some(())).await;

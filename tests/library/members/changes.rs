@@ -263,8 +263,9 @@ async fn a_majority_of_lost_disks_stops_the_cluster() {
         cluster.start_again(id, IfEmpty::Replace).await.unwrap();
     }
     let client = client.with_timeout(SHORT);
-    client.query((), Read::Linearizable).await.unwrap_err();
-    client.propose(1).await.unwrap_err();
+    let (read, written) = tokio::join!(client.query((), Read::Linearizable), client.propose(1));
+    read.unwrap_err();
+    written.unwrap_err();
     // Node 1 may have appended an entry that makes the new disks learners. But this entry cannot be committed.
     let status = cluster.node(1).status();
     assert!(votes(&status, 2, 2) && votes(&status, 3, 3));
@@ -281,6 +282,9 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
         cluster.join(id).await;
         change(&cluster, &[leader], add(&cluster, id, Standing::Learner)).await;
     }
+    // A learner that lacks entries cannot become a voter.
+    let has_caught_up = |id: &u64| cluster.last_entry(*id) == cluster.last_entry(leader);
+    until("the learners have caught up", || [4, 5].iter().all(has_caught_up).then_some(())).await;
     // The leader reaches no majority of the new voters, so the cluster stays in the joint configuration.
     for id in [4, 5] {
         cluster.cut(leader, id);
@@ -375,6 +379,9 @@ async fn a_change_that_is_based_on_another_membership_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_would_leave_no_majority_is_refused() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    // A node can know the leader while its log is still empty.
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     cluster.kill(others[0]).await;

@@ -65,7 +65,8 @@ impl TestNode {
 /// Two machines were started with empty directories and the founder's id. Both machines ask the other nodes, which have no data either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn at_most_one_of_two_founders_gets_the_other_nodes() {
-    for round in 0..10 {
+    // A round mostly waits while the founders listen, so the rounds overlap.
+    let rounds = futures_util::stream::iter(0..10).for_each_concurrent(4, |round| async move {
         let network = MemoryNetwork::new();
         let members = |founder: &str| {
             BTreeMap::from([(1, founder.to_owned()), (2, "second".to_owned()), (3, "third".to_owned())])
@@ -105,9 +106,10 @@ async fn at_most_one_of_two_founders_gets_the_other_nodes() {
             assert!(*belongs || applied == 0, "the other founder has a cluster of its own");
         }
         for running in [one, other, second, third] {
-            running.node.shutdown().await;
+            running.node.abort().await;
         }
-    }
+    });
+    rounds.await;
 }
 
 /// Each founder forms its own cluster before any other node follows it. Then the network is split into two halves, each with a founder and
@@ -271,7 +273,11 @@ async fn a_dropped_leader_stops_although_its_client_exists() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_founder_that_is_outbid_while_it_listens_claims_again() {
-    let cluster = Cluster::start_with(3, lovebird::Options::default(), |_| Sum::default()).await;
+    let mut cluster = Cluster::start_with(3, lovebird::Options::default(), |_| Sum::default()).await;
+    // The founder of a test cluster does not listen at its first start. So start again on empty disks.
+    cluster.kill_all().await;
+    (1..=3).for_each(|id| cluster.lose_disk(id));
+    in_memory::restart_all(&mut cluster).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     let id = cluster.node(2).status().cluster.id;
     let hello = Hello { cluster: id, from: RaftId::new(1, 100), claim: 5, ..Hello::default() };

@@ -66,7 +66,7 @@ async fn with_a_liar() -> Cluster<Sum> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_false_acknowledgement_commits_nothing() {
     let mut cluster = with_a_liar().await;
-    let options = ClientOptions { timeout: Duration::from_secs(3), ..ClientOptions::default() };
+    let options = ClientOptions { timeout: Duration::from_millis(1500), ..ClientOptions::default() };
     // Node 2 also stores this command, so it is committed.
     cluster.client_at("client", &[1]).propose(1).await.unwrap();
     cluster.network.unregister("node-3");

@@ -53,6 +53,7 @@ async fn begin() -> Scenario {
     let copy = cluster.disk(voter).copy();
 
     // Cuts the leader off. The others elect a new leader, which acknowledges another command.
+    cluster.make_leader(old).await;
     cluster.isolate(old);
     while cluster.leader_among(&[voter, new]).await != new {
         let _ = cluster.node(voter).hand_over(Some(new)).await;
@@ -74,7 +75,7 @@ async fn begin() -> Scenario {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_to_an_older_copy_that_is_refused() {
     let Scenario { mut cluster, old, voter, acknowledged } = begin().await;
-    let options = ClientOptions { timeout: Duration::from_secs(4), ..ClientOptions::default() };
+    let options = ClientOptions { timeout: HELLO_DELAY * 4, ..ClientOptions::default() };
     let reader = cluster.client_with("a reader", &[old], options);
     let read = tokio::spawn(async move { reader.query((), Read::Linearizable).await });
     let client = cluster.client_with("another client", &[old], options);
@@ -222,7 +223,7 @@ async fn nothing_is_lost_to_a_copy_of_a_node_that_waited_to_be_added() {
     cluster.heal(3, old);
     tokio::time::sleep(Duration::from_millis(1500)).await;
 
-    let options = ClientOptions { timeout: Duration::from_secs(4), ..ClientOptions::default() };
+    let options = ClientOptions { timeout: HELLO_DELAY * 4, ..ClientOptions::default() };
     let reader = cluster.client_with("a reader", &[old], options);
     let read = tokio::spawn(async move { reader.query((), Read::Linearizable).await });
     let started = cluster.start_again(3, IfEmpty::Wait).await;

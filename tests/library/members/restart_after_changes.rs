@@ -63,8 +63,8 @@ async fn lone_founder_does_not_found_again_after_a_power_cut() {
 async fn nodes_start_though_a_former_members_address_belongs_to_another_cluster() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap();
-    change(&cluster, Change::Remove { node: 2 }).await;
     cluster.applied(1).await;
+    change(&cluster, Change::Remove { node: 2 }).await;
     cluster.kill_all().await;
     let other = Cluster::start_with(1, quick(), |_| Sum::default()).await;
     cluster.network.register("node-2", other.node(1).endpoint());

@@ -53,8 +53,8 @@ async fn alone(data: &Path) -> (Node<Sum>, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_addresses_of_two_clusters_joins_neither() {
     let dir = tempfile::tempdir().unwrap();
-    let ((one, first), (other, second)) =
-        (alone(&dir.path().join("1")).await, alone(&dir.path().join("2")).await);
+    let paths = ["1", "2"].map(|name| dir.path().join(name));
+    let ((one, first), (other, second)) = tokio::join!(alone(&paths[0]), alone(&paths[1]));
     for replaces in [false, true] {
         let data = dir.path().join("3");
         let mut builder = NodeBuilder::new(Sum::default).cluster("twins").id(2).join([&first, &second]);

@@ -41,7 +41,8 @@ async fn start_with(
     let disk = Arc::new(disk.clone());
     let members: BTreeMap<u64, String> = (1..=size).map(|id| (id, format!("node-{id}"))).collect();
     let parts = lovebird_tests::in_memory::parts(network, disk, RaftId::new(id, id), members, log_options);
-    let node = Node::open(Sum::default(), parts, Options::default()).await.unwrap();
+    let options = Options { listens_before_founding: false, ..Options::default() };
+    let node = Node::open(Sum::default(), parts, options).await.unwrap();
     network.register(&format!("node-{id}"), node.endpoint());
     node.join().await.unwrap();
     node
@@ -123,7 +124,7 @@ async fn a_leader_whose_disk_fails_stops_and_loses_no_acknowledged_command() {
     for follower in [(leader + 1) % 3, (leader + 2) % 3] {
         gates[follower].set_closed(true);
     }
-    disks[leader].fail(Fault::Sync, 1, io::ErrorKind::StorageFull);
+    disks[leader].fail_within(Path::new("log"), Fault::Sync, 1, io::ErrorKind::StorageFull);
     let failed = client.propose(2).await;
     assert!(
         matches!(failed, Err(ProposeError::Unknown { .. })),

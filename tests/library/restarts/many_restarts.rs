@@ -7,9 +7,9 @@ async fn a_hundred_restarts_lose_nothing_while_earlier_runs_are_still_busy() {
     let setup = NodeSetup::new();
     let (mut old, mut busy) = (Vec::new(), None);
     for run in 1..=100 {
-        let machine = GatedSum::default();
         let interrupts_snapshot = run % 10 == 6;
-        machine.snapshots.set_closed(interrupts_snapshot);
+        let machine =
+            if interrupts_snapshot { GatedSum::with_blocked_snapshots() } else { GatedSum::default() };
         let node = setup.start_in_memory(machine.clone(), if interrupts_snapshot { 1 } else { 50 }).await;
         assert_eq!(add(&node, 2).await, 2 * run, "in run {run}");
         if interrupts_snapshot {

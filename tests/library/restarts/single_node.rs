@@ -25,6 +25,8 @@ pub struct GatedSum {
     sum: u64,
     pub work: Gate,
     pub snapshots: Gate,
+    /// Number of bytes before the sum in a snapshot. The writer writes these bytes before it reaches the gate.
+    padding_bytes: usize,
     /// Weak references to this value show whether the state machine still exists.
     pub alive: Arc<()>,
 }
@@ -32,24 +34,30 @@ pub struct GatedSum {
 pub struct SumSnapshot {
     sum: u64,
     gate: Gate,
+    padding_bytes: usize,
 }
 
-/// Number of bytes before the sum in a snapshot. The writer writes these bytes before it reaches the gate. So a part of the snapshot file
-/// exists while the gate is closed.
-const PADDING_BYTES: usize = 3 << 20;
+impl GatedSum {
+    /// Closes the gate `snapshots`. Each snapshot is so large that a part of its file exists while the writer waits.
+    pub fn with_blocked_snapshots() -> GatedSum {
+        let machine = GatedSum { padding_bytes: 3 << 20, ..GatedSum::default() };
+        machine.snapshots.set_closed(true);
+        machine
+    }
+}
 
 impl Snapshot for SumSnapshot {
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&vec![7; PADDING_BYTES])?;
+        out.write_all(&vec![7; self.padding_bytes])?;
         self.gate.pass();
         out.write_all(&self.sum.to_le_bytes())
     }
 
     fn read(input: &mut dyn Read) -> io::Result<Self> {
-        let mut sum = [0; 8];
-        io::copy(&mut input.take(PADDING_BYTES as u64), &mut io::sink())?;
-        input.read_exact(&mut sum)?;
-        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), gate: Gate::default() })
+        let mut bytes = Vec::new();
+        input.read_to_end(&mut bytes)?;
+        let sum = *bytes.last_chunk::<8>().ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(SumSnapshot { sum: u64::from_le_bytes(sum), gate: Gate::default(), padding_bytes: 0 })
     }
 }
 
@@ -72,7 +80,7 @@ impl StateMachine for GatedSum {
     }
 
     fn snapshot(&self) -> SumSnapshot {
-        SumSnapshot { sum: self.sum, gate: self.snapshots.clone() }
+        SumSnapshot { sum: self.sum, gate: self.snapshots.clone(), padding_bytes: self.padding_bytes }
     }
 
     fn restore(&mut self, snapshot: SumSnapshot) {
@@ -139,8 +147,13 @@ impl NodeSetup {
             transport: Arc::new(MemoryNetwork::new().transport(&self.address)),
             guard: Box::new(directory),
         };
-        let options =
-            Options { heartbeat: HEARTBEAT, election: ELECTION, snapshot_records, ..Options::default() };
+        let options = Options {
+            heartbeat: HEARTBEAT,
+            election: ELECTION,
+            snapshot_records,
+            listens_before_founding: false,
+            ..Options::default()
+        };
         let node = Node::open(machine, parts, options).await.unwrap();
         node.join().await.unwrap();
         node

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
 
 use lovebird::{Context, Options, Primary, PrimaryBackup, Read, StateMachine};
-use lovebird_tests::in_memory::{Cluster, quick, restart_all, steady, until};
+use lovebird_tests::in_memory::{Cluster, LONG, quick, restart_all, steady, until};
 use serde::{Deserialize, Serialize};
 
 /// A primary's result for a request to add a number.
@@ -134,7 +134,7 @@ async fn make_lead(cluster: &Cluster<Primary<Sum>>, id: u64) {
 async fn all_have(cluster: &Cluster<Primary<Sum>>, index: u64, value: u64) {
     cluster.applied(index).await;
     for id in cluster.ids() {
-        let client = cluster.node(id).client();
+        let client = cluster.node(id).client().with_timeout(LONG);
         assert_eq!(client.query((), Read::Stale).await.unwrap().answer, value, "on node {id}");
     }
 }
@@ -142,9 +142,10 @@ async fn all_have(cluster: &Cluster<Primary<Sum>>, index: u64, value: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leadership_lost_and_won_again_between_execute_and_append_corrupts_nothing() {
     let (mut cluster, gate) = start(quick()).await;
-    let client = cluster.client_at("client", &[1, 2, 3]);
-    assert_eq!(client.propose(5).await.unwrap().reply, 5);
+    assert_eq!(cluster.client().propose(5).await.unwrap().reply, 5);
     let first = cluster.leader().await;
+    // The client knows only this node. A retry at another node would block the next primary before it changes the state.
+    let client = cluster.client_at("client", &[first]);
     // The primary executes a request and is blocked inside `execute`.
     gate.hold(Some(7));
     let proposing = tokio::spawn(async move { client.propose(7).await });
@@ -209,7 +210,7 @@ async fn commands_executed_on_top_of_a_lost_command_have_no_effect() {
 async fn only_the_primary_executes_requests_with_many_in_flight() {
     let (mut cluster, gate) = start(steady()).await;
     let leader = cluster.leader().await;
-    let client = cluster.node(leader % 3 + 1).client();
+    let client = cluster.node(leader % 3 + 1).client().with_timeout(LONG);
     let callers: Vec<_> = (0..200)
         .map(|_| {
             let client = client.clone();
@@ -238,7 +239,7 @@ async fn only_the_primary_executes_requests_with_many_in_flight() {
 async fn backups_serve_while_their_primary_executes() {
     let (mut cluster, gate) = start(steady()).await;
     let leader = cluster.leader().await;
-    let client = cluster.node(leader).client();
+    let client = cluster.node(leader).client().with_timeout(LONG);
     assert_eq!(client.propose(1).await.unwrap().reply, 1);
     gate.hold(Some(9));
     let held = tokio::spawn({

@@ -1,9 +1,8 @@
 //! A state whose methods `read`, `write` and `apply` use the same lock. In this test, the lock protects a global table of names, and the
 //! state refers to names in this table.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use lovebird::{Context, Options, StateMachine};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -12,7 +11,7 @@ use lovebird_tests::in_memory::{Cluster, quick, until};
 
 #[derive(Default)]
 struct Table {
-    numbers: HashMap<String, usize>,
+    numbers: BTreeMap<String, usize>,
     texts: Vec<String>,
 }
 
@@ -78,9 +77,9 @@ impl StateMachine for Names {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_of_a_large_state_with_a_lock_is_written_and_the_node_goes_on() {
     let options = Options { snapshot_records: 100, ..quick() };
-    let make = |_| Names((0..50_000).map(|n| Name::of(format!("{n:0>1000}"))).collect());
+    let make = |_| Names((0..50_000).map(|n| Name::of(format!("{n:05}{}", "0".repeat(995)))).collect());
     let mut cluster = Cluster::start_with(1, options, make).await;
-    let client = cluster.client_at("client", &[1]).with_timeout(Duration::from_secs(20));
+    let client = cluster.client_at("client", &[1]);
     for n in 0..120 {
         client.propose(format!("name {n}")).await.unwrap();
     }

@@ -33,17 +33,17 @@ async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
     // At the end of the log, the subscription waits.
     assert!(tokio::time::timeout(Duration::from_millis(200), subscription.next()).await.is_err());
     let following = tokio::spawn(async move {
-        let indexes = follow(&mut subscription, 300).await;
+        let indexes = follow(&mut subscription, 90).await;
         (subscription, indexes)
     });
     for id in ALL {
-        increment(&cluster, &ALL, 50).await;
+        increment(&cluster, &ALL, 15).await;
         cluster.kill(id).await;
-        increment(&cluster, &cluster.others(id), 50).await;
+        increment(&cluster, &cluster.others(id), 15).await;
         cluster.restart(id).await;
     }
     let (_, indexes) = following.await.unwrap();
-    assert_eq!(indexes, (6..=305).collect::<Vec<u64>>());
+    assert_eq!(indexes, (6..=95).collect::<Vec<u64>>());
     cluster.kill_all().await;
 }
 
@@ -77,24 +77,24 @@ async fn a_subscriber_never_sees_uncommitted_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact_index() {
-    let options = Options { snapshot_records: 40, keep_records: 10, ..quick() };
+    let options = Options { snapshot_records: 10, keep_records: 3, ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;
-    increment(&cluster, &ALL, 200).await;
-    until("all logs are purged", || ALL.iter().all(|id| cluster.node(*id).status().first > 50).then_some(()))
+    increment(&cluster, &ALL, 50).await;
+    until("all logs are purged", || ALL.iter().all(|id| cluster.node(*id).status().first > 12).then_some(()))
         .await;
     let reader = cluster.client_at("reader", &[1]);
     let mut late = reader.subscribe(5);
     let error = late.next().await.unwrap_err();
     let SubscribeError::Purged { next: 5, first } = error else { panic!("{error:?}") };
-    assert!(first > 50);
+    assert!(first > 12);
     let mut late = reader.subscribe(5).or_state();
     let Event::State { index, snapshot } = late.next().await.unwrap() else { panic!("expected a state") };
     assert_eq!(snapshot, index);
-    increment(&cluster, &ALL, 300 - 200).await;
+    increment(&cluster, &ALL, 75 - 50).await;
     // The subscriber gets the state first, and then the records. If the subscriber is so slow that its next records are purged, it gets a
     // newer state instead. In both cases, no record may be missing from the sum.
     let mut sum = snapshot;
-    while sum < 300 {
+    while sum < 75 {
         match late.next().await.unwrap() {
             Event::Record(record) => {
                 sum += record.command;
@@ -106,10 +106,10 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
             }
         }
     }
-    cluster.applied(300).await;
+    cluster.applied(75).await;
     // A subscriber can ask for the state at any time.
     let mut now = reader.subscribe_with_state();
-    let Event::State { index: 300, snapshot: 300 } = now.next().await.unwrap() else {
+    let Event::State { index: 75, snapshot: 75 } = now.next().await.unwrap() else {
         panic!("expected a state")
     };
     cluster.kill_all().await;

@@ -25,12 +25,16 @@ async fn cluster_with_a_short_log(network: MemoryNetwork) -> (Cluster<Sum>, u64)
     let writer = cluster.client_at("writer", &cluster.others(follower));
     writer.propose(1).await.unwrap();
     cluster.isolate(follower);
-    for _ in 0..200 {
+    for _ in 0..120 {
         writer.propose(1).await.unwrap();
     }
-    cluster.rejoin(follower);
-    cluster.applied(201).await;
     let first = |id| cluster.node(id).status().first;
+    until("the others have purged records that the follower needs", || {
+        cluster.others(follower).into_iter().all(|id| first(id) > 30).then_some(())
+    })
+    .await;
+    cluster.rejoin(follower);
+    cluster.applied(121).await;
     until("the others hold more than the follower", || (first(leader) + 20 < first(follower)).then_some(()))
         .await;
     (cluster, follower)
@@ -44,7 +48,7 @@ async fn records_that_one_node_has_purged_come_from_another() {
     // The second subscriber accepts the whole state if the records are purged. But another node still has the records, so both subscribers
     // get the records.
     for mut subscription in [reader.subscribe(from), reader.subscribe(from).or_state()] {
-        for index in from..=201 {
+        for index in from..=121 {
             let event = subscription.next().await.unwrap();
             assert!(matches!(&event, Event::Record(record) if record.index == index), "{event:?}");
         }

@@ -98,6 +98,7 @@ impl MixedCluster {
 
     fn on(network: MemoryNetwork, options: Options) -> MixedCluster {
         let disks = (1..=3).map(|id| (id, MemoryDisk::new())).collect();
+        let options = Options { listens_before_founding: false, ..options };
         MixedCluster { network, disks, options, starts: 0 }
     }
 

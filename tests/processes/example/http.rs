@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lovebird_tests::harness::wait::within;
-use lovebird_tests::harness::{Cluster, Freshness, Reply};
+use lovebird_tests::harness::{Cluster, Freshness, Reply, until};
 
 /// The field names of the JSON body, in alphabetical order.
 fn members(reply: &Reply) -> Vec<&str> {
@@ -24,7 +24,7 @@ fn assert_error(reply: &Reply, status: u16, names: &[&str]) {
 
 #[test]
 fn one_node_calculates_correctly() {
-    let cluster = Cluster::start_light(1, &[]);
+    let cluster = Cluster::start_shared(1, &[]);
     let http = cluster.http(1);
     let scenario = [
         ("x+=5", 1, 5),
@@ -51,7 +51,7 @@ fn one_node_calculates_correctly() {
 
 #[test]
 fn every_node_gives_the_same_answers() {
-    let cluster = Cluster::start_light(3, &[]);
+    let cluster = Cluster::start_shared(3, &[]);
     for id in cluster.ids() {
         let (index, value) = cluster.propose(id, "x+=5");
         for reader in cluster.ids() {
@@ -66,7 +66,7 @@ fn every_node_gives_the_same_answers() {
 
 #[test]
 fn a_refused_command_is_in_the_log_and_changes_nothing() {
-    let cluster = Cluster::start_light(1, &[]);
+    let cluster = Cluster::start_shared(1, &[]);
     let http = cluster.http(1);
     assert_eq!(http.statement("x+=9223372036854775807").unwrap().ok(), (1, i64::MAX));
     assert_eq!(http.statement("y-=9223372036854775807").unwrap().ok(), (2, -i64::MAX));
@@ -84,7 +84,7 @@ fn a_refused_command_is_in_the_log_and_changes_nothing() {
 
 #[test]
 fn a_parse_error_says_the_position_and_what_was_expected() {
-    let cluster = Cluster::start_light(1, &[]);
+    let cluster = Cluster::start_shared(1, &[]);
     let http = cluster.http(1);
     for (body, position, expected) in [
         ("x+=y", 3, "an integer"),
@@ -117,7 +117,7 @@ fn a_parse_error_says_the_position_and_what_was_expected() {
 
 #[test]
 fn a_body_has_at_most_four_kibibytes() {
-    let cluster = Cluster::start_light(1, &[]);
+    let cluster = Cluster::start_shared(1, &[]);
     let http = cluster.http(1);
     assert_eq!(http.statement(&format!("{:<4096}", "x+=5")).unwrap().ok(), (1, 5));
     assert_error(&http.statement(&format!("{:<4097}", "x+=5")).unwrap(), 413, &["error"]);
@@ -137,12 +137,17 @@ fn a_body_has_at_most_four_kibibytes() {
 
 #[test]
 fn every_node_reports_its_status() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start_shared(3, &[]);
     for _ in 0..10 {
         cluster.propose(1, "x+=1");
     }
     cluster.agree(&[]);
-    let (leader, term) = cluster.leadership();
+    let ((leader, term), replies) = until("all nodes answer within one term", || {
+        let before = cluster.leadership();
+        let replies: Vec<Reply> =
+            cluster.nodes.iter().map(|node| node.http.get("/status").unwrap()).collect();
+        (cluster.leadership() == before).then_some((before, replies))
+    });
     assert!(term >= 1);
     let rafts: Vec<(u64, String)> = cluster.nodes.iter().map(|node| (node.id, node.raft.clone())).collect();
     let names = [
@@ -161,8 +166,7 @@ fn every_node_reports_its_status() {
         "voters",
     ]
     .to_vec();
-    for id in cluster.ids() {
-        let reply = cluster.http(id).get("/status").unwrap();
+    for (id, reply) in cluster.ids().into_iter().zip(replies) {
         assert_eq!(members(&reply), names);
         assert_eq!(reply.text("role"), if id == leader { "leader" } else { "follower" });
         for (name, number) in [("id", id), ("term", term), ("leader", leader), ("snapshot", 0), ("first", 1)]
@@ -180,7 +184,7 @@ fn every_node_reports_its_status() {
 
 #[test]
 fn a_deadline_is_kept_and_its_default_is_five_seconds() {
-    let mut cluster = Cluster::start_light(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     for id in [2, 3] {
         cluster.node(id).kill();
     }
@@ -196,7 +200,7 @@ fn a_deadline_is_kept_and_its_default_is_five_seconds() {
 
 #[test]
 fn sigterm_stops_a_busy_node_within_seconds() {
-    let mut cluster = Cluster::start_light(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");
     // Node 1 is stopped last. At that moment, node 1 has an idle connection and an unanswered request. Without a majority, node 1 cannot
     // answer this request.

@@ -128,7 +128,7 @@ fn a_killed_launcher_leaves_no_node_behind() {
 fn the_launcher_names_a_port_that_is_in_use() {
     let workspace = Workspace::new();
     for (port, flag) in [(workspace.http_port + 1, "--http-port"), (workspace.raft_port + 2, "--raft-port")] {
-        let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        let _taken = until("the port is free", || TcpListener::bind(("127.0.0.1", port)).ok());
         let mut launcher = workspace.run(&[]);
         assert!(!launcher.wait().success());
         let output = launcher.output();

@@ -7,12 +7,12 @@ use std::time::Duration;
 use lovebird_tests::harness::{Cluster, Http, Reply, until};
 use serde_json::{Value, json};
 
-const REQUEST: Duration = Duration::from_secs(10);
+const REQUEST: Duration = Duration::from_secs(30);
 
 const MODES: [&str; 2] = ["state-machine", "primary-backup"];
 
 fn start(mode: &str) -> Cluster {
-    Cluster::start_light(3, &["--mode", mode])
+    Cluster::start_shared(3, &["--mode", mode])
 }
 
 /// Returns the index and the text of each record from index `from` on. Reads the records from node `id`.
@@ -36,7 +36,7 @@ fn run_statements(mode: &str) -> (Vec<Reply>, Vec<String>) {
     let answers: Vec<Reply> = statements
         .iter()
         .zip([1, 2, 3].iter().cycle())
-        .map(|(statement, id)| cluster.http(*id).statement(statement).unwrap())
+        .map(|(statement, id)| cluster.http(*id).statement_within(statement, REQUEST).unwrap())
         .collect();
     let last = answers.last().unwrap().number("index") as u64;
     assert_eq!(last, 8, "every command has its own log index, also a refused one, but a read has none");
@@ -124,7 +124,7 @@ fn the_same_key_gives_the_same_answer_and_index_after_failures_and_restarts() {
 
 #[test]
 fn a_retry_with_an_expired_name_is_refused() {
-    let cluster = Cluster::start(3, &["--key-expiry-ms", "1500"]);
+    let cluster = Cluster::start_shared(3, &["--key-expiry-ms", "1500"]);
     let first = cluster.http(1).keyed("alice/1", "x+=5", REQUEST).unwrap();
     assert_eq!(first.ok(), (1, 5));
     let gone = until("the name has expired", || {
@@ -237,7 +237,7 @@ fn a_subscriber_resumes_at_its_last_log_index() {
 
 #[test]
 fn a_subscriber_that_comes_too_late_gets_an_error_and_can_read_the_snapshot() {
-    let cluster = Cluster::start(3, &["--snapshot-records", "20", "--keep-records", "5"]);
+    let cluster = Cluster::start_shared(3, &["--snapshot-records", "20", "--keep-records", "5"]);
     for _ in 0..60 {
         cluster.propose(1, "x+=1");
     }

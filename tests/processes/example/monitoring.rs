@@ -16,7 +16,7 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
-    let mut cluster = Cluster::start_light(2, &["--snapshot-records", "5", "--election-ms", "1000"]);
+    let mut cluster = Cluster::start_shared(2, &["--snapshot-records", "5", "--election-ms", "1000"]);
     let leader = cluster.leader();
     (0..7).for_each(|_| _ = cluster.propose(leader, "x+=1"));
     let node = cluster.node(leader);
@@ -28,7 +28,7 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
         ("voters", 2.0),
         ("in_flight_commands", 0.0),
     ] {
-        until(name, || node.metric(name, "").filter(|found| *found == value));
+        node.wait_for_metric(name, "", value);
     }
     for name in [
         "reply_seconds_sum",
@@ -50,7 +50,7 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
 
 #[test]
 fn a_rolling_restart_logs_few_lines_and_no_error() {
-    let mut cluster = Cluster::start_light(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     for id in cluster.ids() {
         cluster.propose(id, "x+=5");
         assert!(cluster.node(id).terminate().success());
@@ -58,27 +58,27 @@ fn a_rolling_restart_logs_few_lines_and_no_error() {
         cluster.node(id).wait_for_readiness(200);
     }
     for node in &cluster.nodes {
+        node.wait_for_line("was elected leader in term");
+        node.wait_for_line("the members are 1 at");
         let log = node.output();
-        assert!(log.contains("was elected leader in term") && log.contains("the members are 1 at"), "{log}");
         assert!(!log.contains("ERROR") && log.lines().count() < 40, "{log}");
     }
 }
 
 #[test]
 fn a_paused_leader_and_a_lost_majority_show_in_log_metrics_and_readiness() {
-    let mut cluster = Cluster::start(3, &["--election-ms", "1000"]);
+    let mut cluster = Cluster::start_shared(3, &["--election-ms", "1000"]);
     let paused = cluster.leader();
     cluster.node(paused).process().signal(Signal::STOP);
     let other = cluster.others(paused)[0];
     let leader =
         until("another node leads", || cluster.node(other).status()?.leader.filter(|id| *id != paused));
     cluster.propose(leader, "x+=1");
-    cluster.node(leader).wait_for_line(&format!("lost contact with node {paused}"));
-    until("the lag shows", || {
-        cluster
-            .node(leader)
-            .metric("peer_lag_records", &format!("peer=\"{paused}\""))
-            .filter(|lag| *lag == 1.0)
+    let leader = until("the leader reports the lost node and its lag", || {
+        let id = cluster.node(other).status()?.leader.filter(|id| *id != paused)?;
+        let node = cluster.node(id);
+        let lag = node.metric("peer_lag_records", &format!("peer=\"{paused}\""))?;
+        (lag == 1.0 && node.output().contains(&format!("lost contact with node {paused}"))).then_some(id)
     });
     cluster.node(paused).process().signal(Signal::CONT);
     cluster.node(paused).wait_for_line("its process was paused");
@@ -88,5 +88,5 @@ fn a_paused_leader_and_a_lost_majority_show_in_log_metrics_and_readiness() {
     cluster.others(leader).into_iter().for_each(|id| cluster.node(id).kill());
     cluster.node(leader).wait_for_readiness(503);
     assert_eq!(cluster.http(leader).get("/health").unwrap().status, 200);
-    assert_eq!(cluster.node(leader).metric("ready", ""), Some(0.0));
+    cluster.node(leader).wait_for_metric("ready", "", 0.0);
 }

@@ -13,7 +13,7 @@ use super::process::Process;
 use super::program;
 use super::wait::until;
 
-/// Each cluster holds this lock as long as the cluster exists. Only clusters from [`Cluster::start_light`] share it.
+/// Each cluster holds this lock as long as the cluster exists. Shared clusters hold it for reading.
 static CLUSTER_LOCK: RwLock<()> = RwLock::new(());
 
 /// Nodes 1 to n of one cluster.
@@ -56,10 +56,15 @@ impl Cluster {
         Cluster::stopped(size, flags).started()
     }
 
-    /// Like [`Cluster::start`], but other light clusters may run at the same time. For tests that cause no load and tolerate an election.
-    pub fn start_light(size: u64, flags: &[&str]) -> Cluster {
+    /// Like [`Cluster::start`], but other shared clusters may run at the same time. For tests that tolerate a busy machine.
+    pub fn start_shared(size: u64, flags: &[&str]) -> Cluster {
+        Cluster::stopped_shared(size, flags).started()
+    }
+
+    /// Like [`Cluster::start_shared`], but does not start the nodes.
+    pub fn stopped_shared(size: u64, flags: &[&str]) -> Cluster {
         let guard = CLUSTER_LOCK.read().unwrap_or_else(PoisonError::into_inner);
-        Cluster::with_guard(size, flags, Box::new(guard)).started()
+        Cluster::with_guard(size, flags, Box::new(guard))
     }
 
     fn started(mut self) -> Cluster {

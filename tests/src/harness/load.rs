@@ -15,7 +15,7 @@ use super::wait::{WAIT_TIMEOUT, until};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client's pause after a failure. Without this pause, refused connections would cause a busy loop.
-const BACKOFF: Duration = Duration::from_millis(5);
+const BACKOFF: Duration = Duration::from_millis(20);
 
 /// All answers that one client got. Each of its commands adds 1 to the client's own variable.
 #[derive(Debug)]

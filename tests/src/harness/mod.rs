@@ -1,8 +1,8 @@
 //! Code for the tests with real processes: clusters of the arithmetic example, clients, load, and unreliable links.
 //!
 //! A [`Cluster`] runs node processes on loopback. When a cluster is dropped, it kills its processes and deletes their data. Tests wait for
-//! conditions ([`wait`]), not for a fixed time, unless the test is about time. Each test binary runs only one cluster at a time. Several
-//! clusters at the same time would slow each other down. This would cause elections. The exception is [`Cluster::start_light`].
+//! conditions ([`wait`]), not for a fixed time, unless the test is about time. Most clusters run side by side
+//! ([`Cluster::start_shared`]). Tests that measure time, or need all processors, run their cluster alone ([`Cluster::start`]).
 
 pub mod cluster;
 pub mod http;

@@ -188,6 +188,12 @@ impl Node {
         line.rsplit(' ').next()?.parse().ok()
     }
 
+    /// Waits until a metric has this value. The node updates most metrics only a few times per second.
+    #[track_caller]
+    pub fn wait_for_metric(&self, name: &str, label: &str, value: f64) {
+        until(&format!("{name} is {value}"), || self.metric(name, label).filter(|found| *found == value));
+    }
+
     /// Waits until `GET /ready` has this status.
     #[track_caller]
     pub fn wait_for_readiness(&self, status: u16) {

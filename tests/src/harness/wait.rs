@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 /// Timeout for everything that must happen sooner or later. It is far longer than needed: only failing tests wait this long.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time between two checks of a condition.
-const INTERVAL: Duration = Duration::from_millis(5);
+/// Bounds of the pause between two checks of a condition. The pause grows, because most checks cost the nodes processor time.
+const INTERVAL_MIN: Duration = Duration::from_millis(5);
+const INTERVAL_MAX: Duration = Duration::from_millis(80);
 
 /// Waits until `condition` returns a value, and returns this value.
 ///
@@ -23,14 +24,14 @@ pub fn until<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
 
 /// Waits until `condition` returns a value, but at most for `timeout`.
 pub fn within<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + timeout;
+    let started_at = Instant::now();
     loop {
         if let Some(value) = condition() {
             return Some(value);
         }
-        if Instant::now() >= deadline {
+        if started_at.elapsed() >= timeout {
             return None;
         }
-        sleep(INTERVAL);
+        sleep((started_at.elapsed() / 4).clamp(INTERVAL_MIN, INTERVAL_MAX));
     }
 }

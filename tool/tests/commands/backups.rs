@@ -8,7 +8,7 @@ use crate::support::{address, at, files, json, run, spawn};
 
 #[test]
 fn backups_continue_without_their_node_and_restore_the_cluster() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &[]);
     let directory = cluster.directory().join("backups");
     fs::create_dir(&directory).unwrap();
     fs::write(directory.join("a.snapshot"), "not ours").unwrap();
@@ -62,7 +62,7 @@ fn backups_continue_without_their_node_and_restore_the_cluster() {
 
 #[test]
 fn backups_do_not_move_to_a_cluster_with_another_name() {
-    let mut cluster = Cluster::start_light(1, &[]);
+    let mut cluster = Cluster::start_shared(1, &[]);
     let directory = cluster.directory().join("backups");
     let tool = spawn(
         &cluster,

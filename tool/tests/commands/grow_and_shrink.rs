@@ -110,7 +110,7 @@ fn replace_disk(scenario: &mut Scenario) {
         let members = scenario.members(&[1, 3]);
         (standing(&members, "voter") == [1, 2, 3] && members["members"].as_array()?.len() == 3)
             .then_some(())
-            .filter(|()| members["members"][1]["incarnation"] != before)
+            .filter(|()| members["members"][1]["incarnation"] != before && members["changing"] == false)
     });
     scenario.cluster.agree(&["x".to_owned()]);
     scenario.check(&[1, 2, 3]);
@@ -143,7 +143,9 @@ fn export_state(scenario: &mut Scenario) {
             "The node at {address} has a snapshot of the log up to index {applied}.\nCheck: lovebird status {node}\n"
         )
     );
-    assert_eq!(json(&format!("status {node}"))["nodes"][0]["status"]["snapshot"], applied);
+    until("the status shows the snapshot", || {
+        (json(&format!("status {node}"))["nodes"][0]["status"]["snapshot"] == applied).then_some(())
+    });
     let path = scenario.cluster.directory().join("state");
     let file = path.display();
     let out = run(&format!("export {file} {node}")).done();

@@ -1,7 +1,7 @@
 //! The tool's answers as JSON and as text.
 
 use crate::support::{address, at, json, json_lines, run, start, start_new_node};
-use lovebird_tests::harness::ports;
+use lovebird_tests::harness::{Cluster, ports};
 
 #[test]
 fn every_answer_is_json_on_request() {
@@ -48,7 +48,7 @@ fn every_answer_is_json_on_request() {
 
 #[test]
 fn members_and_status_are_tables() {
-    let cluster = start();
+    let cluster = Cluster::start_shared(1, &[]);
     cluster.propose(1, "x+=1");
     let (node, own) = (at(&cluster, &[1]), address(&cluster, 1));
     let members = json(&format!("members {node}"));

@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::support::{address, at, command, files, json, json_lines, run, standing, start, start_new_node};
-use lovebird_tests::harness::{ports, until};
+use lovebird_tests::harness::{Cluster, ports, until};
 
 #[test]
 fn refused_changes_are_reported_with_the_reason() {
@@ -135,7 +135,7 @@ fn an_unreachable_cluster_is_reported() {
 
 #[test]
 fn an_existing_file_is_not_overwritten() {
-    let cluster = start();
+    let cluster = Cluster::start_shared(1, &[]);
     cluster.propose(1, "x+=1");
     let node = at(&cluster, &[1]);
     let path = cluster.directory().join("state");

@@ -14,7 +14,15 @@ const FLAGS: [&str; 2] = ["--election-ms", "2000"];
 
 /// A cluster with one node, which is the leader.
 pub(crate) fn start() -> Cluster {
-    Cluster::start(1, &FLAGS)
+    // A founder waits three election timeouts before it forms a cluster. So the node gets the long timeout only at its second start.
+    let mut cluster = Cluster::start_shared(1, &["--election-ms", "300"]);
+    let node = cluster.node(1);
+    node.wait_for_readiness(200);
+    assert!(node.terminate().success());
+    node.flags = FLAGS.map(str::to_owned).to_vec();
+    node.start();
+    node.wait_for_readiness(200);
+    cluster
 }
 
 /// Starts another node, which waits to be added.

@@ -11,6 +11,7 @@ use super::claims::{bind, next_number};
 use super::{Formation, IfEmpty};
 use crate::error::Stopped;
 use crate::format::identity::{Identity, Membership, NodeId, RaftId};
+use crate::node::Options;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Claim;
@@ -46,6 +47,16 @@ const VERIFY_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct FirstEntryGuard(
     #[expect(dead_code, reason = "held for what dropping it does")] Option<OwnedRwLockReadGuard<()>>,
 );
+
+pub(super) fn listen_time(identity: &Identity, options: &Options) -> Duration {
+    let time = options.election * LISTEN_ELECTION_TIMEOUTS;
+    match identity.initial_members.len() {
+        // The other members need a moment before they may vote.
+        _ if !options.listens_before_founding => RETRY_INTERVAL,
+        1 => time.max(LISTEN_TIME_MIN),
+        _ => time.min(LISTEN_TIME_MAX),
+    }
+}
 
 impl Formation {
     fn founder(&self) -> Option<NodeId> {
@@ -195,7 +206,7 @@ impl Formation {
             let answers = answers.map_err(|error| Stopped::Refused(error.to_string()))?;
             if number > 0
                 && let Some(members) = self.found(number, &answers, peers)
-                && reached_all.get_or_insert_with(Instant::now).until(Instant::now()) >= self.listen_time()
+                && reached_all.get_or_insert_with(Instant::now).until(Instant::now()) >= self.listen_time
             {
                 self.check_no_former_cluster()?;
                 tracing::info!("forming the cluster {}", self.identity.cluster_name);
@@ -213,14 +224,6 @@ impl Formation {
                 .await;
         }
         Ok(())
-    }
-
-    fn listen_time(&self) -> Duration {
-        let time = self.election * LISTEN_ELECTION_TIMEOUTS;
-        match self.identity.initial_members.len() {
-            1 => time.max(LISTEN_TIME_MIN),
-            _ => time.min(LISTEN_TIME_MAX),
-        }
     }
 
     /// Detects that all initial members have lost their disks. They know no other node that they could ask. But if their cluster has grown,

@@ -35,6 +35,7 @@ use crate::error::StartError;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Identity, NodeId, RaftId};
 use crate::format::versions::Versions;
+use crate::node::Options;
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
@@ -78,7 +79,8 @@ pub(crate) struct Formation {
     next_claim: AtomicU64,
     /// A node that is already a member of the cluster. It contacted this node while this node's log was empty.
     existing_member: Mutex<Option<RaftId>>,
-    election: Duration,
+    /// A founder listens this long for members of a former cluster.
+    listen_time: Duration,
     /// Whether this node may vote and stand for election.
     takes_part: watch::Sender<bool>,
     /// The last entries that leaders have reported as durable.
@@ -96,9 +98,10 @@ impl Formation {
         metadata: Arc<NodeMetadata>,
         if_empty: IfEmpty,
         versions: Versions,
-        election: Duration,
+        options: &Options,
     ) -> Self {
         let (next_claim, entering, leaders) = (AtomicU64::new(1), Arc::default(), Leaders::default());
+        let listen_time = founding::listen_time(&identity, options);
         Formation {
             identity,
             cluster,
@@ -108,7 +111,7 @@ impl Formation {
             versions,
             next_claim,
             existing_member: Mutex::default(),
-            election,
+            listen_time,
             takes_part: watch::Sender::new(planted::is(Bug::ForgetLease)),
             leaders,
             entering,

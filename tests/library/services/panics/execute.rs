@@ -20,7 +20,8 @@ async fn only_the_request_that_makes_the_primary_panic_is_refused() {
     let make = HookedSum::factory(move |_, call| {
         if matches!(call, ServiceCall::Execute(EXECUTE) | ServiceCall::Apply(APPLY)) {
             counter.fetch_add(1, Ordering::SeqCst);
-            panic!("the test fails {call:?}");
+            // `panic!` may print a backtrace, which can take so long that the client sends the request again.
+            std::panic::resume_unwind(Box::new(format!("the test fails {call:?}")));
         }
     });
     let mut cluster = Cluster::start_with(3, steady(), move |node| Primary(make(node))).await;

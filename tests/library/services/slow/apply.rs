@@ -31,6 +31,7 @@ async fn a_stale_read_does_not_wait_until_a_whole_entry_is_applied() {
         let read = reader.query((), Read::Stale).await.unwrap();
         assert_eq!(read.answer, read.index, "the answer must be the state at its log index");
         seen.push(read.index);
+        tokio::time::sleep(APPLY * 5).await;
     }
     assert!(began.elapsed() > APPLY * 500, "applying must take a long time");
     assert!(seen.is_sorted() && seen.len() > 20, "only {} reads meanwhile", seen.len());

@@ -42,13 +42,15 @@ async fn a_primary_that_is_blocked_by_a_request_steps_down() {
     // The request blocks only the first primary.
     let gate = Gate::default();
     let shared = gate.clone();
-    let make = HookedSum::factory(move |_, call| {
+    let blocked = Arc::new(AtomicU64::new(0));
+    let shared_blocked = blocked.clone();
+    let make = HookedSum::factory(move |node, call| {
         if call == ServiceCall::Execute(13) && shared.arrivals() == 0 {
+            shared_blocked.store(node, Ordering::SeqCst);
             shared.pass();
         }
     });
     let mut cluster = Cluster::start_with(3, quick(), move |node| Primary(make(node))).await;
-    let leader = cluster.leader().await;
     let client = cluster.client_at("client", &[1, 2, 3]).with_timeout(Duration::from_secs(20));
     client.propose(1).await.unwrap();
     let closed = gate.close();
@@ -57,6 +59,7 @@ async fn a_primary_that_is_blocked_by_a_request_steps_down() {
         early = client.propose(13) => panic!("got {early:?} from a blocked node"),
         () = gate.until_blocking() => {}
     }
+    let leader = blocked.load(Ordering::SeqCst);
     cluster.client_at("another client", &[1, 2, 3]).propose(1).await.unwrap();
     assert_ne!(cluster.leader().await, leader);
     // The old leader forwards new commands to the new leader.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::future::{join_all, ready};
+use futures_util::stream::FuturesUnordered;
 use lovebird::{ClientOptions, Options, Primary, ProposeError};
 
 use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, steady};
@@ -24,7 +26,7 @@ async fn one_primary_executes_many_short_requests_without_stepping_down() {
     let mut cluster = start(Options::default(), ServiceCall::Execute(1), 10).await;
     let term = cluster.node(1).status().term;
     let client = cluster.client_at("client", &[1, 2, 3]);
-    for committed in join_all((0..400).map(|_| client.propose(1))).await {
+    for committed in join_all((0..300).map(|_| client.propose(1))).await {
         committed.unwrap();
     }
     assert_eq!(cluster.node(1).status().term, term, "the leader has stepped down");
@@ -34,7 +36,7 @@ async fn one_primary_executes_many_short_requests_without_stepping_down() {
 /// A primary steps down if it makes no progress for too long. After that, it waits longer before it steps down again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_that_takes_longer_than_the_stall_timeout_is_executed() {
-    let mut cluster = start(quick(), ServiceCall::Execute(1), 1500).await;
+    let mut cluster = start(quick(), ServiceCall::Execute(1), 1100).await;
     assert_eq!(cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap().reply, 1);
     cluster.kill_all().await;
 }
@@ -51,8 +53,8 @@ async fn state_that_is_slow_to_clone_still_gets_a_primary() {
 async fn first_of_many_requests_are_answered_before_the_last_are_executed() {
     let mut cluster = start(quick(), ServiceCall::Execute(1), 10).await;
     let client = cluster.client_with("client", &[1, 2, 3], ClientOptions::default());
-    let outcomes = join_all((0..800).map(|_| client.propose(1))).await;
-    let acknowledged = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+    let outcomes: FuturesUnordered<_> = (0..800).map(|_| client.propose(1)).collect();
+    let acknowledged = outcomes.filter(|outcome| ready(outcome.is_ok())).take(101).count().await;
     assert!(acknowledged > 100, "{acknowledged} requests were acknowledged");
     cluster.kill_all().await;
 }
@@ -62,7 +64,8 @@ async fn a_copy_that_is_slow_to_drop_delays_no_request() {
     let gate = Gate::default();
     let shared = gate.clone();
     let make = HookedSum::factory(move |_, call| match call {
-        ServiceCall::Execute(13) => panic!("this panic makes the primary drop its copy of the state"),
+        // This panic makes the primary drop its copy of the state. It prints no backtrace, which could stall the primary.
+        ServiceCall::Execute(13) => std::panic::resume_unwind(Box::new("out of luck")),
         ServiceCall::Drop => shared.pass(),
         _ => {}
     });

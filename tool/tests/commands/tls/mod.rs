@@ -46,7 +46,7 @@ impl Certificates {
 }
 
 fn start(size: u64) -> (Cluster, Certificates, Runtime) {
-    let mut cluster = Cluster::stopped(size, &[]);
+    let mut cluster = Cluster::stopped_shared(size, &[]);
     let certificates = Certificates::create(&cluster, "certs");
     (1..=size).for_each(|id| certificates.give_to(&mut cluster, id, ""));
     cluster.start_all();

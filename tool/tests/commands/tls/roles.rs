@@ -144,7 +144,7 @@ fn an_expired_certificate_loses_its_open_connection() {
 
 #[test]
 fn wrong_files_get_clear_errors_and_nothing_is_overwritten() {
-    let mut cluster = Cluster::stopped(1, &[]);
+    let mut cluster = Cluster::stopped_shared(1, &[]);
     let (certificates, _) =
         (Certificates::create(&cluster, "certs"), Certificates::create(&cluster, "other"));
     let mistakes = [

@@ -56,12 +56,10 @@ fn all_certificates_and_the_ca_change_without_a_failed_request() {
     reload_all(&mut cluster, 3);
     println!("measured: worst gap between writes {} ms, by a rotation", load.worst_gap().as_millis());
 
-    let refused = query().unwrap_err().to_string();
+    let refused = until("the old certificate is refused", || query().err()).to_string();
     assert!(refused.contains("not signed by a CA that the node trusts"), "{refused}");
     let expiry = new.tls("node-1").expiry().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
-    until("the new expiry shows", || {
-        cluster.node(1).metric("certificate_expiry_timestamp_seconds", "").filter(|end| *end == expiry)
-    });
+    cluster.node(1).wait_for_metric("certificate_expiry_timestamp_seconds", "", expiry);
     is_over.store(true, Ordering::Relaxed);
     runtime.block_on(writes).unwrap();
     let histories = load.stop();
@@ -71,7 +69,7 @@ fn all_certificates_and_the_ca_change_without_a_failed_request() {
 
 #[test]
 fn a_running_cluster_switches_to_tls_node_by_node() {
-    let mut cluster = Cluster::start(3, &["--election-ms", "1000"]);
+    let mut cluster = Cluster::start_shared(3, &["--election-ms", "1000"]);
     let certificates = Certificates::create(&cluster, "certs");
     let plain = format!("status {}", at(&cluster, &[1]));
     let encrypted = format!("{plain} {}", certificates.flags("operator-admin"));
