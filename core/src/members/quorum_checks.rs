@@ -29,15 +29,16 @@ impl Changer {
         }
         // A node that is not a member yet counts as present. It must catch up before it becomes a voter, and an absent node cannot catch
         // up.
-        let asked: Vec<RaftId> = goal
-            .voters
-            .iter()
-            .copied()
-            .filter(|id| now.members.contains_key(id) && !ready.contains(id))
-            .collect();
+        let members = || goal.voters.iter().copied().filter(|id| now.members.contains_key(id));
         let begun = Instant::now();
         loop {
-            let absent = self.absent(&asked, now).await;
+            let (following, silent): (Vec<_>, Vec<_>) = members().partition(|id| self.follows(*id));
+            // A learner is asked after it has caught up.
+            let asked: Vec<_> =
+                following.into_iter().filter(|id| now.is_voter(*id) || ready.contains(id)).collect();
+            let mut absent: Vec<NodeId> =
+                self.not_answering(&asked, now).await.iter().chain(&silent).map(|id| id.node).collect();
+            absent.sort_unstable();
             if absent.len() < goal.voters.len().div_ceil(2) {
                 return Ok(());
             }
@@ -75,17 +76,10 @@ impl Changer {
         Err(Refusal::permanent(format!("node {} does not answer at {address}, and {reason}", moved.node)))
     }
 
-    /// Returns the members that have not answered this leader's appends lately, or do not answer at their address now.
-    async fn absent(&self, members: &[RaftId], now: &Membership) -> Vec<NodeId> {
-        let follows = |id: &RaftId| {
-            let silence = self.consensus.replication(*id).and_then(|replication| replication.silent_ms);
-            *id == self.peers.local()
-                || silence.is_some_and(|ms| Duration::from_millis(ms) < self.election * 2)
-        };
-        let (following, silent): (Vec<_>, Vec<_>) = members.iter().copied().partition(follows);
-        let absent: BTreeSet<RaftId> =
-            self.not_answering(&following, now).await.into_iter().chain(silent).collect();
-        absent.iter().map(|id| id.node).collect()
+    /// Whether a member has answered this leader's appends lately.
+    fn follows(&self, id: RaftId) -> bool {
+        let silence = self.consensus.replication(id).and_then(|replication| replication.silent_ms);
+        id == self.peers.local() || silence.is_some_and(|ms| Duration::from_millis(ms) < self.election * 2)
     }
 
     async fn not_answering(&self, members: &[RaftId], now: &Membership) -> Vec<RaftId> {

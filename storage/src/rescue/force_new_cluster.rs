@@ -29,14 +29,15 @@ use lovebird_core::ports::log_store::{LogStore, Vote};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 
 use super::error::{RescueError, unusable};
-use super::open_log;
 use super::single_node::{self, write_and_wait};
 use super::survey::{DirectoryState, Newest, Survey, check_exists, read_directory};
+use super::{GROUP, open_log};
 use crate::directory;
 use crate::directory::identity::{self, IdentityFile, UnfinishedTask};
 use crate::directory::metadata::MetadataFile;
 use crate::disk::Disk;
 use crate::log::IfMissing;
+use crate::snapshot::inspect::directory_of;
 
 /// Result of a rescue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,6 +156,10 @@ fn append(
 ) -> io::Result<()> {
     let log = open_log(disk, path, IfMissing::Refuse)?;
     let Some((vote, entry)) = entry else { return Ok(()) };
+    if directory_state.snapshot.is_some() {
+        // The node may have ended between the rename of its snapshot and the sync.
+        disk.sync_dir(&path.join(directory::SNAPSHOTS).join(directory_of(GROUP)))?;
+    }
     purge_to_snapshot(&*log, directory_state)?;
     write_and_wait(|done| log.save_vote(vote, done))?;
     write_and_wait(|done| log.append(vec![entry], done))

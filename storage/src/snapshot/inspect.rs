@@ -126,7 +126,7 @@ pub fn inspect_directory(disk: &dyn Disk, dir: &Path, depth: Depth) -> io::Resul
     Ok(views)
 }
 
-fn directory_of(group: GroupId) -> String {
+pub(crate) fn directory_of(group: GroupId) -> String {
     format!("group-{group}")
 }
 

@@ -14,6 +14,7 @@ use lovebird::{
 use lovebird_core::node::formation::IfEmpty;
 
 use lovebird_tests::in_memory::{Cluster, Sum, operator, quick, steady, stop_reason, until};
+use lovebird_tests::network::{Fault, Firewall};
 
 /// A short timeout for requests that must fail.
 const SHORT: Duration = Duration::from_millis(1500);
@@ -275,7 +276,11 @@ async fn a_majority_of_lost_disks_stops_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_finishes_a_change_that_was_interrupted() {
-    let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
+    let (firewall, network) = Firewall::closed(Fault::Loss, |sent| {
+        sent.kind == "append" && ["node-4", "node-5"].contains(&sent.to)
+    });
+    firewall.open();
+    let mut cluster = Cluster::start_on(network, 3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     for id in [4, 5] {
@@ -286,15 +291,14 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
     let has_caught_up = |id: &u64| cluster.last_entry(*id) == cluster.last_entry(leader);
     until("the learners have caught up", || [4, 5].iter().all(has_caught_up).then_some(())).await;
     // The leader reaches no majority of the new voters, so the cluster stays in the joint configuration.
-    for id in [4, 5] {
-        cluster.cut(leader, id);
-    }
+    firewall.close();
     let asked = operator(&cluster, &[leader]).with_timeout(SHORT);
     let goal = BTreeSet::from([leader, 4, 5]);
     let change = Change::Voters { nodes: goal.clone() };
     let asked = tokio::spawn(async move { asked.change(change, None, |_| {}).await });
     until("the change is half-way", || cluster.node(others[0]).status().is_joint().then_some(())).await;
     cluster.kill(leader).await;
+    firewall.open();
     asked.await.unwrap().unwrap_err();
     for id in [4, 5] {
         until("the change is finished", || {
@@ -308,7 +312,6 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
     }
     let client = cluster.client_at("client", &[4, 5]);
     client.propose(1).await.unwrap();
-    cluster.rejoin(leader);
     cluster.restart(leader).await;
     until("the old leader follows", || (cluster.node(leader).status().applied >= 1).then_some(())).await;
     cluster.kill_all().await;

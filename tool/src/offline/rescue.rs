@@ -35,6 +35,11 @@ pub(super) fn run(
         return Err(Failure::Offline(format!("{}: nothing has been done", assessment.verdict)));
     }
     output.note(&assessment.answer())?;
+    if unfinished.is_none() && !surveys.iter().all(Survey::is_usable) {
+        return Err(Failure::Offline(
+            "nothing has been done: repair the directory that has a problem, or leave it out".to_owned(),
+        ));
+    }
     let name = &surveys[assessment.chosen].identity.cluster_name;
     check_confirmed(name, confirm)?;
     let rescued = rescue(Arc::new(RealDisk), &directories[assessment.chosen], ClusterId(random_u64()))
@@ -61,11 +66,22 @@ fn assess(surveys: &[Survey], unfinished: Option<usize>) -> Result<Assessment<'_
         let verdict = format!("an earlier rescue of {directory} was interrupted: this run finishes it");
         return Ok(Assessment { surveys, chosen, verdict, has_quorum: false, comparison: None });
     }
-    let comparison = compare(surveys).map_err(|error| offline("rescue the cluster", error))?;
+    let unusable = || surveys.iter().filter(|survey| !survey.is_usable());
+    let warn = |survey: &Survey| {
+        let directory = survey.directory.display();
+        format!(
+            ". {directory} has a problem and is not compared, but it may hold later records: do not empty it while no majority runs"
+        )
+    };
+    let warnings: String = unusable().map(warn).collect();
+    let comparison = compare(surveys).map_err(|error| {
+        let details: String = unusable().map(|survey| format!("\n{}", text_of(survey))).collect();
+        offline("rescue the cluster", format!("{error}{warnings}{details}"))
+    })?;
     Ok(Assessment {
         surveys,
         chosen: comparison.chosen,
-        verdict: comparison.to_string(),
+        verdict: format!("{comparison}{warnings}"),
         has_quorum: comparison.is_majority,
         comparison: Some(comparison),
     })

@@ -35,6 +35,14 @@ fn a_survivor_continues_after_the_majority_is_lost() {
     for part in ["log index 20", "which is no majority", "records from log index "] {
         assert!(looked.contains(part), "{part:?} is missing in {looked}");
     }
+    let stray =
+        std::path::Path::new(survivor.split_whitespace().last().unwrap()).join("snapshots/group-0/stray");
+    std::fs::write(&stray, "").unwrap();
+    let alone = run(&format!("rescue {survivor} --look")).refused();
+    assert!(alone.contains("move it out of this directory") && alone.contains("do not empty it"), "{alone}");
+    let beside = run(&format!("rescue {} --confirm test", data(&cluster, &[1, 2]))).refused();
+    assert!(beside.contains("nothing has been done"), "{beside}");
+    std::fs::remove_file(stray).unwrap();
     let asked = run(&format!("rescue {survivor}")).refused();
     assert!(asked.contains("confirm it with --confirm \"test\""), "{asked}");
     let wrong = run(&format!("rescue {survivor} --confirm yes")).refused();
