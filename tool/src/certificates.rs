@@ -30,6 +30,11 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
+/// Creates a P-256 key. With rcgen's default, P-384, a handshake takes about ten times as long.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 impl Authority {
     /// Opens this tool's CA in `directory`. Creates `ca.pem` and `ca.key` if both files are missing.
     ///
@@ -40,7 +45,7 @@ impl Authority {
         let (certificate_file, key_file) = (directory.join("ca.pem"), directory.join("ca.key"));
         let is_new = !certificate_file.exists() && !key_file.exists();
         let key = match is_new {
-            true => KeyPair::generate(),
+            true => generate_key(),
             false => KeyPair::from_pem(&fs::read_to_string(&key_file).map_err(|error| at(&key_file, error))?),
         };
         let key = key.map_err(|error| at(&key_file, error))?;
@@ -81,7 +86,7 @@ impl Authority {
         if owner.role == CallerRole::Node {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = generate_key().map_err(io::Error::other)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
         write_pair(&self.directory, &stem(owner), &certificate.pem(), &key)
     }

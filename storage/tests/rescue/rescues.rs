@@ -108,14 +108,22 @@ fn removed_node_is_rescued_with_its_last_address() {
 
 #[test]
 fn rescue_continues_from_a_snapshot_that_is_newer_than_the_log() {
-    let (_, disk, path) = disk();
+    let (memory, disk, path) = disk();
     let whole = PathBuf::from("/whole");
     create_directory(&disk, &whole, 1, history(60), None);
     let meta = meta_at(&*log(&disk, &whole), 50, &members(&[1, 2, 3], &[]));
     create_directory(&disk, &path, 2, history(40), None);
     take_snapshot(&disk, &path, &meta);
+    // The node has ended before the snapshot's name was durable.
+    let snapshots = path.join("snapshots/group-0");
+    let (named, partial) =
+        (snapshots.join(&disk.list(&snapshots).unwrap()[0]), snapshots.join("new.partial"));
+    disk.rename(&named, &partial).unwrap();
+    disk.sync_dir(&snapshots).unwrap();
+    disk.rename(&partial, &named).unwrap();
     let rescued = rescue(disk.clone(), &path, NEW).unwrap();
     assert_eq!((rescued.entry, rescued.last_index), (id(2, 51), 49));
+    memory.crash();
     assert_rescued(&disk, &path, &rescued);
     let log = log(&disk, &path);
     assert_eq!((log.state().purged, log.numbering_at(51)), (Some(id(1, 50)), Some(meta.numbering)));
