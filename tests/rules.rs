@@ -42,9 +42,14 @@ struct Driver {
 
 const DRIVERS: &[Driver] = &[
     Driver {
-        file: "core/src/ports/runtime/ordinary.rs",
+        file: "core/src/ports/runtime/ordinary/mod.rs",
         names: &["Instant::now", "SystemTime::now", "thread::Builder", "thread_rng"],
         reason: "the ordinary runtime: the system's time, threads and random numbers",
+    },
+    Driver {
+        file: "core/src/ports/runtime/ordinary/raft.rs",
+        names: &["thread_rng"],
+        reason: "the ordinary runtime's random numbers for openraft",
     },
     Driver {
         file: "core/src/ports/runtime/simulated/raft.rs",

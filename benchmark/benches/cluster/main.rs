@@ -86,7 +86,8 @@ async fn run(options: &Options) -> Outcome<()> {
     report.systems(&subjects)?;
     for subject in &subjects {
         eprintln!("warming up: {}", subject.facts().name);
-        let (warm_up, time) = (scale.first_warm_up, Duration::ZERO);
+        let (warm_up, time) =
+            (scale.first_warm_up / if subject.facts().is("zookeeper") { 1 } else { 10 }, Duration::ZERO);
         let load = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
         subject.closed(Clients::Shared, load).await?;
     }
@@ -94,6 +95,9 @@ async fn run(options: &Options) -> Outcome<()> {
     // Stops the measured systems, because their heartbeats would disturb the remaining parts. These parts measure only new clusters of our
     // system.
     drop(subjects);
+    if options.wants(PartName::Trace) {
+        report.add(parts::trace::measure(&dir.path().join("trace"), &scale).await?)?;
+    }
     if options.wants(PartName::Snapshots) {
         report.add(parts::snapshots::measure(&dir.path().join("snapshots"), &scale).await?)?;
     }
@@ -160,21 +164,15 @@ async fn beside(
 ) -> Outcome<()> {
     // The limits are measured while the other systems run. So the heartbeats of these systems affect the limits in the same way as they
     // affect the following parts.
-    let limits = match options.wants(PartName::Limits) || options.wants(PartName::Writes) {
-        true => Some(parts::limits::measure(dir, scale).await?),
-        false => None,
-    };
-    if let Some((part, _)) = &limits
-        && options.wants(PartName::Limits)
-    {
-        report.add(part.clone())?;
+    if options.wants(PartName::Limits) {
+        report.add(parts::limits::measure(dir, scale).await?)?;
     }
     // Reads are measured before the parts with many large writes. After such writes, etcd reads at only half the rate.
     if options.wants(PartName::Reads) {
         report.add(parts::reads::measure(subjects, scale).await?)?;
     }
-    if let (true, Some((_, limits))) = (options.wants(PartName::Writes), &limits) {
-        let (part, rows) = parts::writes::measure(subjects, scale, limits).await?;
+    if options.wants(PartName::Writes) {
+        let (part, rows) = parts::writes::measure(subjects, scale).await?;
         report.add(part)?;
         if let Some(file) = &options.plot {
             plot::draw(file, &rows)?;

@@ -28,6 +28,8 @@ pub(crate) enum PartName {
     Log,
     /// Writes while the nodes take large snapshots.
     Snapshots,
+    /// The time of each hop on the way of a write and of a read.
+    Trace,
     /// Writes with and without TLS.
     Tls,
     /// Kills the leader under load.
@@ -54,15 +56,15 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',')]
     systems: Vec<String>,
 
-    /// Numbers of concurrent callers, separated by commas [default: 1,16,64,256,1024,4096].
+    /// Numbers of concurrent callers, separated by commas [default: 1,64,256,1024,4096].
     #[arg(long, value_delimiter = ',')]
     callers: Vec<usize>,
 
-    /// Number of rounds [default: 3, or 1 with --smoke].
+    /// Number of rounds [default: 5, or 1 with --smoke].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
 
-    /// Seconds for each measurement in a round [default: 2].
+    /// Seconds for each measurement in a round [default: 0.7].
     #[arg(long)]
     seconds: Option<f64>,
 

@@ -46,6 +46,14 @@ impl Process {
         }
     }
 
+    /// Ends the standard input of our own program, and waits until it has stopped.
+    pub(crate) fn stop(&mut self) -> Outcome<()> {
+        match self.child.wait()? {
+            status if status.success() => Ok(()),
+            status => Err(format!("{} has ended with {status}", self.name).into()),
+        }
+    }
+
     /// Kills the process with SIGKILL and waits for its end.
     pub(crate) fn kill(&mut self) -> Outcome<()> {
         self.child.kill()?;
@@ -80,6 +88,8 @@ pub(crate) struct Usage {
     pub(crate) cpu: Duration,
     /// Resident memory at the moment.
     pub(crate) resident_bytes: u64,
+    /// Context switches of all running threads, voluntary or not.
+    pub(crate) switches: u64,
 }
 
 impl Usage {
@@ -99,13 +109,23 @@ impl Usage {
             };
             sum.cpu += Duration::from_millis((user + system) * 1_000 / TICKS_PER_SECOND);
             sum.resident_bytes += field(&read("status")?, "VmRSS:").unwrap_or(0) << 10;
+            for thread in fs::read_dir(format!("/proc/{process}/task"))? {
+                // A thread may end while it is being listed.
+                let Ok(status) = fs::read_to_string(thread?.path().join("status")) else { continue };
+                let names = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"];
+                sum.switches += names.iter().filter_map(|name| field(&status, name)).sum::<u64>();
+            }
         }
         Ok(sum)
     }
 
-    /// The CPU time since the measurement `earlier`, and the current memory use.
+    /// The CPU time and the context switches since the measurement `earlier`, and the current memory use.
     pub(crate) fn since(&self, earlier: &Usage) -> Usage {
-        Usage { cpu: self.cpu.saturating_sub(earlier.cpu), resident_bytes: self.resident_bytes }
+        Usage {
+            cpu: self.cpu.saturating_sub(earlier.cpu),
+            resident_bytes: self.resident_bytes,
+            switches: self.switches.saturating_sub(earlier.switches),
+        }
     }
 }
 
@@ -123,6 +143,13 @@ pub(crate) fn device_written_bytes(dir: &Path) -> Option<u64> {
         is(0, major) && is(1, minor)
     })?;
     Some(of_it.get(9)?.parse::<u64>().ok()? * 512)
+}
+
+/// TCP packets with data that all processes of the machine have sent so far. `None` if the system does not report them.
+pub(crate) fn sent_packets() -> Option<u64> {
+    let all = fs::read_to_string("/proc/net/netstat").ok()?;
+    let mut lines = all.lines().filter(|line| line.starts_with("TcpExt:")).map(str::split_whitespace);
+    lines.next()?.zip(lines.next()?).find(|(name, _)| *name == "TCPOrigDataSent")?.1.parse().ok()
 }
 
 fn field(text: &str, name: &str) -> Option<u64> {

@@ -28,8 +28,7 @@ pub(crate) struct Scale {
     pub(crate) memory_commands: Vec<u64>,
     /// Number of times that a leader is killed.
     pub(crate) kills: usize,
-    /// Warm-up after the start of a system. It is longer than the other warm-ups, because the Java virtual machine of ZooKeeper needs time
-    /// to compile hot code.
+    /// Warm-up after the start of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
     pub(crate) first_warm_up: Duration,
     /// Warm-up before each measurement.
     pub(crate) warm_up: Duration,
@@ -41,12 +40,12 @@ impl Scale {
     /// The sizes for real results.
     pub(crate) fn full() -> Scale {
         Scale {
-            rounds: 3,
-            callers: vec![1, 16, 64, 256, 1_024, 4_096],
+            rounds: 5,
+            callers: vec![1, 64, 256, 1_024, 4_096],
             connections: vec![64, 256],
             payload_callers: vec![1, 64, 256, 1_024],
             peak_callers: 1_024,
-            read_callers: vec![64, 256],
+            read_callers: vec![1, 256],
             snapshot_callers: 64,
             ballast_mib: 256,
             consensus_callers: vec![1, 64, 256, 1_024],
@@ -54,8 +53,8 @@ impl Scale {
             memory_commands: vec![1_000_000, 3_000_000, 10_000_000],
             kills: 7,
             first_warm_up: Duration::from_secs(15),
-            warm_up: Duration::from_millis(500),
-            slice: Duration::from_secs(2),
+            warm_up: Duration::from_millis(200),
+            slice: Duration::from_millis(700),
         }
     }
 

@@ -44,6 +44,10 @@ pub(crate) struct RunningSystem<S> {
 }
 
 impl<S> RunningSystem<S> {
+    pub(crate) fn into_system(self) -> S {
+        self.system
+    }
+
     pub(crate) fn new(system: S, dir: &Path) -> Self {
         RunningSystem { system, dir: dir.to_owned(), acknowledged: Mutex::default() }
     }

@@ -36,6 +36,7 @@ use crate::format::identity::{GroupId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::{LogStore, Vote};
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
@@ -351,7 +352,10 @@ impl Consensus {
         self.raft
             .stream_append(requests.map(to_raft_append))
             .map(|reply| match reply {
-                Ok(Ok(accepted)) => Ok(AppendReply::Accepted(accepted.map(from_log_id))),
+                Ok(Ok(accepted)) => {
+                    trace::mark(Point::AcknowledgementSent, accepted.map_or(0, |last| last.index));
+                    Ok(AppendReply::Accepted(accepted.map(from_log_id)))
+                }
                 Ok(Err(StreamAppendError::Conflict(id))) if planted::is(Bug::AcceptConflict) => {
                     Ok(AppendReply::Accepted(Some(from_log_id(id))))
                 }
@@ -456,6 +460,9 @@ fn stopped(error: impl std::fmt::Display) -> TransportError {
 }
 
 fn to_raft_append(mut request: AppendRequest) -> AppendEntriesRequest<Types> {
+    if let Some(entry) = request.entries.last() {
+        trace::mark(Point::AppendReceived, entry.header.raft_index);
+    }
     if planted::is(Bug::ApplyBeforeCommit) {
         request.committed = request.entries.last().map(Entry::id).or(request.committed);
     }

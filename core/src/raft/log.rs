@@ -28,6 +28,7 @@ use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
+use crate::ports::runtime::trace::{self, Point};
 
 /// Usual total size of the entries in an append message, in bytes. With messages of this size, the round-trip time hardly reduces the
 /// throughput. Even a follower with a slow disk can store a message of this size and reply within a heartbeat interval.
@@ -241,8 +242,11 @@ impl RaftLogStorage<Types> for LogAdapter {
         let (last, durable) = (entries.last().map(Entry::id), self.durable.clone());
         let telemetry = self.telemetry.clone();
         telemetry.begin_sync();
+        let raft_index = last.map_or(0, |last| last.raft_index);
+        trace::mark(Point::Appended, raft_index);
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
+                trace::mark(Point::Durable, raft_index);
                 *lock(&durable.0) = last;
                 telemetry.end_sync();
             }

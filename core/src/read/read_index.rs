@@ -17,6 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Consensus;
@@ -67,10 +68,12 @@ impl ReadRounds {
             let mut round = self.take();
             while !round.is_empty() {
                 crate::sometimes!(round.len() > 1, "several reads share a round");
+                trace::mark(Point::RoundBegun, 0);
                 let result = match runtime::timeout(limit, ask()).await {
                     Ok(result) => result,
                     Err(_) => Err("no majority of the members answered in time".to_owned()),
                 };
+                trace::mark(Point::RoundEnded, 0);
                 match result {
                     Ok(raft_index) => {
                         if planted::is(Bug::JoinRunningRound) {

@@ -42,6 +42,7 @@ use crate::format::versions::{VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
 use crate::ports::runtime::lock;
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Worker};
 use crate::replica::progress::Progress;
 use crate::replica::stop::Stop;
@@ -372,6 +373,7 @@ impl Replica {
         let Some(last) = entries.last().map(|committed| committed.entry.header.raft_index) else {
             return Ok(());
         };
+        trace::mark(Point::Committed, last);
         let bytes = entries.iter().map(|committed| committed.entry.encoded_bytes() as u64).sum();
         let before = self.applied_index();
         let mut backlog = Backlog::new(entries);
@@ -392,6 +394,7 @@ impl Replica {
             self.publish();
             applied.into_iter().for_each(&mut tell);
         }
+        trace::mark(Point::Applied, last);
         self.growth.grow(self.applied_index() - before, bytes, last);
         Ok(())
     }

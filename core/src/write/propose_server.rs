@@ -14,6 +14,7 @@ use crate::monitoring::{InFlightCommands, Telemetry};
 use crate::ports::access::Rejection;
 use crate::ports::budget::Account;
 use crate::ports::limits::{BATCH_BYTES_MAX, ITEM_BYTES, REQUEST_BYTES, REQUEST_RECORDS_MAX, capped_timeout};
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::{
@@ -60,6 +61,7 @@ impl ProposeServer {
                     },
                 }
                 let Some(request) = requests.next().await else { return };
+                trace::mark(Point::RequestReceived, 0);
                 let id = request.id;
                 if let Err(outcome) = self.take(open, request, &replies, &unread) {
                     // An error means that the sender has disconnected.
@@ -74,6 +76,7 @@ impl ProposeServer {
             async |(mut outgoing, permits, unread, sent)| {
                 unread.read(sent);
                 let reply: ProposeReply = outgoing.recv().await?;
+                trace::mark(Point::ReplySent, 0);
                 permits.add_permits(1);
                 let bytes = reply_bytes(&reply.outcome);
                 Some((Ok(reply), (outgoing, permits, unread, bytes)))

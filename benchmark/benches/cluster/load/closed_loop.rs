@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use lovebird_benchmark::{Latencies, lock};
 
 use super::caller::{Caller, Mix, Value, check_all};
-use crate::process::{Usage, device_written_bytes};
+use crate::process::{Usage, device_written_bytes, sent_packets};
 use crate::system::{Client, Outcome};
 
 /// Number of histograms that the callers share. With several histograms, callers seldom wait for a lock.
@@ -40,9 +40,16 @@ pub(crate) struct Measurement {
     pub(crate) client: Usage,
     /// Bytes that were written to the nodes' disk during the measurement, by any process.
     pub(crate) written_bytes: Option<u64>,
+    /// TCP packets with data that were sent during the measurement, by any process.
+    pub(crate) packets: Option<u64>,
 }
 
 impl Measurement {
+    /// Context switches of the nodes and the load for each call.
+    pub(crate) fn switches(&self) -> f64 {
+        self.per_call((self.nodes.switches + self.client.switches) as f64)
+    }
+
     /// Divides the amount `used` by the number of calls.
     pub(crate) fn per_call(&self, used: f64) -> f64 {
         used / (self.latencies.count().max(1) as f64)
@@ -70,12 +77,13 @@ pub(crate) async fn closed<C: Client>(
     tokio::time::sleep(load.warm_up).await;
     let own = [std::process::id()];
     let (nodes, client) = (Usage::of(processes)?, Usage::of(&own)?);
-    let before = device_written_bytes(dir);
+    let (before, packets) = (device_written_bytes(dir), sent_packets());
     let begun = Instant::now();
     phase.store(COUNTING, Ordering::Relaxed);
     tokio::time::sleep(load.time).await;
     phase.store(OVER, Ordering::Relaxed);
     let took = begun.elapsed();
+    let packets = sent_packets().zip(packets).map(|(after, before)| after.saturating_sub(before));
     let written_bytes =
         device_written_bytes(dir).zip(before).map(|(after, before)| after.saturating_sub(before));
     let (nodes, client) = (Usage::of(processes)?.since(&nodes), Usage::of(&own)?.since(&client));
@@ -89,7 +97,7 @@ pub(crate) async fn closed<C: Client>(
         all.add(&lock(some));
     }
     let rate = all.count() as f64 / took.as_secs_f64();
-    Ok(Measurement { rate, latencies: all, nodes, client, written_bytes })
+    Ok(Measurement { rate, latencies: all, nodes, client, written_bytes, packets })
 }
 
 /// Calls until the time is over.

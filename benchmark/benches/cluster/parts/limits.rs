@@ -14,15 +14,6 @@ use crate::system::Outcome;
 /// Numbers of concurrent callers.
 const CALLERS: [usize; 2] = [1, 64];
 
-/// Median times. Other parts compare their results with these times.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    /// Time to append and sync 4 KiB while two other writers do the same.
-    pub(crate) sync_beside: Duration,
-    /// Time of a TCP round trip.
-    pub(crate) round_trip: Duration,
-}
-
 /// The rows of the table, and the same values as JSON.
 struct Results {
     table: Table,
@@ -45,12 +36,11 @@ impl Results {
 }
 
 /// Measures the disk, sockets, gRPC, and consensus in memory.
-pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<(Part, Limits)> {
+pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let time = scale.slice;
     let columns = ["what", "a second", "p50", "p99", "CPU: server", "client"];
     let table = Table::new("limits: what the machine allows", &columns);
     let mut results = Results { table, figures: Vec::new() };
-    let mut sync_beside = Duration::ZERO;
     for writers in [1, 3] {
         eprintln!("limits: {writers} writers");
         let dir = dir.to_owned();
@@ -61,7 +51,6 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<(Part, Limits)
             _ => format!("the same by {writers} at once"),
         };
         results.add(&what, rate, &latencies, None);
-        sync_beside = latencies.percentile(50.0);
     }
     eprintln!("limits: sockets and gRPC");
     let echo_dir = dir.join("echo");
@@ -95,6 +84,5 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<(Part, Limits)
         "CPU is of one call. openraft: three nodes in one process, no disk, no network, an entry a command.",
     );
     let figures = Value::Array(results.figures);
-    let part = Part { name: "limits", tables: vec![results.table], goals: Vec::new(), figures };
-    Ok((part, Limits { sync_beside, round_trip: trips.percentile(50.0) }))
+    Ok(Part { name: "limits", tables: vec![results.table], goals: Vec::new(), figures })
 }

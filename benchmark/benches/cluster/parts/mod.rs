@@ -12,6 +12,7 @@ pub(crate) mod payloads;
 pub(crate) mod reads;
 pub(crate) mod snapshots;
 pub(crate) mod tls;
+pub(crate) mod trace;
 pub(crate) mod writes;
 
 use lovebird_benchmark::{Goal, Table};

@@ -1,6 +1,6 @@
 //! Measures reads with different freshness. The reads go to one node or to all nodes, and some measurements mix them with writes.
 
-use lovebird_benchmark::Goal;
+use lovebird_benchmark::{Goal, duration, times};
 use serde_json::{Map, Value};
 
 use super::goals::at_least;
@@ -13,6 +13,9 @@ use crate::system::{Freshness, Outcome};
 
 /// Goal: our rate of linearizable reads is at least this many times etcd's rate.
 const GOAL_TO_ETCD: f64 = 20.0;
+
+/// Goal: the median latency of a lone linearizable read is at most this share of etcd's.
+const LATENCY_GOAL_TO_ETCD: f64 = 0.33;
 
 /// One kind of read.
 struct ReadKind {
@@ -82,12 +85,22 @@ pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Out
 }
 
 fn goals(found: &[(&str, Vec<Row>)]) -> Vec<Goal> {
-    let rate = |kind: &str, system: &str| {
+    let row = |kind: &str, system: &str, callers| {
         let (_, rows) = found.iter().find(|(name, _)| *name == kind)?;
-        let row = rows.iter().find(|row| row.is_of(system) && row.callers == 256)?;
-        Some(row.rate().median)
+        rows.iter().find(|row| row.is_of(system) && row.callers == callers)
     };
+    let rate = |kind, system| Some(row(kind, system, 256)?.rate().median);
+    let latency = |system| Some(row("linearizable", system, 1)?.latencies.percentile(50.0));
     let mut goals = Vec::new();
+    if let (Some(ours), Some(etcd)) = (latency("lovebird"), latency("etcd")) {
+        let ratio = ours.div_duration_f64(etcd);
+        goals.push(Goal {
+            figure: "linearizable read, 1 caller, p50".to_owned(),
+            goal: format!("at most {} of etcd", times(LATENCY_GOAL_TO_ETCD)),
+            measured: format!("{} ({} to {})", times(ratio), duration(ours), duration(etcd)),
+            met: ratio <= LATENCY_GOAL_TO_ETCD,
+        });
+    }
     if let (Some(ours), Some(etcd)) = (rate("linearizable", "lovebird"), rate("linearizable", "etcd")) {
         let figure = "linearizable reads, 256 callers share a client";
         goals.push(at_least(figure, "etcd", GOAL_TO_ETCD, ours, etcd));

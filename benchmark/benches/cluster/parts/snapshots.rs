@@ -19,11 +19,12 @@ const GOAL: f64 = 3.0;
 
 /// Measures writes with and without snapshots. All three nodes take their snapshots at the same time, on one disk.
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
-    let settings = Settings { ballast_mib: scale.ballast_mib, snapshots_by_hand: true, uses_tls: false };
+    let settings =
+        Settings { ballast_mib: scale.ballast_mib, snapshots_by_hand: true, ..Settings::default() };
     let system = Lovebird::start(dir, settings).await?;
     let addresses = system.addresses().to_vec();
     let subject = RunningSystem::new(system, dir);
-    let time = scale.slice * 2;
+    let time = scale.slice * 5;
     let load =
         ClosedLoop { callers: scale.snapshot_callers, mix: Mix::writes(100), warm_up: scale.warm_up, time };
     let (mut with, mut without) = ((Latencies::new(), Vec::new()), (Latencies::new(), Vec::new()));

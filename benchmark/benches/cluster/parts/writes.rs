@@ -1,12 +1,9 @@
 //! Writes in a closed loop: rate, latency and cost.
 
-use std::time::Duration;
-
-use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped, times};
+use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped};
 use serde_json::{Value, json};
 
 use super::goals::at_least;
-use super::limits::Limits;
 use crate::load::{ClosedLoop, Mix};
 use crate::parts::Part;
 use crate::scale::Scale;
@@ -15,11 +12,17 @@ use crate::system::{Outcome, is_named};
 
 /// Each goal names a number of callers, another system and a ratio. With this number of callers, our rate must be at least this ratio times
 /// the rate of that system.
-const GOALS: [(usize, &str, f64); 4] =
-    [(64, "redis", 1.0), (256, "probe", 0.6), (1_024, "probe", 0.6), (4_096, "probe", 0.6)];
+const GOALS: [(usize, &str, f64); 6] = [
+    (1, "zookeeper", 1.5),
+    (1, "probe", 0.9),
+    (64, "probe", 0.6),
+    (256, "probe", 0.6),
+    (1_024, "probe", 0.6),
+    (4_096, "probe", 0.6),
+];
 
-/// Goal for a single caller: the latency is at most this multiple of the time that the disk and the network need.
-const ALONE_GOAL: f64 = 1.5;
+/// Goal for a single caller: a write takes at most this number of context switches, in all processes together.
+const SWITCHES_GOAL: f64 = 10.0;
 
 /// The results of one system with one number of callers, over all rounds.
 pub(crate) struct Row {
@@ -30,6 +33,7 @@ pub(crate) struct Row {
     /// CPU time per call in µs. The first value is for the nodes, the second value is for the client.
     cpu: Vec<[f64; 2]>,
     written_bytes: Vec<f64>,
+    switches: Vec<f64>,
 }
 
 impl Row {
@@ -58,6 +62,7 @@ impl Row {
             "max_s": self.latencies.max().as_secs_f64(),
             "nodes_cpu_us": nodes,
             "client_cpu_us": client,
+            "context_switches": Spread::of(&self.switches).median,
             "written_bytes": self.written(),
         })
     }
@@ -91,6 +96,7 @@ pub(crate) async fn rows(
                 latencies: Latencies::new(),
                 cpu: Vec::new(),
                 written_bytes: Vec::new(),
+                switches: Vec::new(),
             })
             .collect();
         for round in 0..scale.rounds {
@@ -101,6 +107,7 @@ pub(crate) async fn rows(
                 let measured = subjects[at].closed(clients, load).await?;
                 let row = &mut of_these[at];
                 row.rates.push(measured.rate);
+                row.switches.push(measured.switches());
                 row.latencies.add(&measured.latencies);
                 let cpu = [measured.nodes, measured.client].map(|usage| usage.cpu.as_secs_f64() * 1e6);
                 row.cpu.push(cpu.map(|used| measured.per_call(used)));
@@ -125,6 +132,7 @@ pub(crate) fn table(title: String, rows: &[Row]) -> Table {
         "max",
         "CPU: nodes, µs",
         "client, µs",
+        "switches",
         "bytes to disk",
     ];
     let mut table = Table::new(title, &columns);
@@ -143,6 +151,7 @@ pub(crate) fn table(title: String, rows: &[Row]) -> Table {
             duration(row.latencies.max()),
             format!("{nodes:.1}"),
             format!("{client:.1}"),
+            format!("{:.2}", Spread::of(&row.switches).median),
             row.written().map_or_else(String::new, grouped),
         ]);
     }
@@ -161,21 +170,17 @@ pub(crate) fn rate(rows: &[Row], system: &str, callers: usize) -> Option<f64> {
 }
 
 /// Measures writes of 100 bytes by callers that share a client.
-pub(crate) async fn measure(
-    subjects: &[Box<dyn Subject>],
-    scale: &Scale,
-    limits: &Limits,
-) -> Outcome<(Part, Vec<Row>)> {
+pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Outcome<(Part, Vec<Row>)> {
     let subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).collect();
     let rows = rows(&subjects, Clients::Shared, Mix::writes(100), &scale.callers, scale).await?;
     let mut goals: Vec<Goal> = rows
         .iter()
         .filter(|row| row.is_of("lovebird") && row.callers == 1)
-        .map(|row| alone(row.latencies.percentile(50.0), limits))
+        .map(|row| switches_goal(Spread::of(&row.switches).median))
         .collect();
     for (callers, other, ratio) in GOALS {
         if let (Some(ours), Some(theirs)) = (rate(&rows, "lovebird", callers), rate(&rows, other, callers)) {
-            let figure = format!("writes, {} callers share a client", grouped(callers as f64));
+            let figure = format!("writes, {} at a time on one client", grouped(callers as f64));
             goals.push(at_least(&figure, other, ratio, ours, theirs));
         }
     }
@@ -184,14 +189,11 @@ pub(crate) async fn measure(
     Ok((part, rows))
 }
 
-/// Creates the goal for a single caller: a write takes only a little longer than the disk and the network need for it.
-fn alone(p50: Duration, limits: &Limits) -> Goal {
-    let least = limits.sync_beside + limits.round_trip * 2;
-    let ratio = p50.as_secs_f64() / least.as_secs_f64();
+fn switches_goal(switches: f64) -> Goal {
     Goal {
-        figure: "writes, 1 caller, p50".to_owned(),
-        goal: format!("at most {} of a sync beside two others and two round trips", times(ALONE_GOAL)),
-        measured: format!("{} ({} to {})", times(ratio), duration(p50), duration(least)),
-        met: ratio <= ALONE_GOAL,
+        figure: "context switches of a lone write".to_owned(),
+        goal: format!("at most {SWITCHES_GOAL}"),
+        measured: format!("{switches:.1}"),
+        met: switches <= SWITCHES_GOAL,
     }
 }

@@ -14,6 +14,7 @@ use tokio::io::AsyncReadExt;
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
+use lovebird_core::ports::runtime::trace;
 
 /// Timeout for forming a cluster.
 const START_MAX: Duration = Duration::from_secs(20);
@@ -45,6 +46,9 @@ pub(crate) struct NodeOptions {
     /// Uses TLS, with the files in this directory.
     #[arg(long)]
     certificates: Option<PathBuf>,
+    /// Records a trace, and writes it to this file at the end.
+    #[arg(long)]
+    trace: Option<PathBuf>,
 }
 
 /// Settings that may differ between clusters.
@@ -56,6 +60,8 @@ pub(crate) struct Settings {
     pub(crate) snapshots_by_hand: bool,
     /// Whether all connections use TLS.
     pub(crate) uses_tls: bool,
+    /// Whether nodes record a trace.
+    pub(crate) is_traced: bool,
 }
 
 impl Lovebird {
@@ -76,6 +82,9 @@ impl Lovebird {
             }
             if settings.uses_tls {
                 command.arg("--certificates").arg(dir);
+            }
+            if settings.is_traced {
+                command.arg("--trace").arg(dir.join(format!("trace-{id}.json")));
             }
             for address in &addresses {
                 command.arg("--member").arg(address);
@@ -117,6 +126,13 @@ impl Lovebird {
     /// Addresses of the nodes.
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
+    }
+
+    /// Stops the nodes below `dir`. Returns the trace of each node, and its number of polls.
+    pub(crate) fn traces(mut self, dir: &Path) -> Outcome<Vec<(Vec<trace::Mark>, u64)>> {
+        self.nodes.iter_mut().try_for_each(Process::stop)?;
+        let read = |id| Ok(serde_json::from_slice(&fs::read(dir.join(format!("trace-{id}.json")))?)?);
+        (1..=self.nodes.len()).map(read).collect()
     }
 
     /// Kills the node at this position.
@@ -210,10 +226,17 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
         builder = builder.tls(read_certificate(&dir, &format!("node-{}", options.id))?);
     }
     let node = builder.start().await?;
-    tokio::select! {
-        stopped = node.stopped() => Err(format!("the node stopped: {stopped}").into()),
-        ended = until_input_ends() => Ok(ended?),
+    if options.trace.is_some() {
+        trace::start();
     }
+    tokio::select! {
+        stopped = node.stopped() => return Err(format!("the node stopped: {stopped}").into()),
+        ended = until_input_ends() => ended?,
+    }
+    if let Some(file) = options.trace {
+        fs::write(file, serde_json::to_vec(&trace::stop())?)?;
+    }
+    Ok(())
 }
 
 /// Waits until standard input ends. That happens when the parent process dies.

@@ -5,6 +5,7 @@
 //! type parameter for the runtime.
 
 mod sync;
+pub mod trace;
 #[cfg(not(madsim))]
 mod ordinary;
 #[cfg(madsim)]

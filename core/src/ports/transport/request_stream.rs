@@ -11,6 +11,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{Replies, TransportError, TransportResult};
 use crate::ports::runtime;
+use crate::ports::runtime::trace::{self, Point};
 
 /// A stream to one node. For each request in flight, it keeps a `State`, such as the callers that wait for the reply.
 pub(crate) struct RequestStream<Request, Reply, State> {
@@ -48,13 +49,16 @@ impl<Request: Send + 'static, Reply, State> RequestStream<Request, Reply, State>
         self.next_id += 1;
         let request = build(id, &state);
         self.in_flight.insert(id, state);
+        trace::mark(Point::RequestSent, 0);
         // Sending fails only if the stream has ended. `next_reply` then returns an error.
         let _ = self.requests.send(request);
     }
 
     /// Waits for the next reply. The end of the stream is an error. Dropping the future loses no reply.
     pub(crate) async fn next_reply(&mut self) -> TransportResult<Reply> {
-        self.replies.next().await.unwrap_or_else(|| Err(broken("it ended the stream")))
+        let reply = self.replies.next().await;
+        trace::mark(Point::ReplyReceived, 0);
+        reply.unwrap_or_else(|| Err(broken("it ended the stream")))
     }
 
     /// Tells the node that no more requests will come. Returns the replies, and the requests in flight.

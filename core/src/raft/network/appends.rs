@@ -16,6 +16,7 @@ use crate::format::entry::EntryId;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::transport::{AppendReply, AppendRequest, Replies, TransportError};
 use crate::raft::log::LastDurable;
 use crate::raft::log_time::LogClock;
@@ -91,6 +92,9 @@ impl SentAppends {
     pub(super) fn begin(&self, request: &AppendEntriesRequest<Types>) {
         let previous = request.prev_log_id.map(from_log_id);
         let last = request.entries.last().map(|entry| from_log_id(entry.log_id())).or(previous);
+        if let Some(entry) = request.entries.last() {
+            trace::mark(Point::AppendSent, entry.index());
+        }
         let bytes = request.entries.iter().map(LogEntry::encoded_bytes).sum();
         lock(&self.in_flight).push_back(InFlight { at: Instant::now(), bytes, previous, last });
     }
@@ -179,7 +183,10 @@ impl AppendReplies<'_> {
             }
         }
         match reply {
-            AppendReply::Accepted(Some(last)) => follower.acknowledge(term, last),
+            AppendReply::Accepted(Some(last)) => {
+                trace::mark(Point::AcknowledgementReceived, last.raft_index);
+                follower.acknowledge(term, last);
+            }
             AppendReply::Conflict(at)
                 if follower.acknowledged(term).is_some_and(|last| at.raft_index <= last.raft_index) =>
             {

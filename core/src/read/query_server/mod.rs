@@ -37,6 +37,7 @@ use crate::ports::access::Rejection;
 use crate::ports::budget::{Account, Reservation, held_until_sent};
 use crate::ports::limits::{ITEM_BYTES, REQUEST_BYTES};
 use crate::ports::runtime::lock;
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     Answers, Confirm, QueryOutcome, QueryReply, QueryRequest, Replies, TransportError, TransportResult,
@@ -152,6 +153,7 @@ struct Stream {
 impl Stream {
     async fn receive_all(self, mut requests: BoxStream<'static, QueryRequest>) -> Result<(), ClientGone> {
         while let Some(request) = self.with_heartbeats(requests.next()).await? {
+            trace::mark(Point::RequestReceived, 0);
             let id = request.id;
             let message = Message {
                 id,
@@ -324,6 +326,7 @@ impl Message {
             let result = self.server.replica.with_state(job).await;
             match result {
                 Ok((answers, next)) => {
+                    trace::mark(Point::ReplySent, 0);
                     room.send(self.held(answers));
                     cursor = next;
                 }

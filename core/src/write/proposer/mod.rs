@@ -39,6 +39,7 @@ use crate::members::hand_over::ProposalPause;
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{joined, not_committed, unknown};
 use crate::ports::transport::{Outcome, Part, ProposeOpen, Role};
@@ -201,6 +202,7 @@ impl Proposer {
     /// returns `None`.
     async fn submit(&self, term: u64, mut plan: Plan) -> Option<(Plan, Option<ProposalHandle>)> {
         let Some(entry) = plan.entry.take() else { return Some((plan, None)) };
+        trace::mark(Point::Proposed, 0);
         match self.consensus.propose(term, entry).await {
             Ok(proposed) => Some((plan, Some(proposed))),
             Err(_) => {

@@ -1,6 +1,8 @@
 //! The runtime for production: tokio, the system's clock, and one thread for each [`Worker`].
 //!
-//! No other file of this crate reads clocks or starts threads.
+//! No other module of this crate reads clocks or starts threads.
+
+mod raft;
 
 use std::cell::Cell;
 use std::future::Future;
@@ -11,9 +13,7 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Elapsed;
-
-/// The runtime for openraft.
-pub type Raft = openraft_rt_tokio::TokioRuntime;
+pub use raft::Raft;
 
 /// A point in time. The clock never goes back. The value has no meaning outside this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +62,7 @@ pub(super) fn spawn<F>(future: F) -> Task
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    Task(tokio::spawn(future))
+    Task(raft::spawn(future))
 }
 
 pub(super) async fn sleep(duration: Duration) {
