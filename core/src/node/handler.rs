@@ -277,6 +277,7 @@ impl Endpoint for Handler {
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
         self.admit(&route)?;
+        self.consensus.expedite_commits(route.from);
         let raft_index = self.consensus.read_index(confirm).await.map_err(TransportError::Refused)?;
         Ok(ReadIndex { raft_index })
     }

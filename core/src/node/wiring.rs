@@ -34,7 +34,7 @@ use crate::raft::Consensus;
 use crate::raft::snapshots::{SnapshotInstaller, SnapshotManager};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
-use crate::read::read_index::{ReadRounds, request_read_index};
+use crate::read::read_index::{ReadRounds, ask_for_prompt_commits, request_read_index};
 use crate::read::subscription_server::Source;
 use crate::replica::Replica;
 use crate::replica::stop::Stop;
@@ -91,6 +91,7 @@ impl Wiring {
                 serve_reads(reads, &self.consensus, &self.peers, confirm, election),
             ));
         }
+        tasks.add(spawn_critical(&stop, ask_for_prompt_commits(self.replica.clone(), lease_reads.clone())));
         let budget = Budget::new(self.options.limits.held_bytes);
         // This account is for callers within this process, so it has no limit. Each connection from outside gets an account of its own.
         let account = budget.account();

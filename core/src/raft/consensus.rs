@@ -63,7 +63,7 @@ pub(crate) struct ConsensusConfig {
 
 impl ConsensusConfig {
     /// A stream fails if no reply arrives within this time.
-    fn stall(&self) -> Duration {
+    pub(super) fn stall(&self) -> Duration {
         (self.election * 2).max(Duration::from_secs(1))
     }
 
@@ -164,14 +164,8 @@ impl Consensus {
         let machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
         let log = LogAdapter::new(log, group, replica.telemetry().clone());
         let (followers, lease) = (Followers::default(), config.election);
-        let network = Network::new(
-            peers,
-            machine.clone(),
-            clock.clone(),
-            log.durable(),
-            config.stall(),
-            followers.clone(),
-        );
+        let network =
+            Network::new(peers, machine.clone(), clock.clone(), log.durable(), config, followers.clone());
         let config = Config { enable_elect: false, ..config.to_raft(cluster_name)? };
         let raft = Raft::new(id, Arc::new(config), network, log, machine.clone())
             .await
@@ -219,15 +213,10 @@ impl Consensus {
 
     /// Waits until consensus has stopped, and returns the reason.
     pub(crate) async fn stopped(&self) -> String {
-        let mut metrics = self.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_watched().running_state {
-                return fatal.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return self.fatal().unwrap_or_else(|| Fatal::<Types>::Stopped.to_string());
-            }
-        }
+        // openraft's full metrics change several times for each write. The leadership changes rarely, and its watch ends with consensus.
+        let mut watch = self.watch();
+        while watch.changed().await {}
+        self.fatal().unwrap_or_else(|| Fatal::<Types>::Stopped.to_string())
     }
 
     // ----- the cluster -----

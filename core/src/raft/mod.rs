@@ -57,6 +57,7 @@ pub(crate) mod log_time;
 pub(crate) mod snapshots;
 
 pub(crate) use consensus::{Consensus, ConsensusConfig, ProposalHandle, ProposeFailure, STOPPED};
+pub(crate) use leadership::followers::COMMITS_AWAITED_FOR;
 pub(crate) use leadership::{Leadership, LeadershipWatch};
 pub(crate) use members::{MembershipFailure, Refusal, Replication};
 pub(crate) use message_checks::{check_candidate, check_entries, check_leader};

@@ -20,7 +20,8 @@ use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
-use crate::raft::Consensus;
+use crate::raft::{COMMITS_AWAITED_FOR, Consensus};
+use crate::replica::Replica;
 
 /// Pause after a failed round.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -99,6 +100,17 @@ impl ReadRounds {
                 }
             }
         }
+    }
+}
+
+/// Asks for a read index regularly while a query or a subscriber waits for a record. After such a request, the leader sends this node each
+/// commit index at once. Never returns.
+pub(crate) async fn ask_for_prompt_commits(replica: Arc<Replica>, lease_reads: Arc<ReadRounds>) {
+    loop {
+        replica.until_records_are_awaited().await;
+        // After a failure, commit indexes only arrive a little later.
+        let _ = lease_reads.read_index(Instant::now()).await;
+        runtime::sleep(COMMITS_AWAITED_FOR / 2).await;
     }
 }
 

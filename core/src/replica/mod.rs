@@ -288,6 +288,15 @@ impl Replica {
         }
     }
 
+    /// Returns as soon as a query or a subscriber waits for a record.
+    pub(crate) async fn until_records_are_awaited(&self) {
+        tokio::select! {
+            biased;
+            () = self.applied_index.until_awaited() => {}
+            () = self.reached.until_awaited() => {}
+        }
+    }
+
     /// Returns a handle that is notified when a snapshot is due.
     pub(crate) fn snapshot_due(&self) -> Arc<Notify> {
         self.growth.due()

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::ports::runtime::lock;
 
 /// A number that only grows, and the tasks that wait until this number reaches their target. Tasks with a lower target are woken first.
 /// Tasks with the same target are woken in order of arrival.
 #[derive(Debug, Default)]
-pub(crate) struct Progress(Mutex<State>);
+pub(crate) struct Progress {
+    state: Mutex<State>,
+    /// Notified when a task begins to wait.
+    awaited: Notify,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -23,9 +27,12 @@ impl Progress {
     /// Sets the progress to `index`, unless the progress is already higher. Wakes the tasks whose target is reached.
     pub(crate) fn reach(&self, index: u64) {
         let woken = {
-            let mut state = lock(&self.0);
+            let mut state = lock(&self.state);
             state.reached = state.reached.max(index + 1);
             let reached = state.reached;
+            if state.waiters.is_empty() {
+                return;
+            }
             let later = state.waiters.split_off(&reached);
             std::mem::replace(&mut state.waiters, later)
         };
@@ -41,7 +48,7 @@ impl Progress {
         // already closed.
         let _forget = ForgetOnDrop { progress: self, index };
         let reached = {
-            let mut state = lock(&self.0);
+            let mut state = lock(&self.state);
             if state.reached > index {
                 return;
             }
@@ -49,16 +56,24 @@ impl Progress {
             state.waiters.entry(index).or_default().push(waiter);
             reached
         };
+        self.awaited.notify_one();
         if reached.await.is_err() {
             // The replica has ended and will never reach `index`.
             std::future::pending::<()>().await;
         }
     }
 
+    /// Returns as soon as a task waits. Also returns if a task has waited since the last call.
+    pub(crate) async fn until_awaited(&self) {
+        if lock(&self.state).waiters.is_empty() {
+            self.awaited.notified().await;
+        }
+    }
+
     /// Removes the waiters for `index` whose tasks have stopped waiting. If `index` is never reached, these waiters would otherwise stay
     /// in memory.
     fn forget(&self, index: u64) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         if let Some(waiters) = state.waiters.get_mut(&index) {
             waiters.retain(|waiter| !waiter.is_closed());
             if waiters.is_empty() {
@@ -107,8 +122,8 @@ mod tests {
         let mut other = Box::pin(progress.wait(u64::MAX));
         assert!((&mut never).now_or_never().is_none() && (&mut other).now_or_never().is_none());
         drop(never);
-        assert_eq!(progress.0.lock().unwrap().waiters[&u64::MAX].len(), 1);
+        assert_eq!(progress.state.lock().unwrap().waiters[&u64::MAX].len(), 1);
         drop(other);
-        assert!(progress.0.lock().unwrap().waiters.is_empty());
+        assert!(progress.state.lock().unwrap().waiters.is_empty());
     }
 }

@@ -16,8 +16,8 @@ use tonic::transport::Server;
 use super::accept::{Acceptor, CloseSignal};
 use super::router::Router;
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RESETS_MAX, SHUTDOWN_GRACE,
-    STREAM_WINDOW_BYTES, STREAMS_MAX,
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, RESETS_MAX,
+    SHUTDOWN_GRACE, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use crate::tls::Security;
 
@@ -52,6 +52,7 @@ pub async fn serve(
         Some((io::Result::Ok(acceptor.next().await), acceptor))
     });
     let server = Server::builder()
+        .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_MAX)

@@ -18,6 +18,11 @@ impl Consensus {
         self.followers.confirm(&voters, own, term, |sent| sent.until(now) <= within)
     }
 
+    /// Tells the leader that somebody on a follower waits for new commands.
+    pub(crate) fn expedite_commits(&self, follower: RaftId) {
+        self.followers.expedite_commits(follower);
+    }
+
     /// Makes sure that this node still leads. Returns the raft index that a replica must have applied before it answers a
     /// linearizable read.
     pub(crate) async fn read_index(&self, confirm: Confirm) -> Result<u64, String> {

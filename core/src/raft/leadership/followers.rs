@@ -33,6 +33,13 @@ impl Followers {
         lock(&self.all).entry(id).or_insert_with(make).clone()
     }
 
+    /// Sends a follower each new commit index at once, for the next [`COMMITS_AWAITED_FOR`].
+    pub(crate) fn expedite_commits(&self, id: RaftId) {
+        let Some(follower) = lock(&self.all).get(&id).cloned() else { return };
+        *lock(&follower.awaits_commits_until) = Some(Instant::now() + COMMITS_AWAITED_FOR);
+        follower.began_to_await.notify_waiters();
+    }
+
     /// Whether the voters have confirmed that the node `own` leads in `term`. For this, a majority of each set of voters must have answered
     /// a recent request. `counts` gets the time at which the leader sent a request, and returns whether this request is recent.
     pub(crate) fn confirm(
@@ -57,6 +64,9 @@ impl Followers {
     }
 }
 
+/// After a follower has asked for a read index, the leader assumes for this long that somebody waits there for new commands.
+pub(crate) const COMMITS_AWAITED_FOR: Duration = Duration::from_secs(1);
+
 /// Timeouts grow until they suffice for a link of this speed.
 const LINK_BYTES_PER_SECOND_MIN: usize = 32 << 10;
 
@@ -73,9 +83,19 @@ pub(crate) struct Follower {
     timeouts: AtomicU32,
     /// Notified when a reply arrives.
     notify: Arc<Notify>,
+    awaits_commits_until: Mutex<Option<Instant>>,
+    began_to_await: Notify,
 }
 
 impl Follower {
+    /// Returns as soon as somebody on this follower waits for new commands.
+    pub(crate) async fn until_commits_are_awaited(&self) {
+        let began = self.began_to_await.notified();
+        if lock(&self.awaits_commits_until).is_none_or(|until| until < Instant::now()) {
+            began.await;
+        }
+    }
+
     /// The timeout for the reply to a message of this size. It begins at `usual`, and doubles with each timeout. With a fixed timeout, the
     /// leader would send a large message over a slow link again and again.
     pub(crate) fn reply_timeout(&self, usual: Duration, bytes: usize) -> Duration {

@@ -21,6 +21,8 @@
 //! release may report a conflict instead of stopping. This module refuses such a reply, so openraft never sees it.
 
 mod appends;
+mod commits;
+mod snapshots;
 
 use std::future::Future;
 use std::pin::pin;
@@ -41,11 +43,11 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest as RaftVoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
 use appends::{AppendStream, SentAppends, to_append_request};
+use commits::{Requests, hold_back};
 
+use super::consensus::ConsensusConfig;
 use super::leadership::followers::{Follower, Followers};
 use super::log::LastDurable;
 use super::machine::{MachineAdapter, SnapshotHandle};
@@ -57,17 +59,9 @@ use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime;
 use crate::ports::transport::{
-    AppendReply, AppendRequest, Endpoint, Replies, SnapshotChunk, SnapshotOffer, SnapshotProgress,
-    SnapshotReply, TransferRequest, TransportError, VoteReply, VoteRequest,
+    AppendReply, AppendRequest, Endpoint, Replies, TransferRequest, TransportError, VoteReply, VoteRequest,
 };
 use crate::raft::log_time::LogClock;
-
-/// Maximum number of bytes of a snapshot file in one message. The simulator uses small messages, so that even a small state needs several
-/// messages.
-const CHUNK_BYTES: usize = if cfg!(madsim) { 1 << 10 } else { 1 << 20 };
-
-/// Maximum number of chunks in flight. With this maximum, a transfer needs only a few megabytes of memory, even if the snapshot is large.
-const CHUNKS_AHEAD: usize = 4;
 
 /// Pause before the first retry to open a stream. The pause doubles with each failure, up to [`BACKOFF_MAX`].
 ///
@@ -78,13 +72,16 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Longest pause before a retry. When a peer has come back, the leader sends entries to it again within this time.
 const BACKOFF_MAX: Duration = Duration::from_millis(320);
 
+/// With the default heartbeat interval, a commit index waits at most 2 ms for the next entry.
+const COMMIT_HOLDS_PER_HEARTBEAT: u32 = 50;
+
 /// Creates connections to peers.
 pub(crate) struct Network {
     peers: Arc<Peers>,
     machine: MachineAdapter,
     clock: Arc<LogClock>,
     durable: LastDurable,
-    stall: Duration,
+    config: ConsensusConfig,
     followers: Followers,
 }
 
@@ -94,10 +91,10 @@ impl Network {
         machine: MachineAdapter,
         clock: Arc<LogClock>,
         durable: LastDurable,
-        stall: Duration,
+        config: ConsensusConfig,
         followers: Followers,
     ) -> Self {
-        Network { peers, machine, clock, durable, stall, followers }
+        Network { peers, machine, clock, durable, config, followers }
     }
 }
 
@@ -111,6 +108,8 @@ pub(crate) struct Connection {
     /// The peer's address in the membership at the time when this connection was created.
     recorded: String,
     stall: Duration,
+    /// Longest delay of a request that carries only a commit index.
+    commit_hold: Duration,
     follower: Arc<Follower>,
     /// How many times in a row this connection could not open a stream. `None` for a connection that only sends heartbeats. Such a
     /// connection never pauses before a retry. openraft already waits between heartbeats, and a pause could be longer than the timeout of a
@@ -133,7 +132,8 @@ impl RaftNetworkFactory<Types> for Network {
             durable: self.durable.clone(),
             target,
             recorded: recorded.address.clone(),
-            stall: self.stall,
+            stall: self.config.stall(),
+            commit_hold: self.config.heartbeat / COMMIT_HOLDS_PER_HEARTBEAT,
             follower: self.followers.get(target),
             unopened: Some(0),
         }
@@ -254,10 +254,7 @@ impl Connection {
     }
 
     /// Opens an append stream for openraft's requests.
-    async fn stream<S>(&self, input: S) -> Result<AppendStream, RPCError<Types>>
-    where
-        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
-    {
+    async fn stream(&self, input: Requests) -> Result<AppendStream, RPCError<Types>> {
         let sent = Arc::new(SentAppends::default());
         let (counter, last, follower) = (sent.clone(), sent.clone(), self.follower.clone());
         let (clock, durable) = (self.clock.clone(), self.durable.clone());
@@ -288,102 +285,6 @@ impl Connection {
         if let Some(doublings) = self.unopened.and_then(|unopened| unopened.checked_sub(1)) {
             crate::sometimes!("a stream of appends that could not be opened is tried again after a while");
             runtime::sleep((BACKOFF_MIN * (1 << doublings.min(8))).min(BACKOFF_MAX)).await;
-        }
-    }
-
-    /// Reads the chunk of a snapshot file that begins at `offset`.
-    async fn read_chunk(&self, file: &SnapshotHandle, offset: u64) -> Result<SnapshotChunk, RPCError<Types>> {
-        let reader = file.clone();
-        match runtime::blocking(move || reader.read_raw(offset, CHUNK_BYTES)).await {
-            Ok(bytes) if bytes.is_empty() => {
-                let text = format!("the snapshot file ends at byte {offset} of {}", file.id().length);
-                Err(RPCError::Network(NetworkError::from_string(text)))
-            }
-            Ok(bytes) => Ok(SnapshotChunk { offset, bytes }),
-            Err(error) => {
-                self.machine.replace_damaged_snapshot().await;
-                Err(RPCError::Network(NetworkError::new(&error)))
-            }
-        }
-    }
-
-    /// Checks the peer's vote at the end of a snapshot transfer, and converts it for openraft.
-    fn to_snapshot_response(
-        &self,
-        own: Vote,
-        vote: Vote,
-    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        // openraft would treat this rejection as a success, because the vote is not higher than its own.
-        if vote.term == own.term && vote.node != own.node {
-            return Err(self.error(TransportError::Refused("it follows another leader".to_owned())));
-        }
-        Ok(SnapshotResponse::new(to_raft_vote(self.check_term(own.term, vote)?)))
-    }
-
-    async fn send_snapshot(
-        &self,
-        vote: VoteOf<Types>,
-        file: SnapshotHandle,
-    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
-        let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
-        let outgoing = ReceiverStream::new(outgoing);
-        let route = self.peers.route(self.target);
-        let action = RPCTypes::InstallSnapshot;
-        let endpoint = self.endpoint();
-        let mut replies =
-            self.call(action, self.stall, endpoint.snapshot(route, offer, outgoing.boxed())).await?;
-        let mut chunks = Some(chunks);
-        let mut sent = 0;
-        let mut begun = false;
-        loop {
-            let reply = match self.reply_to(if begun { CHUNK_BYTES } else { 0 }, replies.next()).await {
-                Err(_) => return Err(self.timeout(action, self.stall)),
-                Ok(None) => {
-                    return Err(RPCError::Network(NetworkError::from_string(
-                        "the snapshot stream ended early",
-                    )));
-                }
-                Ok(Some(Ok(reply))) => reply,
-                Ok(Some(Err(error))) => {
-                    if chunks.is_none() {
-                        // The peer has received the whole file, but cannot use it.
-                        self.machine.replace_damaged_snapshot().await;
-                    }
-                    return Err(self.error(error));
-                }
-            };
-            let received = match reply {
-                SnapshotReply::Done(vote) => return self.to_snapshot_response(offer.vote, vote),
-                SnapshotReply::Received(offset) => offset,
-            };
-            let progress = SnapshotProgress { sent: received, length: offer.id.length };
-            self.peers.set_snapshot_progress(self.target, Some(progress));
-            if !begun {
-                begun = true;
-                sent = received;
-                crate::sometimes!(
-                    received > 0,
-                    "a leader goes on with a snapshot where the transfer had broken off"
-                );
-            }
-            while sent < offer.id.length
-                && sent.saturating_sub(received) < (CHUNKS_AHEAD * CHUNK_BYTES) as u64
-            {
-                let chunk = self.read_chunk(&file, sent).await?;
-                let next = sent + chunk.bytes.len() as u64;
-                if let Some(chunks) = &chunks
-                    && chunks.send(chunk).await.is_err()
-                {
-                    // The peer has ended the transfer. The last reply from the peer contains the reason.
-                    break;
-                }
-                sent = next;
-            }
-            if sent >= offer.id.length {
-                // The end of the stream tells the receiver that the file is complete.
-                chunks = None;
-            }
         }
     }
 }
@@ -418,6 +319,7 @@ impl RaftNetworkV2<Types> for Connection {
         let connection = self;
         async move {
             connection.wait_to_reopen().await;
+            let input = hold_back(input.boxed(), connection.follower.clone(), connection.commit_hold);
             let opened = connection.stream(input).await;
             let failed = opened.is_err();
             connection.unopened = connection.unopened.map(|n| if failed { n.saturating_add(1) } else { 0 });

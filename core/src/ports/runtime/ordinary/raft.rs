@@ -1,10 +1,10 @@
 //! The runtime for openraft in production: tokio, with tasks that the trace can count.
 
-use std::future::Future;
+use std::future::{Future, Ready, ready};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use openraft_rt::{AsyncRuntime, OptionalSend};
+use futures_util::future::{BoxFuture, Either};
+use openraft_rt::{AsyncRuntime, Instant, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, TokioWatch};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::error::Elapsed;
@@ -25,7 +25,7 @@ pub struct Raft(TokioRuntime);
 impl AsyncRuntime for Raft {
     type JoinError = JoinError;
     type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
-    type Sleep = Sleep;
+    type Sleep = Either<Ready<()>, Sleep>;
     type Instant = TokioInstant;
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
@@ -44,11 +44,19 @@ impl AsyncRuntime for Raft {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        TokioRuntime::sleep(duration)
+        Either::Right(TokioRuntime::sleep(duration))
     }
 
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        // If two syncs end together, openraft sleeps for 1 µs. tokio's timer would make 1 to 2 ms of that.
+        let now = <TokioInstant as Instant>::now;
+        if deadline > now() + Duration::from_micros(1) {
+            return Either::Right(TokioRuntime::sleep_until(deadline));
+        }
+        while now() < deadline {
+            std::hint::spin_loop();
+        }
+        Either::Left(ready(()))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Timeout<F> {

@@ -1,0 +1,123 @@
+//! Sends a snapshot file to a follower.
+
+use futures_util::StreamExt;
+use openraft::RPCTypes;
+use openraft::alias::VoteOf;
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::SnapshotResponse;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::Connection;
+use crate::ports::log_store::Vote;
+use crate::ports::runtime;
+use crate::ports::transport::{
+    SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError,
+};
+use crate::raft::machine::SnapshotHandle;
+use crate::raft::types::{Types, from_raft_vote, to_raft_vote};
+
+/// Maximum number of bytes of a snapshot file in one message. The simulator uses small messages, so that even a small state needs several
+/// messages.
+const CHUNK_BYTES: usize = if cfg!(madsim) { 1 << 10 } else { 1 << 20 };
+
+/// Maximum number of chunks in flight. With this maximum, a transfer needs only a few megabytes of memory, even if the snapshot is large.
+const CHUNKS_AHEAD: usize = 4;
+
+impl Connection {
+    /// Reads the chunk of a snapshot file that begins at `offset`.
+    async fn read_chunk(&self, file: &SnapshotHandle, offset: u64) -> Result<SnapshotChunk, RPCError<Types>> {
+        let reader = file.clone();
+        match runtime::blocking(move || reader.read_raw(offset, CHUNK_BYTES)).await {
+            Ok(bytes) if bytes.is_empty() => {
+                let text = format!("the snapshot file ends at byte {offset} of {}", file.id().length);
+                Err(RPCError::Network(NetworkError::from_string(text)))
+            }
+            Ok(bytes) => Ok(SnapshotChunk { offset, bytes }),
+            Err(error) => {
+                self.machine.replace_damaged_snapshot().await;
+                Err(RPCError::Network(NetworkError::new(&error)))
+            }
+        }
+    }
+
+    /// Checks the peer's vote at the end of a snapshot transfer, and converts it for openraft.
+    fn to_snapshot_response(
+        &self,
+        own: Vote,
+        vote: Vote,
+    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        // openraft would treat this rejection as a success, because the vote is not higher than its own.
+        if vote.term == own.term && vote.node != own.node {
+            return Err(self.error(TransportError::Refused("it follows another leader".to_owned())));
+        }
+        Ok(SnapshotResponse::new(to_raft_vote(self.check_term(own.term, vote)?)))
+    }
+
+    pub(super) async fn send_snapshot(
+        &self,
+        vote: VoteOf<Types>,
+        file: SnapshotHandle,
+    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
+        let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
+        let outgoing = ReceiverStream::new(outgoing);
+        let route = self.peers.route(self.target);
+        let action = RPCTypes::InstallSnapshot;
+        let endpoint = self.endpoint();
+        let mut replies =
+            self.call(action, self.stall, endpoint.snapshot(route, offer, outgoing.boxed())).await?;
+        let mut chunks = Some(chunks);
+        let mut sent = 0;
+        let mut begun = false;
+        loop {
+            let reply = match self.reply_to(if begun { CHUNK_BYTES } else { 0 }, replies.next()).await {
+                Err(_) => return Err(self.timeout(action, self.stall)),
+                Ok(None) => {
+                    return Err(RPCError::Network(NetworkError::from_string(
+                        "the snapshot stream ended early",
+                    )));
+                }
+                Ok(Some(Ok(reply))) => reply,
+                Ok(Some(Err(error))) => {
+                    if chunks.is_none() {
+                        // The peer has received the whole file, but cannot use it.
+                        self.machine.replace_damaged_snapshot().await;
+                    }
+                    return Err(self.error(error));
+                }
+            };
+            let received = match reply {
+                SnapshotReply::Done(vote) => return self.to_snapshot_response(offer.vote, vote),
+                SnapshotReply::Received(offset) => offset,
+            };
+            let progress = SnapshotProgress { sent: received, length: offer.id.length };
+            self.peers.set_snapshot_progress(self.target, Some(progress));
+            if !begun {
+                begun = true;
+                sent = received;
+                crate::sometimes!(
+                    received > 0,
+                    "a leader goes on with a snapshot where the transfer had broken off"
+                );
+            }
+            while sent < offer.id.length
+                && sent.saturating_sub(received) < (CHUNKS_AHEAD * CHUNK_BYTES) as u64
+            {
+                let chunk = self.read_chunk(&file, sent).await?;
+                let next = sent + chunk.bytes.len() as u64;
+                if let Some(chunks) = &chunks
+                    && chunks.send(chunk).await.is_err()
+                {
+                    // The peer has ended the transfer. The last reply from the peer contains the reason.
+                    break;
+                }
+                sent = next;
+            }
+            if sent >= offer.id.length {
+                // The end of the stream tells the receiver that the file is complete.
+                chunks = None;
+            }
+        }
+    }
+}
