@@ -153,6 +153,8 @@ bugs! {
     TurnTimeBack = "turn-time-back",
     /// A primary does not apply its proposals to its working copy (breaks promise 12).
     CopyStandsStill = "copy-stands-still",
+    /// A replica that applies in place assumes that one job applies all entries. It drops the rest (breaks promise 5).
+    DropRestInPlace = "drop-rest-in-place",
     /// Commands see the time of the replica's clock instead of log time (breaks promise 6).
     LocalTime = "local-time",
     /// A replica answers a read before it has applied the log up to the read index (breaks promise 9).

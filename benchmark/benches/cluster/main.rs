@@ -51,7 +51,10 @@ fn worker_threads() -> usize {
 }
 
 fn main() -> ExitCode {
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let mut runtime = match worker_threads() {
+        1 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
     match runtime.worker_threads(worker_threads()).enable_all().build() {
         Ok(runtime) => runtime.block_on(begin()),
         Err(error) => {

@@ -137,6 +137,9 @@ async fn open(Erased(machine): Erased, parts: Parts, options: Options) -> Result
     let stop = Arc::new(Stop::default());
     let policy = snapshot_policy(&options);
     let replica = Arc::new(Replica::new(&identity, group, machine, policy, stop.clone()));
+    if options.applies_in_place {
+        replica.allow_in_place();
+    }
     let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
     let peers = Peers::new(transport, group, &identity, cluster.clone(), metadata.clone(), members, contacts);
     let peers = Arc::new(peers);

@@ -88,6 +88,8 @@ pub struct Options {
     /// The node's wall clock. Returns nanoseconds since the Unix epoch. The default is the system's clock. Some tests use a clock that
     /// shows a wrong time.
     pub wall_clock: fn() -> u64,
+    /// Whether `apply` and `query` run on the async runtime for small batches. `lovebird::NodeBuilder::apply_in_place` says when this is safe.
+    pub applies_in_place: bool,
     /// Settings of the clients that [`Node::client`] returns.
     pub client: ClientOptions,
     /// Limits on the connections and the memory of callers on other machines.
@@ -107,6 +109,7 @@ impl Default for Options {
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(500),
             wall_clock: runtime::unix_time,
+            applies_in_place: false,
             client: ClientOptions::default(),
             limits: Limits::default(),
             listens_before_founding: true,

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::copy_for_leader::begin;
 use super::replies::{ReplyCollector, session_time};
-use super::{AppliedState, give_up, halt, lock};
+use super::{AppliedState, JobSize, give_up, halt, lock};
 use crate::error::Stopped;
 use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::{Entry, EntryKind};
@@ -65,6 +65,15 @@ impl Backlog {
 
     pub(super) fn is_empty(&self) -> bool {
         !self.is_within_entry() && self.entries.len() == 0
+    }
+
+    /// The size of the job that applies all entries, which have `bytes` bytes. A barrier is large, because it may clone the state.
+    pub(super) fn size(&self, bytes: u64) -> JobSize {
+        let headers = || self.entries.as_slice().iter().map(|committed| &committed.entry.header);
+        match headers().any(|header| header.kind == EntryKind::Barrier) {
+            true => JobSize::Large,
+            false => JobSize::of(headers().map(|header| u64::from(header.record_count)).sum(), bytes),
+        }
     }
 
     /// Whether an entry is partly applied.

@@ -3,8 +3,8 @@
 //! A replica applies committed entries in order. For each entry, it computes the log indexes with [`count`](crate::format::fence::count).
 //! The log engine used the same function when it appended the entry, so the replica must get the same log indexes as the log engine. Some
 //! committed entries are not valid, for example the entries of a replaced leader ([`crate::format::fence`]). If an entry is valid, the
-//! replica applies the records of the entry one by one. A replica has its own thread for this work, and only that thread uses the user's
-//! state.
+//! replica applies the records of the entry one by one. A replica has its own thread for this work, but small jobs may run in place
+//! ([`jobs`]).
 //!
 //! The replica also holds the sessions, and the replies that clients may still ask for ([`crate::session`]). A new leader proposes a
 //! barrier. When the leader's replica applies this barrier, it copies the sessions for the leader ([`LeaderStart`]). If the leader is a
@@ -19,6 +19,7 @@
 
 mod copy_for_leader;
 mod apply;
+mod jobs;
 mod snapshot_policy;
 pub(crate) mod progress;
 mod recent;
@@ -26,7 +27,7 @@ mod replies;
 mod state;
 pub(crate) mod stop;
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -41,6 +42,7 @@ use crate::format::record::Number;
 use crate::format::versions::{VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
+use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Worker};
@@ -49,11 +51,12 @@ use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Machine, Validator};
-use crate::service::panics::panic_text;
 use crate::session::{Kept, SessionTable};
 pub(crate) use apply::AppliedEntry;
 use apply::Backlog;
 use copy_for_leader::AwaitedBarrier;
+pub(crate) use jobs::JobSize;
+use jobs::Placement;
 use snapshot_policy::{Amount, Growth};
 
 pub(crate) use apply::CommittedEntry;
@@ -92,6 +95,7 @@ struct AppliedState {
     awaited: AwaitedBarrier,
     /// Whether the state is being cloned for a primary.
     is_cloning: AtomicBool,
+    placement: Placement,
 }
 
 impl AppliedState {
@@ -170,6 +174,7 @@ impl Replica {
                 sessions: Mutex::default(),
                 awaited: AwaitedBarrier::default(),
                 is_cloning: AtomicBool::new(false),
+                placement: Placement::default(),
             }),
             whole_entries: tokio::sync::Mutex::default(),
             applied: Progress::default(),
@@ -317,43 +322,6 @@ impl Replica {
         self.growth.is_due()
     }
 
-    /// Runs `job` on the replica's thread. A panic in `job` stops the node.
-    async fn run<T, F>(&self, job: F) -> Result<T, Stopped>
-    where
-        T: Send + 'static,
-        F: FnOnce(&mut Box<dyn Machine>, &AppliedState) -> T + Send + 'static,
-    {
-        let (done, result) = oneshot::channel();
-        let applying = self.applying.clone();
-        let stop = self.stop.clone();
-        self.submit(move || {
-            // If an earlier job panicked, the lock is poisoned. The state may then be half-changed and must not be used.
-            let Ok(mut held) = applying.machine.lock() else { return };
-            let Some(machine) = held.as_mut() else { return };
-            match catch_unwind(AssertUnwindSafe(|| job(machine, &applying))) {
-                Ok(value) => {
-                    let _ = done.send(value);
-                }
-                Err(panic) => {
-                    let reason = panic.downcast_ref::<Stopped>().cloned();
-                    stop.set(reason.unwrap_or_else(|| {
-                        Stopped::Internal(format!("cannot apply the log: {}", panic_text(&*panic)))
-                    }));
-                    // This panic poisons the lock, so that no later job uses the state.
-                    resume_unwind(panic);
-                }
-            }
-        });
-        result.await.map_err(|_| self.stop.get().unwrap_or(Stopped::Shutdown))
-    }
-
-    /// Queues a job for the replica's thread. Drops the job if the replica has ended.
-    fn submit(&self, job: impl FnOnce() + Send + 'static) {
-        if let Some(worker) = &*lock(&self.worker) {
-            worker.submit(job);
-        }
-    }
-
     /// Waits for the queued jobs, drops the state machine and the sessions, and ends the replica's thread. All of this happens even if the
     /// caller drops this future.
     pub(crate) async fn end(&self) {
@@ -386,6 +354,7 @@ impl Replica {
         let bytes = entries.iter().map(|committed| committed.entry.encoded_bytes() as u64).sum();
         let before = self.applied_index();
         let mut backlog = Backlog::new(entries);
+        let size = backlog.size(bytes);
         let mut applying_one = None;
         while !backlog.is_empty() {
             let turn = match applying_one.take() {
@@ -393,7 +362,7 @@ impl Replica {
                 None => self.whole_entries.lock().await,
             };
             let (rest, applied) = self
-                .run(move |machine, applying| {
+                .run(size, move |machine, applying| {
                     let applied = backlog.apply_some(applying, machine.as_mut());
                     (backlog, applied)
                 })
@@ -402,6 +371,9 @@ impl Replica {
             applying_one = backlog.is_within_entry().then_some(turn);
             self.publish();
             applied.into_iter().for_each(&mut tell);
+            if planted::is(Bug::DropRestInPlace) && self.applying.placement.allows() {
+                break;
+            }
         }
         trace::mark(Point::Applied, last);
         self.growth.grow(self.applied_index() - before, bytes, last);
@@ -422,12 +394,12 @@ impl Replica {
     }
 
     /// Calls `look` with the current state and the context for queries. No record is applied during the call.
-    pub(crate) async fn with_state<T, F>(&self, look: F) -> Result<T, Stopped>
+    pub(crate) async fn with_state<T, F>(&self, size: JobSize, look: F) -> Result<T, Stopped>
     where
         T: Send + 'static,
         F: FnOnce(&dyn Machine, &Context) -> T + Send + 'static,
     {
-        self.run(move |machine, applying| look(machine.as_ref(), &applying.context())).await
+        self.run(size, move |machine, applying| look(machine.as_ref(), &applying.context())).await
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use super::snapshot_policy::Amount;
-use super::{Position, Replica, give_up, halt, lock};
+use super::{JobSize, Position, Replica, give_up, halt, lock};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::format::versions::unsupported_reason;
@@ -72,7 +72,7 @@ impl Replica {
         let (cluster, group) = (self.cluster, self.group);
         let _whole = self.whole_entries.lock().await;
         let applied = self.growth.applied();
-        let captured = self.run(move |machine, applying| {
+        let captured = self.run(JobSize::Large, move |machine, applying| {
             let position = lock(&applying.position).clone();
             let Some(last) = position.last else {
                 return Err(io::Error::other("nothing has been applied yet that a snapshot could hold"));
@@ -103,7 +103,7 @@ impl Replica {
     pub(crate) async fn restore(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
         let bytes = file.id().length;
         let restored = self
-            .run(move |machine, applying| {
+            .run(JobSize::Large, move |machine, applying| {
                 let meta = file.meta().clone();
                 if let Some(reason) = unsupported_reason(applying.supported, meta.version_entry.versions) {
                     halt(Stopped::Outdated(reason));

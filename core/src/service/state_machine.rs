@@ -29,6 +29,8 @@
 //! A node encodes and decodes commands, replies, queries and answers on these threads. The three named threads have a stack of 64 MiB, so
 //! that a deeply nested state does not overflow the stack.
 //!
+//! With `NodeBuilder::apply_in_place`, `apply` and `query` may also run on the async runtime. There is still only one call at a time.
+//!
 //! # Panics
 //!
 //! | panic in | effect |

@@ -53,6 +53,7 @@ fn options(seed: u64, node: u64, run: u64) -> Options {
         keep_records,
         heartbeat: Duration::from_millis(50),
         election: Duration::from_millis(250),
+        applies_in_place: rng.below(4) == 0,
         ..Options::default()
     }
 }

@@ -215,6 +215,7 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
         .cluster("benchmark")
         .id(options.id)
         .listen(options.members[own].clone())
+        .apply_in_place()
         .data_dir(options.data);
     for (place, address) in options.members.iter().enumerate() {
         builder = builder.member(place as u64 + 1, address.clone());

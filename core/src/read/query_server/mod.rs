@@ -43,8 +43,8 @@ use crate::ports::transport::{
     Answers, Confirm, QueryOutcome, QueryReply, QueryRequest, Replies, TransportError, TransportResult,
 };
 use crate::read::read_index::ReadRounds;
-use crate::replica::Replica;
 use crate::replica::stop::Stop;
+use crate::replica::{JobSize, Replica};
 use crate::service::context::Context;
 use crate::service::machine::Machine;
 use waiting::{Part, PendingParts, parts};
@@ -315,6 +315,8 @@ impl Message {
     async fn answer(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
         let parts: Arc<[Part]> = parts.into();
         let mut cursor = Cursor::default();
+        let queries = parts.iter().map(|part| u64::from(part.count)).sum();
+        let size = JobSize::of(queries, parts.iter().map(|part| part.batch.len() as u64).sum());
         while cursor.part < parts.len() {
             let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
             let permit = self.server.jobs.clone().acquire_owned().await.map_err(|_| ClientGone)?;
@@ -323,7 +325,7 @@ impl Message {
                 let _permit = permit;
                 answer_queries(machine, context, &job_parts, cursor)
             };
-            let result = self.server.replica.with_state(job).await;
+            let result = self.server.replica.with_state(size, job).await;
             match result {
                 Ok((answers, next)) => {
                     trace::mark(Point::ReplySent, 0);

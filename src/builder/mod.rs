@@ -1,5 +1,7 @@
 //! Builds a node from the default parts: log and snapshots on the local disk, and gRPC between nodes.
 
+mod checks;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use lovebird_core::ports::access::{Action, Authorizer, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{ClusterInfo, Endpoint, Health};
+use lovebird_core::ports::transport::{Endpoint, Health};
 use lovebird_core::service::{Model, Service};
 use lovebird_storage::{
     Compression, DataDirectory, ExpectedIdentity, Log, LogOptions, Origin, RealDisk, SnapshotDirectory,
@@ -27,6 +29,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use crate::{contacts, security};
+use checks::{check, origin_from_contacts};
 
 /// Id of the group. Each node from this builder has only one group.
 const GROUP: u32 = 0;
@@ -194,6 +197,17 @@ impl<S: Service> NodeBuilder<S> {
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
         self.settings.options.snapshot_records = records;
         self.settings.options.snapshot_bytes = bytes;
+        self
+    }
+
+    /// Runs `apply` and `query` for small batches directly on the async runtime, instead of on the replica's thread. This saves two thread
+    /// wake-ups for each batch on each node. It is off by default.
+    ///
+    /// Use it only if both methods take microseconds, never block, and need little stack: a thread of tokio has 2 MiB, the replica's thread
+    /// has 64 MiB. A slow call blocks a thread of your runtime, and may delay heartbeats. After such a call, the node uses the replica's
+    /// thread again for twenty times as long as the call took.
+    pub fn apply_in_place(mut self) -> Self {
+        self.settings.options.applies_in_place = true;
         self
     }
 
@@ -419,51 +433,6 @@ impl<S> fmt::Debug for NodeBuilder<S> {
             .field("data_dir", data_dir)
             .finish_non_exhaustive()
     }
-}
-
-fn check(
-    cluster: &str,
-    data_dir: &Path,
-    id: NodeId,
-    members: &BTreeMap<NodeId, String>,
-    contacts: &[String],
-) -> Result<(), StartError> {
-    let refused = |text: String| Err(StartError::Config(text));
-    if cluster.is_empty() {
-        return refused("the cluster has no name: set one".to_owned());
-    }
-    if data_dir.as_os_str().is_empty() {
-        return refused("the node has no data directory: set one".to_owned());
-    }
-    if contacts.is_empty() && !members.contains_key(&id) {
-        return refused(format!(
-            "node {id} is missing from its list of initial members: add it with its address"
-        ));
-    }
-    if !contacts.is_empty() && members.keys().any(|member| *member != id) {
-        return refused(
-            "a node that joins a cluster learns the members from it: give either nodes to join, or the initial members"
-                .to_owned(),
-        );
-    }
-    Ok(())
-}
-
-/// Checks the cluster identity that another node has sent. Returns the [`Origin`] for a new data directory.
-fn origin_from_contacts(info: ClusterInfo, name: &str, model: Model) -> Result<Origin, StartError> {
-    if info.name != name {
-        return Err(StartError::Config(format!(
-            "the nodes to join belong to the cluster {:?}, not to {name:?}: correct the name or the addresses",
-            info.name
-        )));
-    }
-    if info.model != model {
-        return Err(StartError::Config(format!(
-            "the cluster runs the service in the {} model, but this node in the {model} model: start this node in the cluster's model",
-            info.model
-        )));
-    }
-    Ok(Origin::FromMember { cluster: info.id, initial_members: info.initial_members })
 }
 
 type Storage = (DataDirectory, Log, Arc<dyn lovebird_core::ports::snapshot_store::SnapshotStore>);
