@@ -386,6 +386,51 @@ pub struct ReadIndexReply {
     #[prost(uint64, tag = "1")]
     pub number: u64,
 }
+/// One message of a stream for read rounds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundMessage {
+    #[prost(oneof = "round_message::Kind", tags = "1, 2, 3, 4")]
+    pub kind: ::core::option::Option<round_message::Kind>,
+}
+/// Nested message and enum types in `RoundMessage`.
+pub mod round_message {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Only the first message has this kind.
+        #[prost(message, tag = "1")]
+        Open(super::Route),
+        /// The leader asks a voter for its term. The value has no meaning.
+        #[prost(bool, tag = "2")]
+        Term(bool),
+        /// A follower asks for a read index that a quorum has confirmed. The value is the follower's own term; 0 if it cannot confirm.
+        #[prost(uint64, tag = "3")]
+        QuorumReadIndex(u64),
+        /// The same, but the leader may rely on its lease.
+        #[prost(uint64, tag = "4")]
+        LeaseReadIndex(u64),
+    }
+}
+/// Reply to a question in a read round.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundReply {
+    #[prost(oneof = "round_reply::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<round_reply::Kind>,
+}
+/// Nested message and enum types in `RoundReply`.
+pub mod round_reply {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// The node has cast no vote in a later term than this.
+        #[prost(uint64, tag = "1")]
+        Term(u64),
+        /// Raft index up to which a replica must have applied the log.
+        #[prost(uint64, tag = "2")]
+        ReadIndex(u64),
+        /// The reason why the node cannot answer.
+        #[prost(string, tag = "3")]
+        Refused(::prost::alloc::string::String),
+    }
+}
 /// One message of a propose stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeMessage {
@@ -1634,6 +1679,31 @@ pub mod peers_client {
                 .insert(GrpcMethod::new("lovebird.v1.Peers", "ReadIndex"));
             self.inner.unary(req, path, codec).await
         }
+        /// Carries the questions of read rounds. The first message opens the stream. The node answers each later one, in order.
+        pub async fn read_rounds(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::RoundMessage>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RoundReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/lovebird.v1.Peers/ReadRounds",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("lovebird.v1.Peers", "ReadRounds"));
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1699,6 +1769,17 @@ pub mod peers_server {
             &self,
             request: tonic::Request<super::ReadIndexRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadIndexReply>, tonic::Status>;
+        /// Server streaming response type for the ReadRounds method.
+        type ReadRoundsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::RoundReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Carries the questions of read rounds. The first message opens the stream. The node answers each later one, in order.
+        async fn read_rounds(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::RoundMessage>>,
+        ) -> std::result::Result<tonic::Response<Self::ReadRoundsStream>, tonic::Status>;
     }
     /// Calls between the nodes of a cluster.
     #[derive(Debug)]
@@ -2082,6 +2163,52 @@ pub mod peers_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/lovebird.v1.Peers/ReadRounds" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadRoundsSvc<T: Peers>(pub Arc<T>);
+                    impl<T: Peers> tonic::server::StreamingService<super::RoundMessage>
+                    for ReadRoundsSvc<T> {
+                        type Response = super::RoundReply;
+                        type ResponseStream = T::ReadRoundsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::RoundMessage>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peers>::read_rounds(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadRoundsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -25,13 +25,14 @@ use crate::ports::runtime::lock;
 use crate::ports::transport::{
     Acknowledged, AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm,
     Endpoint, ExportPiece, HandOverReply, HandOverRequest, Health, Hello, HelloReply, Member, ProposeOpen,
-    ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report, Route,
-    SnapshotChunk, SnapshotOffer, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest,
-    TransportError, TransportResult, VoteReply, VoteRequest,
+    ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
+    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, Status, SubscribeReply,
+    SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use crate::raft::snapshots::{self, SnapshotInstaller};
 use crate::raft::{Consensus, check_candidate, check_entries, check_leader};
 use crate::read::query_server::QueryServer;
+use crate::read::round::RoundRunner;
 use crate::read::subscription_server::{self, Source};
 use crate::replica::Replica;
 use crate::replica::stop::Stop;
@@ -54,6 +55,7 @@ pub(crate) struct Handler {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) queue: Arc<Queue<Proposal>>,
     pub(crate) query_server: QueryServer,
+    pub(crate) rounds: Arc<RoundRunner>,
     pub(crate) receiving: Arc<SnapshotInstaller>,
     pub(crate) source: Arc<Source>,
     pub(crate) changer: Arc<Changer>,
@@ -277,9 +279,22 @@ impl Endpoint for Handler {
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
         self.admit(&route)?;
-        self.consensus.expedite_commits(route.from);
-        let raft_index = self.consensus.read_index(confirm).await.map_err(TransportError::Refused)?;
-        Ok(ReadIndex { raft_index })
+        let found = self.rounds.read_index_for(route.from, confirm, 0, &self.query_server.reads).await;
+        Ok(ReadIndex { raft_index: found.map_err(TransportError::Refused)? })
+    }
+
+    async fn read_rounds(
+        &self,
+        route: Route,
+        requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        self.admit(&route)?;
+        let (rounds, reads, stop) = (self.rounds.clone(), self.query_server.reads.clone(), self.stop.clone());
+        let replies = requests.then(move |request| {
+            let (rounds, reads) = (rounds.clone(), reads.clone());
+            async move { Ok(rounds.answer(route.from, request, &reads).await) }
+        });
+        Ok(replies.take_until(async move { stop.wait().await }).boxed())
     }
 
     async fn propose(

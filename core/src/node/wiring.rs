@@ -34,7 +34,8 @@ use crate::raft::Consensus;
 use crate::raft::snapshots::{SnapshotInstaller, SnapshotManager};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
-use crate::read::read_index::{ReadRounds, ask_for_prompt_commits, request_read_index};
+use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
+use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
 use crate::replica::Replica;
 use crate::replica::stop::Stop;
@@ -85,13 +86,7 @@ impl Wiring {
         let takes_part = async move { formation.wait_to_take_part().await };
         tasks.add(spawn_critical(&stop, self.consensus.clone().enable_elections(takes_part, election / 2)));
         tasks.add(spawn_critical(&stop, proposer.run()));
-        for (reads, confirm) in [(&reads, Confirm::Quorum), (&lease_reads, Confirm::Lease)] {
-            tasks.add(spawn_critical(
-                &stop,
-                serve_reads(reads, &self.consensus, &self.peers, confirm, election),
-            ));
-        }
-        tasks.add(spawn_critical(&stop, ask_for_prompt_commits(self.replica.clone(), lease_reads.clone())));
+        let rounds = self.serve_reads(&reads, &lease_reads, tasks);
         let budget = Budget::new(self.options.limits.held_bytes);
         // This account is for callers within this process, so it has no limit. Each connection from outside gets an account of its own.
         let account = budget.account();
@@ -106,6 +101,7 @@ impl Wiring {
             consensus: self.consensus,
             peers: self.peers,
             query_server: QueryServer::new(self.replica.clone(), reads, lease_reads, self.stop.clone()),
+            rounds,
             replica: self.replica,
             log: self.log,
             queue,
@@ -125,6 +121,35 @@ impl Wiring {
         tasks.add(spawn_critical(&stop, supervisor(&handler, planner, election).run()));
         tasks.add(runtime::spawn(Monitor::new(handler.clone(), publisher, election).run()));
         handler
+    }
+
+    /// Starts the tasks that find read indexes.
+    fn serve_reads(
+        &self,
+        reads: &Arc<ReadRounds>,
+        lease_reads: &Arc<ReadRounds>,
+        tasks: &Tasks,
+    ) -> Arc<RoundRunner> {
+        let (log, formation, stop) = (self.log.clone(), self.formation.clone(), self.stop.clone());
+        let own_term = Box::new(move || {
+            let vote = formation.takes_part().then(|| log.state().vote)??;
+            // After this node has stopped, another run may vote from the same directory.
+            stop.get().is_none().then_some(vote.term)
+        });
+        let election = self.options.election;
+        let rounds =
+            Arc::new(RoundRunner::new(self.consensus.clone(), self.peers.clone(), own_term, election));
+        for (reads, confirm) in [(reads.clone(), Confirm::Quorum), (lease_reads.clone(), Confirm::Lease)] {
+            let rounds = rounds.clone();
+            tasks.add(spawn_critical(&self.stop, async move {
+                reads.run(election, || rounds.run(confirm)).await
+            }));
+        }
+        tasks.add(spawn_critical(
+            &self.stop,
+            ask_for_prompt_commits(self.replica.clone(), lease_reads.clone()),
+        ));
+        rounds
     }
 
     /// Creates the [`Changer`], which handles members, handovers and version upgrades.
@@ -181,20 +206,6 @@ fn supervisor(handler: &Handler, planner: Arc<Planner>, election: Duration) -> S
         planner,
         election,
     }
-}
-
-fn serve_reads(
-    reads: &Arc<ReadRounds>,
-    consensus: &Consensus,
-    peers: &Arc<Peers>,
-    confirm: Confirm,
-    election: Duration,
-) -> impl Future<Output = ()> + Send + use<> {
-    let (consensus, peers) = (consensus.clone(), peers.clone());
-    reads.clone().run(election, move || {
-        let (consensus, peers) = (consensus.clone(), peers.clone());
-        async move { request_read_index(&consensus, &peers, confirm).await }
-    })
 }
 
 /// Starts a task that is necessary for the node. If the task panics, the node stops.

@@ -14,13 +14,11 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 
-use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{Confirm, Role};
-use crate::raft::{COMMITS_AWAITED_FOR, Consensus};
+use crate::raft::COMMITS_AWAITED_FOR;
 use crate::replica::Replica;
 
 /// Pause after a failed round.
@@ -56,9 +54,8 @@ impl ReadRounds {
     /// Runs one round after another, and never returns. `ask` runs one round and returns the read index, or an error. If a round takes
     /// longer than `limit`, it fails, and its reads wait for the next round.
     ///
-    /// A node uses its election timeout as the `limit`. On a follower, a round needs two round trips over the network: one to the leader,
-    /// and one for the leader's heartbeat. An election timeout is always longer than that, because otherwise the cluster could not keep a
-    /// leader.
+    /// A node uses its election timeout as the `limit`. On a follower, a round needs at most three round trips over the network: one to
+    /// the leader, one for the leader's current round, and one for its next round. An election timeout is always longer than that.
     pub(crate) async fn run<F>(self: Arc<Self>, limit: Duration, ask: impl Fn() -> F + Send)
     where
         F: Future<Output = Result<u64, String>> + Send,
@@ -111,31 +108,6 @@ pub(crate) async fn ask_for_prompt_commits(replica: Arc<Replica>, lease_reads: A
         // After a failure, commit indexes only arrive a little later.
         let _ = lease_reads.read_index(Instant::now()).await;
         runtime::sleep(COMMITS_AWAITED_FOR / 2).await;
-    }
-}
-
-/// Asks the leader for the read index. The leader may be this node.
-pub(crate) async fn request_read_index(
-    consensus: &Consensus,
-    peers: &Peers,
-    confirm: Confirm,
-) -> Result<u64, String> {
-    let now = consensus.leadership();
-    if now.role == Role::Leader {
-        return consensus.read_index(confirm).await;
-    }
-    let leader = now.leader.filter(|leader| *leader != peers.local()).ok_or("no leader is known")?;
-    let membership = consensus.membership();
-    if !membership.members.contains_key(&leader) {
-        return Err("this node does not know the address of the leader yet".to_owned());
-    }
-    let endpoint = peers.endpoint_of(leader, &membership);
-    match endpoint.read_index(peers.route(leader), confirm).await {
-        Ok(answer) => Ok(answer.raft_index),
-        Err(error) => {
-            peers.report_failure(leader);
-            Err(error.to_string())
-        }
     }
 }
 

@@ -11,9 +11,9 @@ use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Report, Route, SnapshotChunk, SnapshotOffer, SnapshotReply,
-    Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport, TransportError,
-    TransportResult, VoteReply, VoteRequest,
+    QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
+    SnapshotReply, Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport,
+    TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use prost::Message;
 use tonic::transport::Channel;
@@ -314,6 +314,17 @@ impl Endpoint for Proxy {
             Box::pin(async move { peers(channel).read_index(request).await })
         };
         self.call(ReadIndexRequest(route, confirm), send).await
+    }
+
+    async fn read_rounds(
+        &self,
+        route: Route,
+        requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        let send = |channel, frames| -> ResponseFuture<_> {
+            Box::pin(async move { peers(channel).read_rounds(frames).await })
+        };
+        self.open(route, requests, send).await
     }
 
     async fn propose(

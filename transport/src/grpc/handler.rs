@@ -15,9 +15,9 @@ use crate::proto::peers_server::Peers;
 use crate::proto::{
     AppendMessage, AppendReply, ChangeReply, ChangeRequest, ExportPiece, ExportRequest, HandOverReply,
     HandOverRequest, HelloReply, HelloRequest, ProposeMessage, ProposeReply, QueryMessage, QueryReply,
-    ReadIndexReply, ReadIndexRequest, ReportReply, SnapshotMessage, SnapshotReply, StatusReply,
-    StatusRequest, SubscribeReply, SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest, TransferReply,
-    TransferRequest, VoteReply, VoteRequest,
+    ReadIndexReply, ReadIndexRequest, ReportReply, RoundMessage, RoundReply, SnapshotMessage, SnapshotReply,
+    StatusReply, StatusRequest, SubscribeReply, SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest,
+    TransferReply, TransferRequest, VoteReply, VoteRequest,
 };
 use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming};
 use crate::wire::{self, Frame, Wire};
@@ -114,6 +114,7 @@ fn check_and_convert<R: Wire>(reply: R) -> Result<R::Proto, Status> {
 #[tonic::async_trait]
 impl Peers for Handler {
     type AppendStream = ReplyStream<AppendReply>;
+    type ReadRoundsStream = ReplyStream<RoundReply>;
     type SnapshotStream = ReplyStream<SnapshotReply>;
 
     async fn append(&self, requests: Request<Streaming<AppendMessage>>) -> GrpcResult<Self::AppendStream> {
@@ -141,6 +142,13 @@ impl Peers for Handler {
 
     async fn hello(&self, request: Request<HelloRequest>) -> GrpcResult<HelloReply> {
         call(request, |hello| self.0.hello(hello)).await
+    }
+
+    async fn read_rounds(
+        &self,
+        requests: Request<Streaming<RoundMessage>>,
+    ) -> GrpcResult<Self::ReadRoundsStream> {
+        serve(requests, |route, requests| self.0.read_rounds(route, requests)).await
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> GrpcResult<ReadIndexReply> {

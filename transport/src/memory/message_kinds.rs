@@ -58,6 +58,14 @@ pub(super) const APPEND: StreamKind = StreamKind {
     // Requests from an old connection may arrive after requests from a new one. Consensus must tolerate that.
     repeatable: true,
 };
+pub(super) const READ_ROUNDS: StreamKind = StreamKind {
+    action: Action::Replicate,
+    opening: "read round opening",
+    request: "read round",
+    accepted: "read round taken",
+    reply: "read round reply",
+    repeatable: true,
+};
 pub(super) const SNAPSHOT: StreamKind = StreamKind {
     action: Action::Replicate,
     opening: "snapshot opening",

@@ -13,16 +13,17 @@ use lovebird_core::ports::access::Action;
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Report, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, Status,
-    SubscribeReply, SubscribeRequest, TransferRequest, TransportResult, VoteReply, VoteRequest,
+    QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
+    SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportResult, VoteReply,
+    VoteRequest,
 };
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::message_kinds::{
-    APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, REPORT,
-    SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
+    APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, READ_ROUNDS,
+    REPORT, SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
 use super::{Delivery, Link, MemoryNetwork, NodeHandle};
@@ -346,6 +347,17 @@ impl Endpoint for Proxy {
             Box::pin(async move { node.read_index(route, confirm).await })
         };
         self.call(&READ_INDEX, ReadIndexRequest(route, confirm), handle).await
+    }
+
+    async fn read_rounds(
+        &self,
+        route: Route,
+        requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        let handle = |node: Arc<dyn Endpoint>, route, requests| -> HandlerFuture<_> {
+            Box::pin(async move { node.read_rounds(route, requests).await })
+        };
+        self.open(READ_ROUNDS, route, requests, handle).await
     }
 
     async fn propose(

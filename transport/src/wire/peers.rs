@@ -5,13 +5,16 @@ use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::metadata_store::Run;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::{
-    Acknowledged, AppendReply, AppendRequest, Confirm, Hello, HelloReply, ReadIndex, Route, SnapshotChunk,
-    SnapshotOffer, SnapshotReply, TransferRequest, TransportResult, VoteReply, VoteRequest,
+    Acknowledged, AppendReply, AppendRequest, Confirm, Hello, HelloReply, ReadIndex, RoundReply,
+    RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, TransferRequest, TransportResult,
+    VoteReply, VoteRequest,
 };
 
 use super::common::{read_model, write_model};
 use super::{Frame, Wire, convert_optional, convert_required, entries, required};
-use crate::proto::{self, append_message, append_reply, snapshot_message, snapshot_reply};
+use crate::proto::{
+    self, append_message, append_reply, round_message, round_reply, snapshot_message, snapshot_reply,
+};
 
 /// Asks the leader for a read index.
 #[derive(Clone, Debug, PartialEq)]
@@ -357,5 +360,55 @@ impl Wire for ReadIndex {
 
     fn from_proto(proto: proto::ReadIndexReply) -> TransportResult<Self> {
         Ok(ReadIndex { raft_index: proto.number })
+    }
+}
+
+impl Wire for Frame<Route, RoundRequest> {
+    type Proto = proto::RoundMessage;
+
+    fn into_proto(self) -> proto::RoundMessage {
+        use round_message::Kind;
+        let kind = match self {
+            Frame::Open(route) => Kind::Open(route.into_proto()),
+            Frame::Message(RoundRequest::Term) => Kind::Term(true),
+            Frame::Message(RoundRequest::ReadIndex { confirm: Confirm::Quorum, term }) => {
+                Kind::QuorumReadIndex(term)
+            }
+            Frame::Message(RoundRequest::ReadIndex { confirm: Confirm::Lease, term }) => {
+                Kind::LeaseReadIndex(term)
+            }
+        };
+        proto::RoundMessage { kind: Some(kind) }
+    }
+
+    fn from_proto(proto: proto::RoundMessage) -> TransportResult<Self> {
+        use round_message::Kind;
+        Ok(Frame::Message(match required(proto.kind, "kind")? {
+            Kind::Open(route) => return Ok(Frame::Open(Route::from_proto(route)?)),
+            Kind::Term(_) => RoundRequest::Term,
+            Kind::QuorumReadIndex(term) => RoundRequest::ReadIndex { confirm: Confirm::Quorum, term },
+            Kind::LeaseReadIndex(term) => RoundRequest::ReadIndex { confirm: Confirm::Lease, term },
+        }))
+    }
+}
+
+impl Wire for RoundReply {
+    type Proto = proto::RoundReply;
+
+    fn into_proto(self) -> proto::RoundReply {
+        let kind = match self {
+            RoundReply::Term(term) => round_reply::Kind::Term(term),
+            RoundReply::ReadIndex(raft_index) => round_reply::Kind::ReadIndex(raft_index),
+            RoundReply::Refused(reason) => round_reply::Kind::Refused(reason),
+        };
+        proto::RoundReply { kind: Some(kind) }
+    }
+
+    fn from_proto(proto: proto::RoundReply) -> TransportResult<Self> {
+        Ok(match required(proto.kind, "kind")? {
+            round_reply::Kind::Term(term) => RoundReply::Term(term),
+            round_reply::Kind::ReadIndex(raft_index) => RoundReply::ReadIndex(raft_index),
+            round_reply::Kind::Refused(reason) => RoundReply::Refused(reason),
+        })
     }
 }

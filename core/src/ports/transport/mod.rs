@@ -254,6 +254,31 @@ pub struct ReadIndex {
     pub raft_index: u64,
 }
 
+/// A question in a read round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoundRequest {
+    /// The leader asks a voter for its term.
+    Term,
+    /// A follower asks the leader for a read index.
+    ReadIndex {
+        /// How the leader checks that it still leads.
+        confirm: Confirm,
+        /// The follower's term after its round has begun. With it, the follower itself confirms the leader. 0 if it cannot confirm.
+        term: u64,
+    },
+}
+
+/// The reply to a [`RoundRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoundReply {
+    /// The node has cast no vote in a later term than this.
+    Term(u64),
+    /// The raft index that a replica must have applied before it reads.
+    ReadIndex(u64),
+    /// The node cannot answer, for this reason. The stream stays open.
+    Refused(String),
+}
+
 /// The reason why a message or a stream failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TransportError {
@@ -348,6 +373,15 @@ pub trait Endpoint: Send + Sync + 'static {
 
     /// Asks the leader for a read index, on behalf of a follower.
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex>;
+
+    /// Answers the questions of read rounds, in order. If this call fails, nodes use heartbeats and [`Endpoint::read_index`], which is slower.
+    async fn read_rounds(
+        &self,
+        _route: Route,
+        _requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        Err(TransportError::Refused("this node has no stream for read rounds".to_owned()))
+    }
 
     /// Proposes a client's commands. The node sends each reply as soon as the outcome is known. So the replies may arrive in a different
     /// order than the requests.

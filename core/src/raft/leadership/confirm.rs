@@ -10,6 +10,7 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::consensus::{Consensus, STOPPED};
+use crate::raft::types::from_log_id;
 
 impl Consensus {
     /// Whether a majority has answered the leader `own` within this time. Only for monitoring: the answer is too weak for a read.
@@ -21,6 +22,18 @@ impl Consensus {
     /// Tells the leader that somebody on a follower waits for new commands.
     pub(crate) fn expedite_commits(&self, follower: RaftId) {
         self.followers.expedite_commits(follower);
+    }
+
+    /// Returns this leader's term, and the read index that is right if no later leader exists. The caller must check that. `None` if this
+    /// node does not lead, or has not heard from a majority lately.
+    pub(crate) async fn unconfirmed_read_index(&self) -> Option<(u64, u64)> {
+        if planted::is(Bug::UnconfirmedRead) || planted::is(Bug::CountEarlyAnswers) {
+            return None;
+        }
+        let (read, _) = self.raft().get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
+        // openraft never chooses an entry before the first one of this leader's term.
+        let entry = from_log_id(*read.log_id());
+        Some((entry.term, entry.raft_index))
     }
 
     /// Makes sure that this node still leads. Returns the raft index that a replica must have applied before it answers a

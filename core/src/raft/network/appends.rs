@@ -49,12 +49,6 @@ fn to_append_result(reply: AppendReply) -> StreamAppendResult<Types> {
     }
 }
 
-/// An append stream that its peer has accepted.
-pub(super) struct AppendStream {
-    pub(super) replies: Replies<AppendReply>,
-    pub(super) sent: Arc<SentAppends>,
-}
-
 /// The requests sent on an append stream.
 #[derive(Debug, Default)]
 pub(super) struct SentAppends {
@@ -105,59 +99,64 @@ impl SentAppends {
     }
 }
 
-impl AppendStream {
-    pub(super) fn watched(
-        self,
-        connection: &Connection,
-    ) -> BoxStream<'_, Result<StreamAppendResult<Types>, RPCError<Types>>> {
-        let AppendStream { replies, sent } = self;
-        let watched = AppendReplies { connection, replies, sent, received: 0, ended: false };
-        stream::unfold(watched, async |mut watched: AppendReplies<'_>| {
-            watched.next().await.map(|reply| (reply, watched))
-        })
-        .boxed()
-    }
-}
-
-/// A stream of replies. The stream fails with a timeout if requests are in flight and no reply arrives in time.
-struct AppendReplies<'a> {
-    connection: &'a Connection,
+/// An append stream that its peer has accepted. The stream fails with a timeout if requests are in flight and no reply arrives in time.
+pub(super) struct AppendStream {
     replies: Replies<AppendReply>,
     sent: Arc<SentAppends>,
     received: u64,
     ended: bool,
 }
 
-impl AppendReplies<'_> {
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
-        let next = self.wait().await;
+impl AppendStream {
+    pub(super) fn new(replies: Replies<AppendReply>, sent: Arc<SentAppends>) -> Self {
+        AppendStream { replies, sent, received: 0, ended: false }
+    }
+
+    pub(super) fn into_replies(
+        self,
+        connection: &Connection,
+    ) -> BoxStream<'_, Result<StreamAppendResult<Types>, RPCError<Types>>> {
+        stream::unfold(self, move |mut stream| async move {
+            stream.next(connection).await.map(|reply| (reply, stream))
+        })
+        .boxed()
+    }
+
+    pub(super) async fn next(
+        &mut self,
+        connection: &Connection,
+    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+        let next = self.wait(connection).await;
         if matches!(next, Some(Err(_))) {
-            self.connection.follower.suspect(true);
+            connection.follower.suspect(true);
         }
         next
     }
 
-    async fn wait(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
-        let stall = self.connection.stall;
+    async fn wait(
+        &mut self,
+        connection: &Connection,
+    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+        let stall = connection.stall;
         while !self.ended {
             let in_flight = self.sent.requests.load(Ordering::Relaxed) > self.received;
             let bytes = lock(&self.sent.in_flight).front().map_or(0, |request| request.bytes);
-            match self.connection.reply_to(bytes, self.replies.next()).await {
+            match connection.reply_to(bytes, self.replies.next()).await {
                 Ok(Some(Ok(reply))) => {
                     self.received += 1;
-                    let checked = self.check(reply);
+                    let checked = self.check(connection, reply);
                     self.ended = checked.is_err();
                     return Some(checked.map(to_append_result));
                 }
                 Ok(Some(Err(error))) => {
                     self.ended = true;
-                    return Some(Err(self.connection.error(error)));
+                    return Some(Err(connection.error(error)));
                 }
                 Ok(None) => self.ended = true,
                 Err(_) if in_flight && !planted::is(Bug::WaitForever) => {
                     crate::sometimes!("an append stream times out");
                     self.ended = true;
-                    return Some(Err(self.connection.timeout(RPCTypes::AppendEntries, stall)));
+                    return Some(Err(connection.timeout(RPCTypes::AppendEntries, stall)));
                 }
                 Err(_) => {}
             }
@@ -167,8 +166,8 @@ impl AppendReplies<'_> {
 
     /// Checks a reply, and stores the entry that the follower has acknowledged. Fails if the follower reports a conflict with an entry that
     /// it has already acknowledged.
-    fn check(&self, reply: AppendReply) -> Result<AppendReply, RPCError<Types>> {
-        let Connection { follower, target, .. } = self.connection;
+    fn check(&self, connection: &Connection, reply: AppendReply) -> Result<AppendReply, RPCError<Types>> {
+        let Connection { follower, target, .. } = connection;
         let term = self.sent.term.load(Ordering::Relaxed);
         match self.sent.answered() {
             Some(request) if request.allows(&reply) => {
@@ -179,7 +178,7 @@ impl AppendReplies<'_> {
             // openraft must not get this reply. Otherwise openraft could commit entries that no majority has.
             _ => {
                 let text = format!("{target} has sent the reply {reply:?}, which does not fit the request");
-                return Err(self.connection.error(TransportError::Refused(text)));
+                return Err(connection.error(TransportError::Refused(text)));
             }
         }
         match reply {
@@ -198,10 +197,10 @@ impl AppendReplies<'_> {
                      one with --replace"
                 );
                 let text = format!("{target} lacks the entry {at}, which it has acknowledged");
-                return Err(self.connection.error(TransportError::Refused(text)));
+                return Err(connection.error(TransportError::Refused(text)));
             }
             AppendReply::HigherVote(vote) => {
-                return self.connection.check_term(term, vote).map(AppendReply::HigherVote);
+                return connection.check_term(term, vote).map(AppendReply::HigherVote);
             }
             AppendReply::Accepted(None) | AppendReply::Conflict(_) => {}
         }

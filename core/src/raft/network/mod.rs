@@ -22,12 +22,13 @@
 
 mod appends;
 mod commits;
+mod heartbeats;
 mod snapshots;
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -115,6 +116,7 @@ pub(crate) struct Connection {
     /// connection never pauses before a retry. openraft already waits between heartbeats, and a pause could be longer than the timeout of a
     /// heartbeat.
     unopened: Option<u32>,
+    idle: Mutex<Option<heartbeats::IdleStream>>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -136,6 +138,7 @@ impl RaftNetworkFactory<Types> for Network {
             commit_hold: self.config.heartbeat / COMMIT_HOLDS_PER_HEARTBEAT,
             follower: self.followers.get(target),
             unopened: Some(0),
+            idle: Mutex::default(),
         }
     }
 }
@@ -277,7 +280,7 @@ impl Connection {
             .chain(end)
             .boxed();
         let replies = self.open(requests).await?;
-        Ok(AppendStream { replies, sent })
+        Ok(AppendStream::new(replies, sent))
     }
 
     /// Pauses if the last stream could not be opened.
@@ -297,12 +300,7 @@ impl RaftNetworkV2<Types> for Connection {
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let input = stream::once(async move { request }).boxed();
-        let mut replies = self.stream(input).await?.watched(self);
-        match replies.next().await {
-            Some(reply) => reply.map(AppendEntriesResponse::from),
-            None => Err(RPCError::Network(NetworkError::from_string("the append stream ended early"))),
-        }
+        self.exchange(request).await.map(AppendEntriesResponse::from)
     }
 
     fn stream_append<'s, S>(
@@ -318,12 +316,16 @@ impl RaftNetworkV2<Types> for Connection {
     {
         let connection = self;
         async move {
+            if connection.unopened.is_none() {
+                let connection = &*connection;
+                return Ok(input.then(move |heartbeat| connection.exchange(heartbeat)).boxed());
+            }
             connection.wait_to_reopen().await;
             let input = hold_back(input.boxed(), connection.follower.clone(), connection.commit_hold);
             let opened = connection.stream(input).await;
             let failed = opened.is_err();
             connection.unopened = connection.unopened.map(|n| if failed { n.saturating_add(1) } else { 0 });
-            Ok(opened?.watched(connection))
+            Ok(opened?.into_replies(connection))
         }
         .boxed()
     }

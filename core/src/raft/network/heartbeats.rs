@@ -1,0 +1,45 @@
+//! Sends heartbeats on a stream that stays open. openraft itself would open a new stream for each heartbeat.
+//!
+//! Heartbeats do not share the stream of the entries, because they would wait there behind a large entry.
+
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use tokio::sync::mpsc;
+
+use super::Connection;
+use super::appends::AppendStream;
+use crate::ports::runtime::lock;
+use crate::ports::transport::request_stream::outgoing;
+use crate::raft::types::Types;
+
+/// A stream on which no heartbeat is in flight.
+pub(super) type IdleStream = (mpsc::UnboundedSender<AppendEntriesRequest<Types>>, AppendStream);
+
+impl Connection {
+    /// Sends one request, and waits for its reply. A failure closes the stream. So does dropping the future.
+    pub(super) async fn exchange(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+        let ended = || RPCError::Network(NetworkError::from_string("the append stream ended early"));
+        let idle = lock(&self.idle)
+            .take()
+            .filter(|(requests, _)| !requests.is_closed() && !self.follower.is_suspect());
+        let (requests, mut stream) = match idle {
+            Some((requests, stream)) => {
+                requests.send(request).map_err(|_| ended())?;
+                (requests, stream)
+            }
+            None => {
+                let (requests, outgoing) = outgoing();
+                requests.send(request).map_err(|_| ended())?;
+                (requests, self.stream(outgoing).await?)
+            }
+        };
+        let reply = stream.next(self).await.ok_or_else(ended)??;
+        if reply.is_ok() {
+            *lock(&self.idle) = Some((requests, stream));
+        }
+        Ok(reply)
+    }
+}

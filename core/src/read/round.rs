@@ -1,0 +1,196 @@
+//! The messages of one read round ([`super::read_index`]). They travel on streams that stay open.
+//!
+//! A leader's commit index is up to date if no later leader was elected before the round began. An election needs the votes of a majority.
+//! So it is enough that a majority of the voters reports the leader's term after the round has begun. No clock is involved.
+//!
+//! - The leader asks the voters that answered first in the last round. It asks the others only after [`HEAD_START`].
+//! - A follower sends its own term with its question. Among three voters, the follower and the leader are a majority, so the leader
+//!   answers at once. Otherwise the question joins the leader's next round.
+//!
+//! If this fails, the round takes the slower way of release 0.1: the leader sends heartbeats, and a follower makes a call of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+
+use super::read_index::ReadRounds;
+use crate::format::identity::{Membership, RaftId};
+use crate::peers::Peers;
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::request_stream::outgoing;
+use crate::ports::transport::{Confirm, Replies, Role, RoundReply, RoundRequest};
+use crate::raft::Consensus;
+
+/// The leader waits this long for the voters that answered first last time, before it asks all voters.
+const HEAD_START: Duration = Duration::from_millis(2);
+
+/// Returns the term of this node's latest vote, even if the vote is not durable yet. Returns `None` if this node may have forgotten a vote.
+pub(crate) type OwnTerm = Box<dyn Fn() -> Option<u64> + Send + Sync>;
+
+/// A stream on which no question is in flight.
+type IdleStream = (mpsc::UnboundedSender<RoundRequest>, Replies<RoundReply>);
+
+/// Runs the rounds of this node, and answers the questions of other nodes.
+pub(crate) struct RoundRunner {
+    consensus: Consensus,
+    peers: Arc<Peers>,
+    own_term: OwnTerm,
+    election: Duration,
+    /// The two kinds of rounds run at the same time, so each kind has its own streams.
+    streams: Mutex<BTreeMap<(RaftId, Confirm), IdleStream>>,
+}
+
+impl RoundRunner {
+    pub(crate) fn new(
+        consensus: Consensus,
+        peers: Arc<Peers>,
+        own_term: OwnTerm,
+        election: Duration,
+    ) -> Self {
+        RoundRunner { consensus, peers, own_term, election, streams: Mutex::default() }
+    }
+
+    /// Runs one round, and returns the read index.
+    pub(crate) async fn run(&self, confirm: Confirm) -> Result<u64, String> {
+        let now = self.consensus.leadership();
+        if now.role != Role::Leader {
+            let leader = now.leader.filter(|leader| *leader != self.peers.local());
+            return self.ask_leader(leader.ok_or("no leader is known")?, confirm).await;
+        }
+        if confirm == Confirm::Quorum
+            && let Ok(Some(raft_index)) = runtime::timeout(self.election / 2, self.ask_voters()).await
+        {
+            return Ok(raft_index);
+        }
+        self.consensus.read_index(confirm).await
+    }
+
+    /// Answers a question of the node `from`. `reads` are this node's own linearizable reads.
+    pub(crate) async fn answer(&self, from: RaftId, request: RoundRequest, reads: &ReadRounds) -> RoundReply {
+        let reply = match request {
+            RoundRequest::Term => (self.own_term)()
+                .map(RoundReply::Term)
+                .ok_or_else(|| "this node does not vote now".to_owned()),
+            RoundRequest::ReadIndex { confirm, term } => {
+                self.read_index_for(from, confirm, term, reads).await.map(RoundReply::ReadIndex)
+            }
+        };
+        reply.unwrap_or_else(RoundReply::Refused)
+    }
+
+    /// Returns a read index for a follower that has reported the term `its_term`.
+    pub(crate) async fn read_index_for(
+        &self,
+        follower: RaftId,
+        confirm: Confirm,
+        its_term: u64,
+        reads: &ReadRounds,
+    ) -> Result<u64, String> {
+        self.consensus.expedite_commits(follower);
+        if confirm == Confirm::Lease {
+            return self.consensus.read_index(confirm).await;
+        }
+        match self.unconfirmed().await {
+            Some((term, raft_index, membership))
+                if its_term == term && self.is_majority(&membership, &[follower].into()) =>
+            {
+                crate::sometimes!("a follower confirms the leader for its own reads");
+                Ok(raft_index)
+            }
+            Some(_) => reads.read_index(Instant::now()).await,
+            None => self.consensus.read_index(confirm).await,
+        }
+    }
+
+    /// Returns this leader's term, its read index and its members. This node has confirmed the term; no other voter has.
+    async fn unconfirmed(&self) -> Option<(u64, u64, Membership)> {
+        let (term, raft_index) = self.consensus.unconfirmed_read_index().await?;
+        let membership = self.consensus.membership();
+        // These checks come last. So the members are those of this term, and not those of a later leader.
+        let still_leads = self.consensus.leadership().term == term && (self.own_term)() == Some(term);
+        still_leads.then_some((term, raft_index, membership))
+    }
+
+    /// Whether this node and `others` are a majority of each set of voters.
+    fn is_majority(&self, membership: &Membership, others: &BTreeSet<RaftId>) -> bool {
+        let confirms = |id: &&RaftId| **id == self.peers.local() || others.contains(id);
+        !membership.voters.is_empty()
+            && membership.voters.iter().all(|set| 2 * set.iter().filter(confirms).count() > set.len())
+    }
+
+    async fn ask_voters(&self) -> Option<u64> {
+        let (term, raft_index, membership) = self.unconfirmed().await?;
+        let membership = &membership;
+        let voters = membership
+            .members
+            .keys()
+            .copied()
+            .filter(|id| *id != self.peers.local() && membership.is_voter(*id));
+        let ask = |voter| async move {
+            if !lock(&self.streams).contains_key(&(voter, Confirm::Quorum)) {
+                runtime::sleep(HEAD_START).await;
+            }
+            let reply = self.ask(voter, Confirm::Quorum, RoundRequest::Term, membership).await;
+            (reply == Some(RoundReply::Term(term))).then_some(voter)
+        };
+        let mut answers: FuturesUnordered<_> = voters.map(ask).collect();
+        let mut confirmed = BTreeSet::new();
+        while !self.is_majority(membership, &confirmed) {
+            confirmed.extend(answers.next().await?);
+        }
+        Some(raft_index)
+    }
+
+    async fn ask_leader(&self, leader: RaftId, confirm: Confirm) -> Result<u64, String> {
+        let membership = self.consensus.membership();
+        if !membership.members.contains_key(&leader) {
+            return Err("this node does not know the address of the leader yet".to_owned());
+        }
+        let request = RoundRequest::ReadIndex { confirm, term: (self.own_term)().unwrap_or(0) };
+        match self.ask(leader, confirm, request, &membership).await {
+            Some(RoundReply::ReadIndex(raft_index)) => return Ok(raft_index),
+            Some(RoundReply::Refused(reason)) => return Err(reason),
+            Some(RoundReply::Term(_)) | None => {}
+        }
+        let endpoint = self.peers.endpoint_of(leader, &membership);
+        let answer = endpoint.read_index(self.peers.route(leader), confirm).await;
+        answer.map(|answer| answer.raft_index).map_err(|error| {
+            self.peers.report_failure(leader);
+            error.to_string()
+        })
+    }
+
+    /// Asks a member one question. Dropping the future closes the stream, so a late reply never counts for a later round.
+    async fn ask(
+        &self,
+        id: RaftId,
+        kind: Confirm,
+        request: RoundRequest,
+        membership: &Membership,
+    ) -> Option<RoundReply> {
+        let idle = lock(&self.streams).remove(&(id, kind));
+        let (requests, mut replies) = match idle {
+            Some((requests, replies)) => requests.send(request).ok().map(|()| (requests, replies))?,
+            None => {
+                lock(&self.streams).retain(|(id, _), _| membership.members.contains_key(id));
+                let (requests, outgoing) = outgoing();
+                requests.send(request).ok()?;
+                let opened =
+                    self.peers.endpoint_of(id, membership).read_rounds(self.peers.route(id), outgoing).await;
+                (
+                    requests,
+                    opened
+                        .inspect_err(|error| tracing::debug!(%error, "cannot open a stream for read rounds"))
+                        .ok()?,
+                )
+            }
+        };
+        let reply = replies.next().await?.ok()?;
+        lock(&self.streams).insert((id, kind), (requests, replies));
+        Some(reply)
+    }
+}
