@@ -43,7 +43,7 @@ struct Driver {
 const DRIVERS: &[Driver] = &[
     Driver {
         file: "core/src/ports/runtime/ordinary/mod.rs",
-        names: &["Instant::now", "SystemTime::now", "thread::Builder", "thread_rng"],
+        names: &["Instant::now", "SystemTime::now", "thread::Builder", "thread::sleep", "thread_rng"],
         reason: "the ordinary runtime: the system's time, threads and random numbers",
     },
     Driver {

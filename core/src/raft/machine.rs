@@ -76,7 +76,9 @@ impl MachineAdapter {
         // Do not use `runtime::blocking` here. Writing a deeply nested state needs the large stack of a worker thread.
         let (done, written) = tokio::sync::oneshot::channel();
         let writer = runtime::Worker::try_start("lovebird-snapshot")?;
-        writer.submit(move || drop(done.send(captured.write(&*snapshots))));
+        let replica = Arc::downgrade(&self.replica);
+        let reached = move || replica.upgrade().map_or(0, |replica| replica.reached());
+        writer.submit(move || drop(done.send(captured.write(&*snapshots, &reached))));
         let file = written.await.map_err(io::Error::other)??;
         let index = file.meta().numbering.last_index;
         self.replica.snapshot_taken(index, applied);

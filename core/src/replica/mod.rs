@@ -22,6 +22,7 @@ mod apply;
 mod jobs;
 mod snapshot_policy;
 pub(crate) mod progress;
+mod pace;
 mod recent;
 mod replies;
 mod state;

@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use super::pace::Paced;
 use super::snapshot_policy::Amount;
 use super::{JobSize, Position, Replica, give_up, halt, lock};
 use crate::error::Stopped;
@@ -10,7 +11,7 @@ use crate::format::entry::EntryId;
 use crate::format::versions::unsupported_reason;
 use crate::planted::{self, Bug};
 use crate::ports::snapshot_store::{
-    SnapshotFile, SnapshotMeta, SnapshotStore, SnapshotWriter, encode_sessions, read_sessions,
+    SnapshotFile, SnapshotMeta, SnapshotStore, encode_sessions, read_sessions,
 };
 use crate::service::machine::{Capture, StateCheck};
 use crate::service::panics::contain;
@@ -27,8 +28,12 @@ pub(crate) struct CapturedState {
 }
 
 impl CapturedState {
-    /// Writes the snapshot to a file. Writing a large state may take long.
-    pub(crate) fn write(mut self, snapshots: &dyn SnapshotStore) -> io::Result<Arc<dyn SnapshotFile>> {
+    /// Writes the snapshot to a file. Writing a large state may take long. `reached` returns the replica's last applied log index.
+    pub(crate) fn write(
+        mut self,
+        snapshots: &dyn SnapshotStore,
+        reached: &dyn Fn() -> u64,
+    ) -> io::Result<Arc<dyn SnapshotFile>> {
         let sessions = match planted::is(Bug::SnapshotWithoutSessions) {
             true => Vec::new(),
             false => encode_sessions(&self.sessions)?,
@@ -36,8 +41,9 @@ impl CapturedState {
         self.meta.sessions_bytes = sessions.len() as u64;
         let mut writer = snapshots.create(&self.meta)?;
         writer.write_all(&sessions)?;
-        let fingerprint = (self.state)(&mut writer)?;
-        if check(self.check, &mut *writer, sessions.len() as u64)? != fingerprint {
+        let fingerprint = (self.state)(&mut Paced::new(&mut writer, reached))?;
+        if check(self.check, Paced::new(writer.read_back()?, reached), sessions.len() as u64)? != fingerprint
+        {
             return Err(io::Error::other(
                 "the state has other enum variants after it is read back: put variants with `#[serde(skip)]` last",
             ));
@@ -51,8 +57,7 @@ impl CapturedState {
 /// Some types can be written, but not read back. For some types, this happens only with certain values. If the written state cannot be
 /// read, the log is the only usable copy of the state. The user's `read` must not run at the same time as `write`, because both may take
 /// the same lock.
-fn check(read: StateCheck, writer: &mut dyn SnapshotWriter, sessions_bytes: u64) -> io::Result<u64> {
-    let mut written = writer.read_back()?;
+fn check(read: StateCheck, mut written: impl Read, sessions_bytes: u64) -> io::Result<u64> {
     io::copy(&mut written.by_ref().take(sessions_bytes), &mut io::sink())?;
     let outcome = contain(|| read(&mut written)).unwrap_or_else(|panic| Err(io::Error::other(panic)));
     outcome.map_err(|error| {

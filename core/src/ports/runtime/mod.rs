@@ -67,6 +67,11 @@ pub fn random_u64() -> u64 {
     chosen::random_u64()
 }
 
+/// Blocks the thread of a [`Worker`] for `duration`. In a simulation, no time passes during a job, so this does nothing.
+pub(crate) fn rest(duration: Duration) {
+    chosen::rest(duration);
+}
+
 /// Runs `job` on a stack as large as that of a [`Worker`]. Blocks this thread until the job has ended.
 pub(crate) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
     chosen::on_large_stack(job);

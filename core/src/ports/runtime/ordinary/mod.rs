@@ -114,6 +114,10 @@ thread_local! {
     static IS_DEEP: Cell<bool> = const { Cell::new(false) };
 }
 
+pub(super) fn rest(duration: Duration) {
+    thread::sleep(duration);
+}
+
 pub(super) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
     let is_done = !IS_DEEP.get()
         && thread::scope(|scope| {

@@ -55,6 +55,8 @@ pub(super) async fn yield_now() {
     YieldOnce { has_yielded: false }.await;
 }
 
+pub(super) fn rest(_: Duration) {}
+
 pub(super) fn unix_time() -> u64 {
     node::current().unix_time()
 }
