@@ -29,9 +29,9 @@
 //! 4. The crate verifies all data from the disk before it uses the data.
 //! 5. If a data directory belongs to another node, the crate changes no file in this directory.
 //!
-//! The first invariant has one exception. The machine may lose power within seconds after the last write, and the disk may also damage this
-//! write. The damaged write then looks like an unfinished write, so the log removes this write the next time it opens. A log with only one
-//! copy of its data cannot avoid this exception.
+//! The first invariant has one exception, which needs two faults together. First, the machine loses power within seconds after the last
+//! write, or the process is killed within about 2 ms after it. Second, the disk damages this write. The damaged write then looks like an
+//! unfinished write, so the log removes it the next time it opens. A log with only one copy of its data cannot avoid this exception.
 //!
 //! # Faults and their results
 //!

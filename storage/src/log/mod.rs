@@ -7,10 +7,10 @@
 //!    change immediately, before it is on disk.
 //! 2. The writer (`write::writer`) puts all queued operations into one frame (`format::frame`) and appends this frame to the last segment
 //!    (`format::segment`). The writer syncs once, then calls the completions in order. Operations that arrive during the sync form the next
-//!    batch. The writer never waits for a timer.
+//!    batch. No batch waits for a timer.
 //! 3. A new commit index alone does not wake the writer. The commit index goes to disk with the next frame, or when the log is closed.
 //! 4. When the queue is empty, the writer adds a mark after the last frame. The mark says that everything before the mark is durable. The
-//!    next frame overwrites the mark.
+//!    next frame overwrites the mark. With [`Drive::Thread`], the writer adds the mark only after about 2 ms without work.
 //!
 //! The log prepares new segments (`write::spare`) and removes old ones (`write::removal`) in the background. Appends do not wait for this
 //! work.

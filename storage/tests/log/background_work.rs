@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lovebird_core::format::entry::Entry;
 use lovebird_core::ports::log_store::LogStore;
@@ -92,4 +92,25 @@ fn closing_does_not_wait_until_the_next_segment_is_ready() {
     let parts = parts.load(Ordering::Relaxed);
     assert!(parts < 32, "{parts} of 64 MiB were prepared before the log was closed");
     assert_eq!(segments(&disk), ["0000000000000001.segment"]);
+}
+
+#[test]
+fn writer_thread_writes_one_mark_after_a_rest() {
+    let disk = MemoryDisk::new();
+    drop(open(&disk));
+    let options = Options { drive: Drive::Thread, ..options() };
+    let log = Log::open(Arc::new(disk.mount()), Path::new(DIR), &options).unwrap();
+    let (sender, writes) = mpsc::channel();
+    disk.on_call(move |call| {
+        if let Call::Write { .. } = call {
+            // The test may have ended already.
+            let _ = sender.send(Instant::now());
+        }
+    });
+    for raft_index in 0..3 {
+        append(&*log.group(0), blank(1, raft_index));
+        let (frame, mark) = (writes.recv_timeout(LONG).unwrap(), writes.recv_timeout(LONG).unwrap());
+        assert!(mark - frame >= Duration::from_millis(2), "the mark came after {:?}", mark - frame);
+        assert!(writes.recv_timeout(Duration::from_millis(20)).is_err(), "one mark is enough");
+    }
 }

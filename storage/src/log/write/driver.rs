@@ -13,6 +13,11 @@ use super::writer::Writer;
 use crate::log::Drive;
 use crate::sync::lock;
 
+/// The writer's thread writes the mark after this time without work. A busy log needs no marks, because each frame proves that the
+/// earlier frames were synced.
+#[cfg(not(madsim))]
+const MARK_DELAY: std::time::Duration = std::time::Duration::from_millis(2);
+
 /// Runs the writer, or lets another thread or a simulator run it.
 pub(crate) enum Driver {
     #[cfg(not(madsim))]
@@ -45,12 +50,11 @@ impl Driver {
         (Driver::ManualWriter { state, wake }, manual_writer)
     }
 
-    /// Called after an operation was queued.
+    /// Called after an operation was queued and the group's lock was released.
     pub(crate) fn wake(&self, shared: &SharedState) {
         match self {
-            // The queue has already woken the thread.
             #[cfg(not(madsim))]
-            Driver::Thread(_) => {}
+            Driver::Thread(_) => shared.wake_thread(),
             Driver::InPlace(writer) => {
                 // If the writer is already running, do not wait for it. Another caller may be running the writer. Or the writer may be
                 // calling a completion, and this completion has queued the new operation. In both cases, the caller that runs the writer
@@ -59,6 +63,7 @@ impl Driver {
                     let Ok(mut writer) = writer.try_lock() else { break };
                     let Some(writer) = &mut *writer else { break };
                     while writer.step(shared) {}
+                    writer.idle(shared);
                 }
             }
             Driver::ManualWriter { wake, .. } => {
@@ -123,10 +128,21 @@ impl Driver {
 #[cfg(not(madsim))]
 fn run(shared: &SharedState, mut writer: Writer) {
     let _guard = PoisonOnPanic(shared);
-    while shared.wait() == Wakeup::Work {
-        while writer.step(shared) {}
+    // Begin with the timer, because the previous process may have ended before it wrote its mark.
+    let mut timeout = Some(MARK_DELAY);
+    loop {
+        match shared.wait(timeout) {
+            Wakeup::Work => {
+                while writer.step(shared) {}
+                timeout = Some(MARK_DELAY);
+            }
+            Wakeup::Idle => {
+                writer.idle(shared);
+                timeout = None;
+            }
+            Wakeup::Close => return writer.finish(shared),
+        }
     }
-    writer.finish(shared);
 }
 
 /// Fails all waiting operations if the writer's thread panics.

@@ -49,7 +49,10 @@ impl ManualWriter {
         let ManualWriterState { writer: Some(writer), written } = &mut *state else { return NextStep::End };
         while written.is_none() {
             match writer.begin(&self.shared) {
-                None => return NextStep::Idle,
+                None => {
+                    writer.idle(&self.shared);
+                    return NextStep::Idle;
+                }
                 Some(frame) if frame.needs_sync => *written = Some(frame),
                 Some(frame) => writer.complete(&self.shared, frame),
             }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
+#[cfg(not(madsim))]
+use std::time::Duration;
 
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::log_store::Completion;
@@ -48,6 +50,9 @@ struct Queue {
     failure: Option<String>,
     /// Whether the log is closed or closing. Such a log accepts no more operations.
     closing: bool,
+    /// Whether the writer's thread sleeps and no caller has woken it yet.
+    #[cfg(not(madsim))]
+    sleeping: bool,
 }
 
 impl Queue {
@@ -66,6 +71,8 @@ impl Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wakeup {
     Work,
+    /// The timeout has passed without work.
+    Idle,
     Close,
 }
 
@@ -94,7 +101,7 @@ impl SharedState {
     }
 
     /// Queues an operation. The caller must hold the lock of the operation's group. So the operations in the queue have the same order as
-    /// the changes in memory.
+    /// the changes in memory. The caller must wake the writer after it has released this lock.
     pub(crate) fn enqueue(&self, pending: QueuedOperation) -> Result<(), (Option<Completion>, io::Error)> {
         let mut queue = lock(&self.queue);
         if let Err(error) = queue.check() {
@@ -105,10 +112,7 @@ impl SharedState {
             let text = format!("the append has {bytes} bytes; at most {OPERATION_BYTES_MAX} are allowed");
             return Err((pending.done, io::Error::new(io::ErrorKind::InvalidInput, text)));
         }
-        if pending.is_urgent() {
-            queue.urgent += 1;
-            self.wake.notify_one();
-        }
+        queue.urgent += usize::from(pending.is_urgent());
         queue.pending.push_back(pending);
         Ok(())
     }
@@ -136,18 +140,38 @@ impl SharedState {
         lock(&self.queue).urgent > 0
     }
 
-    /// Waits for an urgent operation or for the log to close.
+    /// Wakes the writer's thread if it sleeps and has work. The caller must not hold a group's lock. Otherwise the thread would wake up
+    /// only to wait for this lock.
     #[cfg(not(madsim))]
-    pub(crate) fn wait(&self) -> Wakeup {
+    pub(crate) fn wake_thread(&self) {
         let mut queue = lock(&self.queue);
-        loop {
-            if queue.urgent > 0 {
-                return Wakeup::Work;
-            }
-            if queue.closing {
-                return Wakeup::Close;
-            }
-            queue = self.wake.wait(queue).expect("a thread panicked while it held the log's queue");
+        let must_wake = queue.urgent > 0 && std::mem::take(&mut queue.sleeping);
+        drop(queue);
+        if must_wake {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Waits for an urgent operation, for the log to close, or for the timeout.
+    #[cfg(not(madsim))]
+    pub(crate) fn wait(&self, timeout: Option<Duration>) -> Wakeup {
+        const POISONED: &str = "a thread panicked while it held the log's queue";
+        let sleeps = |queue: &mut Queue| {
+            queue.sleeping = queue.urgent == 0 && !queue.closing;
+            queue.sleeping
+        };
+        let queue = lock(&self.queue);
+        let mut queue = match timeout {
+            Some(timeout) => self.wake.wait_timeout_while(queue, timeout, sleeps).expect(POISONED).0,
+            None => self.wake.wait_while(queue, sleeps).expect(POISONED),
+        };
+        queue.sleeping = false;
+        if queue.urgent > 0 {
+            Wakeup::Work
+        } else if queue.closing {
+            Wakeup::Close
+        } else {
+            Wakeup::Idle
         }
     }
 

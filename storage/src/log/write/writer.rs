@@ -154,9 +154,6 @@ impl Writer {
     pub(crate) fn begin(&mut self, shared: &SharedState) -> Option<WrittenFrame> {
         let batch = shared.take();
         if batch.is_empty() {
-            if let Err(e) = self.mark(shared) {
-                shared.poison(&e.to_string(), Vec::new());
-            }
             return None;
         }
         if let Err(e) = self.write(shared, &batch) {
@@ -190,6 +187,13 @@ impl Writer {
             done(Ok(()));
         }
         if let Err(e) = self.maintain(shared) {
+            shared.poison(&e.to_string(), Vec::new());
+        }
+    }
+
+    /// Writes the mark if it is missing. The driver calls this method when the log has no work.
+    pub(crate) fn idle(&mut self, shared: &SharedState) {
+        if let Err(e) = self.mark(shared) {
             shared.poison(&e.to_string(), Vec::new());
         }
     }
