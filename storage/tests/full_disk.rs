@@ -195,4 +195,5 @@ fn check(log: &dyn LogStore, acknowledged: u64) -> u64 {
 fn log_on_a_full_disk_stops_and_restarts_without_loss() {
     full_disk(Prepare::Reserve);
     full_disk(Prepare::Zeros);
+    full_disk(Prepare::Reuse);
 }

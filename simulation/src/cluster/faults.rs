@@ -51,7 +51,9 @@ impl<S: Subject> Cluster<S> {
             Fault::DiskFull { node } => self.with_state(*node, |state| state.set_space(Space::Full)),
             Fault::FreeSpace { node } => self.with_state(*node, |state| state.set_space(Space::Free)),
             Fault::FlipBit { node, choice } => self.damage(*node, |disk| {
-                let is_target = |path: &Path| path.starts_with(damaged_path(*choice));
+                // The log never reads a spare, so damage there would test nothing.
+                let is_spare = |path: &Path| path.extension().is_some_and(|extension| extension == "spare");
+                let is_target = |path: &Path| path.starts_with(damaged_path(*choice)) && !is_spare(path);
                 match choice / 8 % 4 {
                     0 => disk.lose_sector(choice / 32, LostSector::Garbage, is_target),
                     _ => disk.flip_bit(choice / 32, is_target),

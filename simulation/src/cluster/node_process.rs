@@ -58,6 +58,12 @@ fn options(seed: u64, node: u64, run: u64) -> Options {
     }
 }
 
+/// Most starts reuse segments, as in production. The other starts have no spare, so a full disk stops them sooner.
+fn prepare(seed: u64, node: u64, run: u64) -> Prepare {
+    let mut rng = Rng::new(seed, 1_000_000 * node + 500_000 + run);
+    if rng.below(3) == 0 { Prepare::Reserve } else { Prepare::Reuse }
+}
+
 /// The process of a node. The process can start the node several times, one run after the other.
 pub(super) async fn run_process<S: Subject>(env: Arc<Environment>, state: Arc<NodeState<S>>) {
     while let Some(replica) = run_node(&env, &state).await {
@@ -194,7 +200,7 @@ async fn open<S: Subject>(
         segment_bytes: 64 << 10,
         cache_bytes: 16 << 10,
         missing: directory.missing_log(),
-        prepare: Prepare::Reserve,
+        prepare: prepare(env.seed, state.id, run),
         ..LogOptions::default()
     };
     let work = Arc::new(Notify::new());

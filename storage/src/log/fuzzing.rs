@@ -75,7 +75,7 @@ pub struct Scanned {
 /// the next segment begins.
 pub fn scan(bytes: &Bytes, first: FrameFields, end: Option<u64>) -> Scanned {
     let FrameFields { log, sequence, stream, .. } = first;
-    let scan = scan::scan(bytes, SegmentBounds { log, stream, sequence, end });
+    let scan = scan::scan(bytes, SegmentBounds { log, stream, sequence, end, reused: false });
     let taken = scan.frames.into_iter().map(|(offset, frame)| {
         let FrameHeader { log, sequence, stream, durable } = frame.header;
         ValidFrame { offset, fields: FrameFields { log, sequence, stream, durable }, payload: frame.payload }

@@ -13,7 +13,7 @@
 //!    next frame overwrites the mark. With [`Drive::Thread`], the writer adds the mark only after about 2 ms without work.
 //!
 //! The log prepares new segments (`write::spare`) and removes old ones (`write::removal`) in the background. Appends do not wait for this
-//! work.
+//! work. The file of a removed segment may become a new segment ([`Prepare::Reuse`]).
 //!
 //! # How a log is opened
 //!
@@ -33,7 +33,7 @@
 //! 3. A new segment begins only when all earlier segments are durable. The log writes the complete head of a segment before any other
 //!    frame.
 //! 4. The log removes the oldest segment first. Before the log removes a segment, all entries in this segment must be purged or truncated,
-//!    and these changes must be durable.
+//!    and these changes must be durable. The log reuses the file only if the removal is durable and no read uses the file.
 //! 5. After a failure, the log accepts no more writes and acknowledges no more writes. A footer is the only exception: if the log cannot
 //!    write a footer, the log continues.
 //! 6. When the log opens again, it still has all acknowledged data. If acknowledged data is lost, opening or reading fails, and the error
@@ -118,6 +118,10 @@ pub enum Prepare {
     /// system. But the log then writes every segment twice: first the zeros, then the data. The log also needs disk space for one more
     /// segment. The first segment of a new log is an exception: the log reserves its blocks, but does not fill it with zeros.
     Zeros,
+    /// Keep the files of up to two purged segments, and overwrite them with new segments. If there is no such file, act like
+    /// [`Prepare::Zeros`]. So a log that is purged regularly writes each segment only once. The log needs disk space for up to two more
+    /// segments. Purged entries stay in these files until the log overwrites them.
+    Reuse,
 }
 
 /// How much data to check when the log is opened.
@@ -149,7 +153,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// Uses segments of 64 MiB and fills them with zeros in advance. Uses a cache of 32 MiB. Creates a missing log. Checks the last segment
+    /// Uses segments of 64 MiB and reuses their files after a purge. Uses a cache of 32 MiB. Creates a missing log. Checks the last segment
     /// and the footers of all other segments. Writes in a thread of its own.
     fn default() -> Self {
         Options {
@@ -157,7 +161,7 @@ impl Default for Options {
             cache_bytes: 32 << 20,
             missing: IfMissing::Create,
             check: Check::LastSegment,
-            prepare: Prepare::Zeros,
+            prepare: Prepare::Reuse,
             drive: Drive::Thread,
         }
     }

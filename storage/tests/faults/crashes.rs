@@ -217,6 +217,27 @@ fn purge() -> u64 {
     )
 }
 
+/// Purged segments become spares. The log then fills and seals one of them, and begins the next.
+fn reuse() -> u64 {
+    let reused = std::cell::Cell::new(false);
+    let calls = at_every_call(
+        |disk, history| entries(disk, history, 42),
+        |disk, history| {
+            let Ok(log) = try_open_reusing(disk, options().segment_bytes) else { return };
+            let group = log.group(0);
+            for raft_index in 43..53 {
+                if group.purge(id(1, raft_index - 2)).is_ok() {
+                    history.note(&*group);
+                }
+                history.append(&*group, vec![commands(1, raft_index, raft_index, 1, 2000)]);
+            }
+            reused.set(is_reused(&*last_segment(disk)));
+        },
+    );
+    assert!(reused.get(), "the run without a fault must end in a reused segment");
+    calls
+}
+
 fn truncation() -> u64 {
     at_every_call(
         |disk, history| entries(disk, history, 30),
@@ -257,6 +278,7 @@ pub fn rows() -> Vec<Row> {
         Row { fault: "while a log is made", verdict: all(creation()) },
         Row { fault: "while a segment is filled, sealed and the next one begun", verdict: all(rotation()) },
         Row { fault: "while a purge is written and segments are removed", verdict: all(purge()) },
+        Row { fault: "while purged segments are reused", verdict: all(reuse()) },
         Row { fault: "while entries are cut off and others take their place", verdict: all(truncation()) },
         Row { fault: "while a log is opened and its torn tail cut", verdict: all(opening()) },
     ]

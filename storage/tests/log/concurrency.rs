@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use lovebird_core::format::entry::Entry;
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_storage::MemoryDisk;
-use lovebird_storage::log::{Drive, Log, Options};
+use lovebird_storage::log::{Drive, Log, Options, Prepare};
 
 use crate::support::*;
 
@@ -76,7 +76,7 @@ fn write(log: &dyn LogStore, rounds: u64) {
 #[test]
 fn readers_see_one_history_while_entries_come_and_go() {
     let disk = MemoryDisk::new();
-    let options = Options { drive: Drive::Thread, cache_bytes: 2000, ..options() };
+    let options = Options { drive: Drive::Thread, prepare: Prepare::Reuse, cache_bytes: 2000, ..options() };
     let log = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap();
     let group = log.group(0);
     let over = AtomicBool::new(false);

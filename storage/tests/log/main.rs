@@ -13,6 +13,7 @@ mod background_work;
 mod concurrency;
 mod allocations;
 mod recovery;
+mod reuse;
 mod disk_errors;
 mod unreadable_sectors;
 mod inspection;

@@ -15,6 +15,7 @@ use lovebird_storage::disk::Fault;
 use lovebird_storage::log::inspect::{Verdict, verify};
 use lovebird_storage::log::{Check, Log, Options};
 use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
 
 use crate::support::*;
 
@@ -144,14 +145,15 @@ struct Test {
     log: Option<Log>,
     groups: BTreeMap<u32, Group>,
     term: u64,
+    open: fn(&MemoryDisk) -> Log,
 }
 
 impl Test {
-    fn new() -> Test {
+    fn new(open: fn(&MemoryDisk) -> Log) -> Test {
         let disk = MemoryDisk::new();
         let log = Some(open(&disk));
         let group = || Group { versions: vec![Model::default()], ..Group::default() };
-        Test { disk, log, groups: BTreeMap::from([(0, group()), (1, group())]), term: 1 }
+        Test { disk, log, groups: BTreeMap::from([(0, group()), (1, group())]), term: 1, open }
     }
 
     fn act(&mut self, group: u32, act: &Action) {
@@ -160,7 +162,7 @@ impl Test {
             Action::Restart => {
                 self.log = None;
                 self.check_whole();
-                self.log = Some(open(&self.disk));
+                self.log = Some((self.open)(&self.disk));
                 self.groups.values().for_each(|group| {
                     *group.acknowledged.lock().unwrap() = group.versions.len() - 1;
                 });
@@ -174,7 +176,7 @@ impl Test {
                     chance ^= chance << 17;
                     chance.is_multiple_of(2)
                 });
-                self.log = Some(open(&self.disk));
+                self.log = Some((self.open)(&self.disk));
                 self.check_crash();
             }
             Action::CrashWithin(kinds, seed) => {
@@ -326,10 +328,34 @@ proptest! {
 
     #[test]
     fn log_is_always_a_prefix_with_all_acknowledged_entries(actions in actions()) {
-        let mut test = Test::new();
+        let mut test = Test::new(open);
         for (group, act) in &actions {
             test.act(u32::from(*group), act);
         }
         test.act(0, &Action::Restart);
     }
+}
+
+#[test]
+fn log_with_reused_segments_is_always_a_prefix_with_all_acknowledged_entries() {
+    let crashes = std::cell::Cell::new(0);
+    let mut runner =
+        TestRunner::new(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() });
+    let result = runner.run(&actions(), |actions| {
+        let mut test = Test::new(|disk| try_open_reusing(disk, 8 << 10).unwrap());
+        // Begin in a reused segment. Random actions alone rarely purge a segment and fill another one without a restart.
+        for _ in 0..12 {
+            test.write(0, &Action::Append(vec![70]));
+            test.write(0, &Action::Purge(1));
+        }
+        for (group, act) in &actions {
+            let is_crash = matches!(act, Action::Crash(_) | Action::CrashWithin(..));
+            crashes.set(crashes.get() + u32::from(is_crash && is_reused(&*last_segment(&test.disk))));
+            test.act(u32::from(*group), act);
+        }
+        test.act(0, &Action::Restart);
+        Ok(())
+    });
+    result.unwrap();
+    assert!(crashes.get() >= runner.config().cases / 4, "only {crashes:?} crashes hit a reused segment");
 }

@@ -32,6 +32,20 @@ pub fn try_open(disk: &MemoryDisk) -> std::io::Result<Log> {
     Log::open(Arc::new(disk.mount()), Path::new(DIR), &options())
 }
 
+/// Opens a log that reuses its segments.
+pub fn try_open_reusing(disk: &MemoryDisk, segment_bytes: u64) -> std::io::Result<Log> {
+    let options = Options { prepare: Prepare::Reuse, segment_bytes, ..options() };
+    Log::open(Arc::new(disk.mount()), Path::new(DIR), &options)
+}
+
+pub fn last_segment(disk: &MemoryDisk) -> Arc<dyn DiskFile> {
+    file(disk, segments(disk).iter().rfind(|name| name.ends_with(".segment")).unwrap())
+}
+
+pub fn is_reused(segment: &dyn DiskFile) -> bool {
+    contents(segment)[48..].starts_with(b"LBREUSED")
+}
+
 pub fn id(term: u64, raft_index: u64) -> EntryId {
     EntryId::new(term, raft_index)
 }

@@ -19,7 +19,7 @@ fn write(dir: &Path, ended: &AtomicBool, written: &AtomicU64) {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let mut directory = DataDirectory::open(disk.clone(), dir, &expected(), 1).unwrap();
     let options =
-        Options { drive: Drive::Thread, prepare: Prepare::Zeros, segment_bytes: 64 << 10, ..options() };
+        Options { drive: Drive::Thread, prepare: Prepare::Reuse, segment_bytes: 64 << 10, ..options() };
     let log = Log::open(disk.clone(), &dir.join("log"), &options).unwrap().group(0);
     directory.count_start().unwrap();
     log.append(vec![barrier()], durable()).unwrap();

@@ -88,6 +88,13 @@ impl Frame {
         (&start[12..]).get_u32_le() as usize
     }
 
+    /// If `bytes` begins with a frame header of this log, returns the stream offset in the header. Does not verify the checksum.
+    pub(crate) fn stream_offset(bytes: &[u8], log: u64) -> Option<u64> {
+        let header = bytes.get(..FRAME_HEADER_BYTES)?;
+        let field = |at: usize| (&header[at..]).get_u64_le();
+        (header.starts_with(MAGIC) && field(16) == log).then(|| field(32))
+    }
+
     /// Decodes the frame at the beginning of `bytes`.
     pub(crate) fn decode(bytes: &Bytes) -> FrameState {
         if bytes.len() < FRAME_HEADER_BYTES || !bytes.starts_with(MAGIC) {

@@ -10,7 +10,11 @@
 //! | 24 | 8 | number of the segment, as in its name |
 //! | 32 | 8 | stream offset of the first frame |
 //! | 40 | 8 | sequence of the first frame |
-//! | 48 | 464 | 0 |
+//! | 48 | 8 | `LBREUSED` if the file held an earlier segment, otherwise 0 |
+//! | 56 | 456 | 0 |
+//!
+//! In a *reused* segment, old content follows the frames instead of zeros. The checksum does not cover this flag, and older builds ignore
+//! the flag. Both are safe: without the flag, the log takes the old content for an unfinished write and overwrites it with zeros.
 //!
 //! The first frame is the *head*. The head holds one checkpoint of every group, so that earlier segments can be removed. The log syncs the
 //! header and the head before it gives the file its name. Then the log syncs the directory, before it writes anything else. So if a file
@@ -37,6 +41,7 @@ const PART_BYTES: usize = 64 << 10;
 static ZEROS: [u8; PART_BYTES] = [0; PART_BYTES];
 
 const MAGIC: &[u8; 8] = b"LBIRDLOG";
+const REUSED: &[u8; 8] = b"LBREUSED";
 const SUFFIX: &str = ".segment";
 
 /// Fields of a segment's header.
@@ -46,6 +51,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
     pub(crate) stream: u64,
     pub(crate) sequence: u64,
+    /// Whether the content of an earlier segment may follow the frames.
+    pub(crate) reused: bool,
 }
 
 /// Result of checking the first sector of a file.
@@ -72,6 +79,9 @@ impl SegmentHeader {
         out.put_u64_le(self.sequence);
         let crc = crc32c::crc32c(&out[16..48]);
         out[12..16].copy_from_slice(&crc.to_le_bytes());
+        if self.reused {
+            out.put_slice(REUSED);
+        }
         out.resize(SEGMENT_HEADER_BYTES, 0);
         out
     }
@@ -101,6 +111,7 @@ impl SegmentHeader {
             number: fields.get_u64_le(),
             stream: fields.get_u64_le(),
             sequence: fields.get_u64_le(),
+            reused: fields.starts_with(REUSED),
         })
     }
 }

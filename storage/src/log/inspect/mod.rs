@@ -16,6 +16,8 @@
 //!
 //! - A node appends frames only to the last segment. The only possible change to an earlier segment is its optional footer. A node removes
 //!   the oldest segment first. So if a segment is missing but the segment before it exists, the missing segment was lost.
+//! - A node may reuse the file of a removed segment while an inspection reads it. The node renames the file first. So the inspection
+//!   reports a problem only if the segment still exists after the read.
 //! - The last segment may grow during a read. The read may then find a new frame, but miss the frame before it. The new frame proves that
 //!   the earlier frame had been synced, so the earlier frame seems to be damaged. The second read finds both frames, unless there is real
 //!   damage.

@@ -12,7 +12,7 @@ use crate::disk::Disk;
 use crate::disk::stable_read::stable_read;
 use crate::log::error::OpenError;
 use crate::log::format::footer::{self, FooterState};
-use crate::log::format::segment::{self, Content, Segment, SegmentHeader};
+use crate::log::format::segment::{self, Segment, SegmentHeader};
 use crate::log::recovery::replay;
 use crate::log::recovery::scan::{self, Scan, SegmentBounds, Tail};
 use crate::log::write::spare;
@@ -91,6 +91,12 @@ impl<'a> Segments<'a> {
 
     /// Inspects a segment of the list. Returns `None` if a node has removed the segment since the list was made.
     fn view(&self, number: u64) -> io::Result<Option<(SegmentView, Option<u64>)>> {
+        let view = self.read(number);
+        // A node may have reused the file during the read. But a node renames the file before it changes any byte.
+        if self.exists(number)? { view } else { Ok(None) }
+    }
+
+    fn read(&self, number: u64) -> io::Result<Option<(SegmentView, Option<u64>)>> {
         let path = segment::path(&self.dir, number);
         let Some(file) = if_exists(self.disk.open(&path))? else { return Ok(None) };
         let segment = Arc::new(Segment { number, path, file });
@@ -140,11 +146,10 @@ impl<'a> Segments<'a> {
     /// Reads the frames of a segment. If a node would refuse to open the log with this segment, also returns the reason.
     fn scan(&self, segment: &Segment, header: &SegmentHeader) -> io::Result<(Scan, Option<OpenError>)> {
         let end = self.end(segment.number, header)?;
-        let SegmentHeader { log, stream, sequence, .. } = *header;
         let read = || {
-            let Content { bytes, error } = segment::content(segment)?;
-            let scan = scan::scan(&bytes, SegmentBounds { log, stream, sequence, end });
-            replay::check_read(error, &scan)?;
+            let content = segment::content(segment)?;
+            let scan = scan::scan(&content.bytes, SegmentBounds::new(header, &content, end));
+            replay::check_read(content.error, &scan)?;
             let refused = replay::refusal(&segment.path, &scan);
             Ok((scan, refused))
         };

@@ -74,6 +74,7 @@ fn replay(
     };
     let last = last.clone();
     let mut control_entries = BTreeMap::new();
+    let paths: Vec<_> = found.segments.iter().map(|(segment, _)| segment.path.clone()).collect();
     let mut observe = |replay: &Replay, header: &SegmentHeader, scan: &Scan| {
         let segment = replay.segments.back().expect("a segment that was just replayed");
         let seal =
@@ -89,7 +90,12 @@ fn replay(
         });
         Ok(())
     };
-    let (replay, scan) = replay::replay(dir, found.segments, Check::Everything, &mut observe)?;
+    let replayed = replay::replay(dir, found.segments, Check::Everything, &mut observe);
+    // If the replay ended in a segment that is gone now, a node may have reused the file during the read. This error starts another read.
+    if !disk.exists(paths.get(reports.len()).unwrap_or(&last.path))? {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    let (replay, scan) = replayed?;
     let verdict = match scan.tail {
         Tail::Torn { until } => {
             Verdict::Torn { path: last.path.clone(), offset: scan.end, bytes: until - scan.end }

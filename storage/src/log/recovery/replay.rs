@@ -19,9 +19,7 @@ use crate::log::error::{LostRange, OpenError, foreign};
 use crate::log::format::footer::{self, Footer, FooterState};
 use crate::log::format::frame::{FRAME_HEADER_BYTES, Frame};
 use crate::log::format::operation::{DecodeError, OPERATION_HEADER_BYTES, Operation};
-use crate::log::format::segment::{
-    self, Content, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment, SegmentHeader,
-};
+use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::log::group::disk_state::DiskState;
 
 /// The replay calls this function after each segment that it has read completely. The function gets the state of the log at the end of the
@@ -268,11 +266,10 @@ impl Replay {
 
     /// Reads a whole segment. If there is a next segment, `end` is the stream offset where the next segment begins.
     fn scan(&mut self, segment: &Arc<Segment>, header: &SegmentHeader, end: Option<u64>) -> io::Result<Scan> {
-        let Content { bytes, error } = segment::content(segment)?;
-        let SegmentHeader { log, stream, sequence, .. } = *header;
-        let scan = scan::scan(&bytes, SegmentBounds { log, stream, sequence, end });
-        check_read(error, &scan)?;
-        self.check_damage(segment, &bytes, header, &scan)?;
+        let content = segment::content(segment)?;
+        let scan = scan::scan(&content.bytes, SegmentBounds::new(header, &content, end));
+        check_read(content.error, &scan)?;
+        self.check_damage(segment, &content.bytes, header, &scan)?;
         for (offset, frame) in &scan.frames {
             self.frame(segment, *offset, frame)?;
         }

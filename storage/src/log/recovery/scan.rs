@@ -11,13 +11,17 @@
 //!   offset is after this position. The proof may also be the next segment, because the log begins a new segment only after it has synced
 //!   the previous one. Both kinds of proof mean that acknowledged data is damaged. The log must not be used, because the replica would lose
 //!   data that it has acknowledged.
+//!
+//! In a reused segment, old content follows the frames. Stream offsets only grow, so an old frame never has the stream offset of its
+//! position. A sector there counts only if it begins with a frame header that has the right stream offset. The scan treats all other
+//! sectors like zeros. They may hold the payload of an unfinished write, but a payload without its header can never become a frame.
 
 use bytes::Bytes;
 use lovebird_core::planted::{self, Bug};
 
 use crate::disk::SECTOR_BYTES;
 use crate::log::format::frame::{Frame, FrameHeader, FrameState};
-use crate::log::format::segment::SEGMENT_HEADER_BYTES;
+use crate::log::format::segment::{Content, SEGMENT_HEADER_BYTES, SegmentHeader};
 
 /// A sector of zeros, to find empty sectors with one comparison. Most sectors of a preallocated segment are empty.
 const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
@@ -32,6 +36,16 @@ pub(crate) struct SegmentBounds {
     /// Stream offset where this segment ends. `None` if no valid segment follows. Everything before this offset was synced. There may be a
     /// mark at this offset, which the log wrote before the next segment existed.
     pub(crate) end: Option<u64>,
+    /// Whether the scan ignores old content after the frames.
+    pub(crate) reused: bool,
+}
+
+impl SegmentBounds {
+    pub(crate) fn new(header: &SegmentHeader, content: &Content, end: Option<u64>) -> SegmentBounds {
+        let SegmentHeader { log, stream, sequence, reused, .. } = *header;
+        // An unreadable sector may hide the header of an unfinished write. So the log must overwrite it, also in a reused segment.
+        SegmentBounds { log, stream, sequence, end, reused: reused && content.error.is_none() }
+    }
 }
 
 /// Result of scanning a segment.
@@ -44,7 +58,7 @@ pub(crate) struct Scan {
     /// The highest `durable` offset in the headers of the frames. If a mark follows the frames, this value includes the `durable` offset of
     /// the mark.
     pub(crate) durable: u64,
-    /// Whether a mark follows the last frame, and only zeros follow the mark.
+    /// Whether a mark follows the last frame, and the tail is clean.
     pub(crate) marked: bool,
     /// `true` if this segment certainly has no acknowledged data after its last valid frame. There are two such cases: the next segment
     /// continues the stream directly after this frame, or the log never wrote another frame after this frame.
@@ -55,7 +69,7 @@ pub(crate) struct Scan {
 /// Describes the bytes after the last valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tail {
-    /// All bytes are zero.
+    /// All bytes are zero, or are old content of a reused segment.
     Clean,
     /// Part of a write that was not acknowledged. The part ends at this offset in the file.
     Torn { until: u64 },
@@ -116,21 +130,25 @@ fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: Seg
     let mut at = end + mark_bytes;
     while at < bytes.len() {
         let sector = &bytes[at..bytes.len().min(at + SECTOR_BYTES)];
-        if sector != &ZEROS[..sector.len()] {
+        let here = stream.saturating_add((at - end) as u64);
+        let found = Frame::stream_offset(sector, expected.log);
+        // Compare the position before the checksum, so that the scan computes no checksums of old frames.
+        if found == Some(here) {
             until = Some(at + sector.len());
-            let here = stream + (at - end) as u64;
             match decode_at(bytes, at, expected.log) {
-                FrameState::Frame(Frame { header, .. })
-                    if header.stream == here && proves_sync(&header, stream) =>
-                {
+                FrameState::Frame(Frame { header, .. }) if proves_sync(&header, stream) => {
                     return Tail::Damaged { proof: Some(at as u64) };
                 }
                 // If another segment follows, this segment ends at `end`. A frame after `end` is then not part of the log.
-                FrameState::Later { version, header } if header.stream == here && expected.end.is_none() => {
+                FrameState::Later { version, .. } if expected.end.is_none() => {
                     return Tail::Later { at: at as u64, version };
                 }
                 _ => {}
             }
+        } else if found.is_some() && planted::is(Bug::TakeOldFrames) {
+            return Tail::Damaged { proof: Some(at as u64) };
+        } else if !expected.reused && sector != &ZEROS[..sector.len()] {
+            until = Some(at + sector.len());
         }
         at += SECTOR_BYTES;
     }
@@ -144,8 +162,9 @@ pub(crate) fn later_frames(bytes: &Bytes, end: u64, stream: u64, log: u64) -> Ve
     let end = end as usize;
     let mut at = end;
     while at < bytes.len() {
-        let frame = decode_at(bytes, at, log).frame();
-        match frame.filter(|frame| frame.header.stream == stream + (at - end) as u64) {
+        let found =
+            Frame::stream_offset(&bytes[at..], log).filter(|found| *found == stream + (at - end) as u64);
+        match found.and_then(|_| decode_at(bytes, at, log).frame()) {
             Some(frame) => {
                 at += frame.bytes() as usize;
                 later.push(frame);

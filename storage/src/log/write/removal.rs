@@ -4,14 +4,17 @@
 //! The oldest segment is removed first. Each removal is durable before the next one begins, so there is no gap in the log after a crash. If
 //! a segment cannot be removed, this segment stays first in the queue. The next removal begins with this segment. When the log closes, the
 //! remaining segments stay on disk. The log removes them the next time it opens.
+//!
+//! If the log can reuse the file of a segment, the removal only renames this file ([`super::spare`]).
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex};
 
 use super::driver::Background;
+use super::spare::Stock;
 use crate::disk::Disk;
 use crate::log::Drive;
 use crate::log::format::segment::Segment;
@@ -23,6 +26,7 @@ pub(crate) struct SegmentRemover {
     dir: PathBuf,
     drive: Drive,
     queue: Arc<Queue>,
+    stock: Arc<Stock>,
     /// Whether new segments were queued after the last removal began.
     is_due: bool,
     task: Option<Background<RemovalResult>>,
@@ -39,8 +43,8 @@ struct Queue {
 }
 
 impl SegmentRemover {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, drive: Drive) -> SegmentRemover {
-        SegmentRemover { disk, dir, drive, queue: Arc::default(), is_due: false, task: None }
+    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, drive: Drive, stock: Arc<Stock>) -> SegmentRemover {
+        SegmentRemover { disk, dir, drive, queue: Arc::default(), stock, is_due: false, task: None }
     }
 
     /// Queues a segment for removal.
@@ -58,7 +62,8 @@ impl SegmentRemover {
         if self.is_due && self.task.is_none() {
             self.is_due = false;
             let (disk, dir, queue) = (self.disk.clone(), self.dir.clone(), self.queue.clone());
-            let remove = move || Ok(queue.remove(&*disk, &dir));
+            let stock = self.stock.clone();
+            let remove = move || Ok(queue.remove(&*disk, &dir, &stock));
             self.task = Some(Background::begin("log-removal", self.drive, remove));
         }
         self.collect()
@@ -84,12 +89,15 @@ impl Drop for SegmentRemover {
 }
 
 impl Queue {
-    fn remove(&self, disk: &dyn Disk, dir: &Path) -> RemovalResult {
+    fn remove(&self, disk: &dyn Disk, dir: &Path, stock: &Stock) -> RemovalResult {
         while !self.cancelled.load(Ordering::Relaxed) {
             // Keep this handle of the file until the end of the iteration. When the last handle is closed, the system frees the space of
             // the file, which can take long. This must not happen while the lock is held.
             let Some(segment) = lock(&self.segments).front().cloned() else { break };
-            if let Err(error) = disk.remove(&segment.path) {
+            let spare = if has_readers(&segment) { None } else { stock.rename_to_spare(&segment) };
+            if spare.is_none()
+                && let Err(error) = disk.remove(&segment.path)
+            {
                 lovebird_core::sometimes!("a segment that is no longer needed cannot be removed");
                 tracing::warn!(
                     segment = %segment.path.display(),
@@ -100,7 +108,20 @@ impl Queue {
             }
             disk.sync_dir(dir)?;
             lock(&self.segments).pop_front();
+            // The file may change only now. Before the sync, a crash could restore its old name.
+            if let Some(path) = spare {
+                stock.add_reused(path);
+            }
         }
         Ok(())
     }
+}
+
+/// Whether a read still uses the segment. The queue and the caller hold one handle each. No new read can get a handle, because the
+/// segment is in no index.
+fn has_readers(segment: &Arc<Segment>) -> bool {
+    let handles = Arc::strong_count(segment);
+    // Orders the finished reads before the next change of the file.
+    fence(Ordering::Acquire);
+    handles > 2
 }

@@ -6,19 +6,26 @@
 //! frame is about a third faster, and the slowest syncs are many times faster. For small frames there is no difference. The zeros are
 //! written and synced in small parts, so that they do not delay the log's own syncs for long.
 //!
+//! With [`Prepare::Reuse`], the file of a purged segment becomes a spare. Its blocks are already written, so it needs no zeros.
+//!
 //! If the log needs a new segment and no spare is ready, the writer creates a file immediately and only reserves its blocks.
 
 use std::io;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::driver::Background;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, SECTOR_BYTES};
+use crate::log::format::segment::Segment;
 use crate::log::{Drive, Options, Prepare};
+use crate::sync::lock;
 
 /// Number of bytes to write between two syncs.
 const PART_BYTES: u64 = 1 << 20;
+
+/// Maximum number of spares, including those in preparation.
+const SPARES_MAX: usize = 2;
 
 const SUFFIX: &str = ".spare";
 
@@ -27,6 +34,8 @@ pub(crate) struct Spare {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) bytes: u64,
+    /// Whether the file still has the content of a purged segment.
+    pub(crate) reused: bool,
 }
 
 /// Whether this is the name of a spare. The log removes all old spares when it opens.
@@ -34,34 +43,47 @@ pub(crate) fn is_spare(name: &str) -> bool {
     name.ends_with(SUFFIX)
 }
 
-/// Prepares and stores the spare of a log. A log has at most one spare. When this value is dropped, the spare is removed.
+/// Prepares spares and gives them to the writer.
 pub(crate) struct SparePool {
+    stock: Arc<Stock>,
+    drive: Drive,
+    /// Fills a new spare with zeros.
+    task: Option<Background<Spare>>,
+}
+
+/// The spares of a log. The writer and the background work share this value. Dropping it removes the spares.
+pub(crate) struct Stock {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: u64,
     prepare: Prepare,
-    drive: Drive,
-    task: Option<Background<Spare>>,
-    ready: Option<Spare>,
+    /// The prepared spares. The writer takes the last one, because the newest file is most likely in the system's cache.
+    ready: Mutex<Vec<Spare>>,
+    /// Number of spares that are ready or in preparation.
+    count: AtomicUsize,
     /// Set when the log closes. This stops the preparation of a spare.
-    cancelled: Arc<AtomicBool>,
-    /// Number for the next temporary file name. With this number, each name is unique.
-    next: u64,
+    cancelled: AtomicBool,
+    /// Number of temporary file names so far. With this number, each name is unique.
+    names: AtomicU64,
 }
 
 impl SparePool {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: &Options) -> SparePool {
         let Options { segment_bytes: bytes, prepare, drive, .. } = *options;
-        let (task, ready, cancelled) = Default::default();
-        SparePool { disk, dir, bytes, prepare, drive, task, ready, cancelled, next: 0 }
+        let (ready, count, cancelled, names) = Default::default();
+        let stock = Arc::new(Stock { disk, dir, bytes, prepare, ready, count, cancelled, names });
+        SparePool { stock, drive, task: None }
     }
 
-    /// Begins to prepare a spare if the options require it and there is no spare yet.
+    pub(crate) fn stock(&self) -> Arc<Stock> {
+        self.stock.clone()
+    }
+
+    /// Begins to fill a spare with zeros if the options require it and there is no spare yet.
     pub(crate) fn begin(&mut self) {
-        if self.prepare == Prepare::Zeros && self.ready.is_none() && self.task.is_none() {
-            let (disk, path, bytes) = (self.disk.clone(), self.path(), self.bytes);
-            let cancelled = self.cancelled.clone();
-            let make = move || make(&*disk, path, |file| fill(file, bytes, &cancelled));
+        if self.stock.prepare != Prepare::Reserve && self.task.is_none() && self.stock.reserve(1) {
+            let (stock, path) = (self.stock(), self.stock.path());
+            let make = move || make(&*stock.disk, path, |file| fill(file, 0, stock.bytes, &stock.cancelled));
             self.task = Some(Background::begin("log-spare", self.drive, make));
         }
     }
@@ -69,42 +91,110 @@ impl SparePool {
     /// Returns a spare with a size of at least `bytes`. If there is no prepared spare of this size, creates a new one.
     pub(crate) fn take(&mut self, bytes: u64) -> io::Result<Spare> {
         self.collect();
-        if let Some(spare) = self.ready.take_if(|spare| spare.bytes >= bytes) {
+        let stock = &self.stock;
+        if let Some(spare) = lock(&stock.ready).pop_if(|spare| spare.bytes >= bytes) {
+            stock.release();
             return Ok(spare);
         }
-        let (path, bytes) = (self.path(), bytes.max(self.bytes));
-        make(&*self.disk, path, |file| file.allocate(bytes).map(|()| bytes))
+        let bytes = bytes.max(stock.bytes);
+        make(&*stock.disk, stock.path(), |file| file.allocate(bytes).map(|()| bytes))
     }
 
     /// If the preparation of the spare has finished, stores the result.
     fn collect(&mut self) {
         let Some(task) = self.task.take_if(|task| task.is_done()) else { return };
         match task.wait() {
-            Ok(spare) => self.ready = Some(spare),
-            // The log can continue without a spare. When the log needs the next segment, the writer tries again to create the file. If that
-            // also fails, the log fails.
-            Err(error) => lovebird_core::throttled!(warn, %error, "could not prepare the log's next segment"),
+            // The preparation began when there was no spare, so every other spare is newer.
+            Ok(spare) => lock(&self.stock.ready).insert(0, spare),
+            Err(error) => self.stock.give_up(&error),
         }
-    }
-
-    fn path(&mut self) -> PathBuf {
-        self.next += 1;
-        self.dir.join(format!("{:016}{SUFFIX}", self.next))
     }
 }
 
-/// Cancels the preparation of a spare and removes the file.
+/// Cancels the preparation of a spare.
 impl Drop for SparePool {
     fn drop(&mut self) {
-        self.cancelled.store(true, Ordering::Relaxed);
+        self.stock.cancelled.store(true, Ordering::Relaxed);
         // If the preparation was cancelled, the unfinished file is already removed.
-        let made = self.task.take().and_then(|task| task.wait().ok());
-        for spare in made.into_iter().chain(self.ready.take()) {
-            if let Err(error) = self.disk.remove(&spare.path) {
-                // The log removes the file the next time it opens.
-                tracing::warn!(%error, "could not remove the log's spare segment");
+        if let Some(Ok(spare)) = self.task.take().map(Background::wait) {
+            remove(&*self.stock.disk, &spare.path);
+        }
+    }
+}
+
+impl Stock {
+    /// If the log can reuse the file of a purged segment, renames the file and returns its new path. The caller must then sync the
+    /// directory and call [`Stock::add_reused`].
+    pub(crate) fn rename_to_spare(&self, segment: &Segment) -> Option<PathBuf> {
+        // A sealed file ends with its footer, so it rarely has the exact size of a segment.
+        let fits = |length: u64| length.abs_diff(self.bytes) <= self.bytes / 4;
+        if self.prepare != Prepare::Reuse || !segment.file.len().is_ok_and(fits) || !self.reserve(SPARES_MAX)
+        {
+            return None;
+        }
+        let path = self.path();
+        self.disk.rename(&segment.path, &path).inspect_err(|error| self.give_up(error)).ok()?;
+        Some(path)
+    }
+
+    /// Prepares the renamed file of a purged segment and stores it as a spare. Removes the file if this fails.
+    pub(crate) fn add_reused(&self, path: PathBuf) {
+        match self.resize(&path) {
+            Ok(file) => lock(&self.ready).push(Spare { path, file, bytes: self.bytes, reused: true }),
+            Err(error) => {
+                remove(&*self.disk, &path);
+                self.give_up(&error);
             }
         }
+    }
+
+    /// Gives an old file the size of a segment. Clears its last sector, because the log looks for a footer there.
+    fn resize(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.disk.open(path)?;
+        let length = file.len()?;
+        if length > self.bytes {
+            file.set_len(self.bytes)?;
+        }
+        let from = length.min(self.bytes).saturating_sub(SECTOR_BYTES as u64);
+        fill(&*file, from, self.bytes, &self.cancelled)?;
+        Ok(file)
+    }
+
+    /// Counts one more spare. Returns `false` if the log already has `count_max` spares.
+    fn reserve(&self, count_max: usize) -> bool {
+        let add = |count| (count < count_max).then_some(count + 1);
+        self.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+    }
+
+    fn release(&self) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Ends a failed preparation. The log can continue without a spare. When the log needs the next segment, the writer tries again to
+    /// create a file. If that also fails, the log fails.
+    fn give_up(&self, error: &io::Error) {
+        self.release();
+        if !self.cancelled.load(Ordering::Relaxed) {
+            lovebird_core::throttled!(warn, %error, "could not prepare the log's next segment");
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        let number = self.names.fetch_add(1, Ordering::Relaxed) + 1;
+        self.dir.join(format!("{number:016}{SUFFIX}"))
+    }
+}
+
+impl Drop for Stock {
+    fn drop(&mut self) {
+        lock(&self.ready).iter().for_each(|spare| remove(&*self.disk, &spare.path));
+    }
+}
+
+fn remove(disk: &dyn Disk, path: &Path) {
+    if let Err(error) = disk.remove(path) {
+        // The remaining file is harmless, because it has a temporary name. The log removes the file the next time it opens.
+        tracing::warn!(path = %path.display(), %error, "could not remove a spare segment");
     }
 }
 
@@ -116,23 +206,20 @@ fn make(
 ) -> io::Result<Spare> {
     let file = disk.create(&path)?;
     match fill(&*file) {
-        Ok(bytes) => Ok(Spare { path, file, bytes }),
+        Ok(bytes) => Ok(Spare { path, file, bytes, reused: false }),
         Err(e) => {
             lovebird_core::sometimes!("preparing a spare segment fails");
-            if let Err(error) = disk.remove(&path) {
-                // The remaining file is harmless, because it has a temporary name. The log removes the file the next time it opens.
-                tracing::warn!(path = %path.display(), %error, "could not remove a spare segment");
-            }
+            remove(disk, &path);
             Err(io::Error::new(e.kind(), format!("{} could not be prepared: {e}", path.display())))
         }
     }
 }
 
-/// Writes zeros until the file is full or the log closes.
-fn fill(file: &dyn DiskFile, bytes: u64, cancelled: &AtomicBool) -> io::Result<u64> {
+/// Writes zeros from the offset `from` on, until the file is full or the log closes.
+fn fill(file: &dyn DiskFile, from: u64, bytes: u64, cancelled: &AtomicBool) -> io::Result<u64> {
     file.allocate(bytes)?;
-    let zeros = vec![0; PART_BYTES.min(bytes) as usize];
-    let mut at = 0;
+    let zeros = vec![0; PART_BYTES.min(bytes - from) as usize];
+    let mut at = from;
     while at < bytes {
         if cancelled.load(Ordering::Relaxed) {
             return Err(io::Error::other("the log is closing"));

@@ -106,9 +106,10 @@ pub(crate) struct StreamEnd {
 impl Writer {
     /// Creates a writer that continues an existing stream at `end`.
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, options: &Options, end: StreamEnd) -> Writer {
+        let spares = SparePool::new(disk.clone(), dir.into(), options);
         Writer {
-            spares: SparePool::new(disk.clone(), dir.into(), options),
-            removal: SegmentRemover::new(disk.clone(), dir.into(), options.drive),
+            removal: SegmentRemover::new(disk.clone(), dir.into(), options.drive, spares.stock()),
+            spares,
             disk,
             dir: dir.into(),
             log: end.log,
@@ -316,11 +317,13 @@ impl Writer {
             Operation::Checkpoint(read(&group.disk_state).checkpoint().clone()).encode(group.id, &mut head);
         }
         let number = self.segments.back().map_or(1, |last| last.number + 1);
-        let header = SegmentHeader { log: self.log, number, stream: self.stream, sequence: self.sequence };
         let need = (SEGMENT_HEADER_BYTES + frame::padded(head.len())) as u64 + bytes;
         let pending_footer = self.segments.back().map(|full| self.pending_footer(full.clone(), groups));
 
         let spare = self.spares.take(need.max(self.segment_bytes))?;
+        lovebird_core::sometimes!(spare.reused, "a new segment reuses the file of a purged segment");
+        let Writer { log, stream, sequence, .. } = *self;
+        let header = SegmentHeader { log, number, stream, sequence, reused: spare.reused };
         let segment =
             Arc::new(Segment { number, path: segment::path(&self.dir, number), file: spare.file.clone() });
         spare.file.write_at(0, &header.encode()).map_err(|e| failed("written", &segment, e))?;
