@@ -1,13 +1,9 @@
 //! Lets a caller wait several times for the outcome of the same command.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::task::Poll;
 
-use tokio::sync::oneshot;
-
-use super::command::{Numbering, Ticket};
+use super::command::Numbering;
+use super::ticket::Ticket;
 use super::{Client, Committed, GRACE};
 use crate::error::ProposeError;
 use crate::ports::runtime::Instant;
@@ -80,26 +76,17 @@ impl<S: Service> Attempt<S> {
 
 /// A queued or sent command whose caller waits for the outcome.
 pub(super) struct PendingCommand {
-    pub(super) outcome: oneshot::Receiver<Outcome>,
-    pub(super) ticket: Arc<Ticket>,
+    pub(super) ticket: Ticket,
 }
 
 impl PendingCommand {
     pub(super) async fn outcome(&mut self, deadline: Instant) -> Outcome {
-        let stopped = "the node or the client's runtime ended while the command was in flight";
-        if self.outcome.is_terminated() {
-            return Outcome::Unknown {
-                reason: "an earlier call has already returned the outcome".to_owned(),
-            };
-        }
-        let late = deadline + GRACE;
-        let outcome = std::future::poll_fn(|context| match Pin::new(&mut self.outcome).poll(context) {
-            Poll::Ready(outcome) => Poll::Ready(Some(outcome)),
-            Poll::Pending => self.ticket.poll_deadline(late, context).map(|()| None),
+        let outcome = std::future::poll_fn(|context| match self.ticket.poll_outcome(context) {
+            Poll::Pending if deadline + GRACE <= Instant::now() => Poll::Ready(None),
+            outcome => outcome.map(Some),
         });
         match outcome.await {
-            Some(Ok(outcome)) => outcome,
-            Some(Err(_)) => Outcome::Unknown { reason: stopped.to_owned() },
+            Some(outcome) => outcome,
             None if self.ticket.abandon() => {
                 crate::sometimes!("a caller gives up a command that was never sent");
                 not_committed("no leader took the command before its deadline")

@@ -1,63 +1,18 @@
-//! A client's commands, and the state that each command shares with its caller.
+//! A client's commands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::task::AtomicWaker;
-use tokio::sync::oneshot;
 
 use crate::client::queue::{Queued, too_late};
+use crate::client::ticket::Responder;
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::{not_committed, unknown};
 use crate::ports::transport::{Outcome, ProposalKind};
-
-const WAITING: u8 = 0;
-const SENT: u8 = 1;
-const ABANDONED: u8 = 2;
-
-/// State that a command shares with its caller. Each change is one atomic step. *Waiting*: the command is in the queue. *Sent*: it may
-/// enter the log. *Abandoned*: the caller gave up while the command was in the queue. An abandoned command is never sent and never
-/// committed.
-#[derive(Debug, Default)]
-pub(crate) struct Ticket {
-    state: AtomicU8,
-    /// Wakes the caller once the deadline has passed. The sending task checks all deadlines at regular intervals. This is cheaper than a
-    /// timer for each command.
-    late: AtomicWaker,
-}
-
-impl Ticket {
-    /// Returns `Ready` if `deadline` has passed. Otherwise, the caller is woken a little after `deadline`.
-    pub(crate) fn poll_deadline(&self, deadline: Instant, context: &mut Context<'_>) -> Poll<()> {
-        self.late.register(context.waker());
-        if deadline <= Instant::now() { Poll::Ready(()) } else { Poll::Pending }
-    }
-
-    /// Called when the caller gives up. Returns `true` if the command was still in the queue. In this case, the command is never committed.
-    pub(crate) fn abandon(&self) -> bool {
-        self.step(WAITING, ABANDONED) || self.state.load(Ordering::SeqCst) == ABANDONED
-    }
-
-    /// Called before the command is sent. Returns `false` if the caller has given up. In this case, the sender must drop the command.
-    fn send(&self) -> bool {
-        self.step(WAITING, SENT) || self.state.load(Ordering::SeqCst) == SENT
-    }
-
-    /// Called when a sent command returns to the queue, because it certainly did not enter the log.
-    fn wait_again(&self) {
-        self.step(SENT, WAITING);
-    }
-
-    fn step(&self, from: u8, to: u8) -> bool {
-        self.state.compare_exchange(from, to, Ordering::SeqCst, Ordering::SeqCst).is_ok()
-    }
-}
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +32,7 @@ pub(crate) struct Command {
     pub(crate) numbering: Numbering,
     pub(crate) content: Content,
     pub(crate) deadline: Instant,
-    pub(crate) ticket: Arc<Ticket>,
-    pub(crate) done: oneshot::Sender<Outcome>,
+    pub(crate) done: Responder,
     /// Whether an earlier attempt may have put the command into the log.
     pub(crate) in_doubt: bool,
     /// The reason why the client's last attempt to reach a node failed.
@@ -90,7 +44,7 @@ impl Command {
     /// Wakes the caller if the command's deadline has passed.
     pub(crate) fn wake_if_late(&self, now: Instant) {
         if self.deadline <= now {
-            self.ticket.late.wake();
+            self.done.wake();
         }
     }
 
@@ -108,8 +62,7 @@ impl Command {
             Outcome::NotCommitted { reason, .. } if self.in_doubt => unknown(reason),
             outcome => outcome,
         };
-        // An error means that the caller has stopped waiting.
-        let _ = self.done.send(outcome);
+        self.done.finish(outcome);
     }
 }
 
@@ -159,12 +112,12 @@ impl Queued for Command {
     }
 
     fn take_out(&self) -> bool {
-        self.ticket.send()
+        self.done.begin_sending()
     }
 
     fn put_back(&self) {
         if !self.in_doubt {
-            self.ticket.wait_again();
+            self.done.wait_again();
         }
     }
 
@@ -197,23 +150,24 @@ pub(super) fn timeout_for(commands: &[Command], answer_timeout: Duration) -> Dur
 
 #[cfg(all(test, not(madsim)))]
 pub(super) mod tests {
+    use std::task::{Context, Poll, Waker};
     use std::time::Duration;
 
     use super::*;
     use crate::client::queue::Queue;
+    use crate::client::ticket::Ticket;
 
-    fn command(
-        kind: ProposalKind,
-        numbering: Numbering,
-        timeout: Duration,
-    ) -> (Command, oneshot::Receiver<Outcome>) {
-        let (done, outcome) = oneshot::channel();
+    fn poll(ticket: &Ticket) -> Poll<Outcome> {
+        ticket.poll_outcome(&mut Context::from_waker(Waker::noop()))
+    }
+
+    fn command(kind: ProposalKind, numbering: Numbering, timeout: Duration) -> (Command, Ticket) {
+        let (outcome, done) = Ticket::new();
         let command = Command {
             kind,
             numbering,
             content: Content::One(b"payload".to_vec()),
             deadline: Instant::now() + timeout,
-            ticket: Arc::default(),
             done,
             in_doubt: false,
             failure: None,
@@ -236,21 +190,20 @@ pub(super) mod tests {
     #[test]
     fn an_expired_command_does_not_decide_the_kind_of_the_batch() {
         let waiting = Queue::default();
-        let (late, mut at_late) = command(ProposalKind::Commands, Numbering::Own, Duration::ZERO);
+        let (late, at_late) = command(ProposalKind::Commands, Numbering::Own, Duration::ZERO);
         let (opening, _at_opening) = command(ProposalKind::Openings, Numbering::None, MINUTE);
         waiting.push(late);
         waiting.push(opening);
         let taken = waiting.take(1 << 20, 100);
         assert_eq!(taken.len(), 1);
         assert_eq!(taken[0].kind, ProposalKind::Openings);
-        assert!(matches!(at_late.try_recv(), Ok(Outcome::NotCommitted { .. })));
+        assert!(matches!(poll(&at_late), Poll::Ready(Outcome::NotCommitted { .. })));
     }
 
     #[test]
     fn a_command_abandoned_in_the_queue_is_never_sent() {
         let waiting = Queue::default();
-        let (command, _at_command) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        let ticket = command.ticket.clone();
+        let (command, ticket) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(command);
         assert!(ticket.abandon());
         assert!(waiting.take(1 << 20, 100).is_empty());
@@ -260,8 +213,7 @@ pub(super) mod tests {
     #[test]
     fn a_sent_command_can_be_abandoned_only_after_a_refusal() {
         let waiting = Queue::default();
-        let (command, _at_command) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        let ticket = command.ticket.clone();
+        let (command, ticket) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(command);
         let taken = waiting.take(1 << 20, 100);
         assert!(!ticket.abandon());
@@ -273,15 +225,14 @@ pub(super) mod tests {
     #[test]
     fn a_command_that_may_have_entered_stays_unknown() {
         let waiting = Queue::default();
-        let (command, mut at_command) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        let ticket = command.ticket.clone();
+        let (command, ticket) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(command);
         let mut taken = waiting.take(1 << 20, 100);
         taken[0].in_doubt = true;
         waiting.put_back(taken);
         assert!(!ticket.abandon());
         waiting.close("gone");
-        assert!(matches!(at_command.try_recv(), Ok(Outcome::Unknown { .. })));
+        assert!(matches!(poll(&ticket), Poll::Ready(Outcome::Unknown { .. })));
     }
 
     #[test]
@@ -312,14 +263,14 @@ pub(super) mod tests {
     #[test]
     fn a_closed_queue_refuses_all_commands() {
         let waiting = Queue::default();
-        let (first, mut at_first) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
+        let (first, at_first) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(first);
-        let (second, mut at_second) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
+        let (second, at_second) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
         waiting.push(second);
         let taken = waiting.take(40, 1);
         waiting.close("gone");
-        assert!(matches!(at_second.try_recv(), Ok(Outcome::NotCommitted { .. })));
+        assert!(matches!(poll(&at_second), Poll::Ready(Outcome::NotCommitted { .. })));
         waiting.put_back(taken);
-        assert!(matches!(at_first.try_recv(), Ok(Outcome::NotCommitted { .. })));
+        assert!(matches!(poll(&at_first), Poll::Ready(Outcome::NotCommitted { .. })));
     }
 }

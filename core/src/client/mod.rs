@@ -37,6 +37,7 @@ mod attempt;
 mod batch;
 mod key;
 mod shared;
+mod ticket;
 mod nodes;
 mod command;
 mod command_sender;
@@ -53,7 +54,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 
 use crate::client::subscription::Subscription;
 use crate::error::ProposeError;
@@ -68,7 +68,7 @@ use crate::service::Service;
 use crate::session::Opened;
 pub use attempt::Attempt;
 use attempt::PendingCommand;
-use command::{Command, Content, Numbering, Ticket};
+use command::{Command, Content, Numbering};
 pub use key::{KEYS_KEPT, Key};
 use nodes::{Denials, Nodes};
 pub use options::ClientOptions;
@@ -76,6 +76,7 @@ use outcomes::decode_reply;
 pub use outcomes::{Answered, Committed};
 pub(crate) use shared::Core;
 use shared::Shared;
+use ticket::Ticket;
 
 /// After its deadline, a caller waits for this extra time, because the outcome may arrive a little late.
 const GRACE: Duration = Duration::from_millis(50);
@@ -278,14 +279,12 @@ impl<S: Service> Client<S> {
         content: Content,
         deadline: Instant,
     ) -> PendingCommand {
-        let (done, outcome) = oneshot::channel();
-        let ticket = Arc::new(Ticket::default());
+        let (ticket, done) = Ticket::new();
         let command = Command {
             kind,
             numbering,
             content,
             deadline,
-            ticket: ticket.clone(),
             done,
             in_doubt: false,
             failure: None,
@@ -294,7 +293,7 @@ impl<S: Service> Client<S> {
         let Shared { commands, plain_commands, .. } = &*self.core.shared;
         let channel = if command.is_repeatable() { commands } else { plain_commands };
         channel.waiting.push(command);
-        PendingCommand { outcome, ticket }
+        PendingCommand { ticket }
     }
 
     fn read_outcome(&self, outcome: Outcome) -> Result<Committed<S::Reply>, ProposeError> {

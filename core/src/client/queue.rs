@@ -1,7 +1,7 @@
 //! Queues for items that wait to be sent: a client's commands, a client's queries, or a node's proposals. Each queue keeps its items in the
 //! order of arrival.
 //!
-//! The sending task uses no timer to collect items. It lets other tasks run once, and then takes all queued items that fit into one
+//! The sending task uses no timer to collect items. It lets other tasks run while they add items, and then takes all queued items that fit into one
 //! batch. A queue is limited in bytes and in number of items. When a queue is full, it refuses new items at once. So under overload,
 //! callers get a quick error instead of a long wait. If an item is removed without being sent, its caller gets an error with the reason.
 //! For a command, this error is "not committed". But if an earlier attempt may have put the command into the log, the error is "unknown".
@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
-use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::not_committed;
 
@@ -21,6 +21,9 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of items in a queue.
 const ITEMS_MAX: usize = 1 << 17;
+
+/// The sending task lets other tasks run at most this number of times before it takes a batch.
+const GATHER_TURNS_MAX: usize = 8;
 
 /// An item of a [`Queue`].
 pub(crate) trait Queued {
@@ -146,6 +149,18 @@ impl<T: Queued> Queue<T> {
                 }
             }
             self.changed.notified().await;
+        }
+    }
+
+    /// Lets other ready tasks run, for as long as they add items. One reply wakes many callers, and the runtime runs only about 60 of them
+    /// in a turn. After a single turn, their next commands would be split into many small messages.
+    pub(crate) async fn gather(&self) {
+        for _ in 0..GATHER_TURNS_MAX {
+            let before = self.state().items.len();
+            runtime::yield_now().await;
+            if self.state().items.len() <= before {
+                return;
+            }
         }
     }
 

@@ -44,6 +44,13 @@ impl Number {
         self.sequence - u64::from(self.window)
     }
 
+    /// Whether this command directly follows `earlier` in one session, and has the same lower limit. Such commands form a *range*.
+    pub(crate) fn continues(&self, earlier: Number) -> bool {
+        self.session == earlier.session
+            && self.sequence == earlier.sequence + 1
+            && self.lowest() == earlier.lowest()
+    }
+
     fn is_valid(&self) -> bool {
         match self.session {
             0 => *self == Number::NONE,

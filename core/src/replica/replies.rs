@@ -61,24 +61,46 @@ impl ReplyCollector {
         let mut sessions = lock(sessions);
         sessions.advance(session_time(time));
         let (mut start, mut index) = (self.kept, next - self.group.len() as u64);
-        for (number, end) in self.group.drain(..) {
-            if number.session != 0 {
-                let admission = sessions.admit(number, self.when_full);
-                assert!(
-                    admission == Admission::New,
-                    "a leader wrongly admitted command {} of session {} at log index {index}: it is {admission:?}",
-                    number.sequence,
-                    number.session
-                );
-                sessions.keep(number, time, index, &self.batch[start..end], self.when_full);
+        for range in self.group.chunk_by(|earlier, later| later.0.continues(earlier.0)) {
+            let (last, end) = range[range.len() - 1];
+            let is_whole = range.len() > 1
+                && sessions.takes_range(last.session, range.len(), end - start, self.when_full);
+            for part in range.chunks(if is_whole { range.len() } else { 1 }) {
+                self.keep(&mut sessions, part, start, index, time);
+                (start, index) = (part[part.len() - 1].1, index + part.len() as u64);
             }
+        }
+        for (_, end) in self.group.drain(..) {
             self.is_open &= end <= MESSAGE_REPLY_BYTES_MAX;
             if self.is_open {
                 self.kept = end;
             }
-            (start, index) = (end, index + 1);
         }
         self.batch.truncate(self.kept);
+    }
+
+    /// Stores a range of commands in their session. The first one has the log index `index`, and its reply begins at `start`.
+    fn keep(
+        &self,
+        sessions: &mut SessionTable,
+        range: &[(Number, usize)],
+        mut start: usize,
+        index: u64,
+        time: u64,
+    ) {
+        let (first, last) = (range[0].0, range[range.len() - 1].0);
+        if first.session == 0 {
+            return;
+        }
+        let admission = sessions.admit(first, self.when_full);
+        assert!(
+            admission == Admission::New,
+            "a leader wrongly admitted command {} of session {} at log index {index}: it is {admission:?}",
+            first.sequence,
+            first.session
+        );
+        let replies = range.iter().map(|(_, end)| &self.batch[std::mem::replace(&mut start, *end)..*end]);
+        sessions.keep_range(last, time, index, replies, self.when_full);
     }
 
     /// Returns the replies for the callers. If not all replies fit into one message, returns only the first ones.
@@ -96,6 +118,45 @@ impl ReplyCollector {
 mod tests {
     use super::*;
     use crate::format::reply::push_reply;
+    use crate::session::{Opening, Order};
+
+    /// The longer replies exceed the limit for all replies in the middle of a range.
+    #[test]
+    fn a_range_leaves_the_same_sessions_as_its_commands_one_by_one() {
+        let table = |name: &str, order, reply: &[u8], group| {
+            let sessions = Mutex::new(SessionTable::default());
+            lock(&sessions).open(
+                &Opening { name: name.to_owned(), expiry_ms: 1000, order },
+                0,
+                WhenFull::Refuse,
+            );
+            let mut replies = ReplyCollector::new(false, WhenFull::Refuse);
+            for sequence in 1..=30 {
+                push_reply(&mut replies.batch, Ok(reply));
+                replies.push(Number {
+                    session: 1,
+                    sequence,
+                    window: sequence as u16 - if sequence < 8 { 1 } else { 4 },
+                });
+                if sequence % group == 0 {
+                    replies.enter(&sessions, 100 + sequence, 5);
+                }
+            }
+            sessions.into_inner().unwrap()
+        };
+        for (name, order, bytes) in [
+            ("", Order::Ordered, 3),
+            ("", Order::Ordered, 3 << 20),
+            ("", Order::Unordered, 3),
+            ("a", Order::Ordered, 3),
+        ] {
+            let reply = vec![7; bytes];
+            assert!(
+                table(name, order, &reply, 1) == table(name, order, &reply, 10),
+                "{name:?}, {order:?}, {bytes} bytes"
+            );
+        }
+    }
 
     #[test]
     fn replies_take_no_more_memory_than_a_message_and_a_group() {

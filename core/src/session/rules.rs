@@ -284,6 +284,13 @@ impl Sessions {
         has_room || session.held_with(number) <= session.held()
     }
 
+    /// Whether a session takes a range of commands ([`Number::continues`]) as a whole. If it admits the first command, it admits them
+    /// all. [`Sessions::enter`] for the last command then has the same effect as for each command in turn.
+    pub(crate) fn takes_ranges(&self, session: u64, when_full: WhenFull) -> bool {
+        let is_plain = |session: &Session| session.order == Order::Ordered && session.name.is_empty();
+        when_full == WhenFull::Refuse && self.live.get(&session).is_some_and(is_plain)
+    }
+
     fn check_order(&self, number: Number) -> Admission {
         let Some(session) = self.live.get(&number.session) else { return Admission::Expired };
         let sequence = number.sequence;

@@ -90,17 +90,42 @@ impl SessionTable {
         self.sessions.admit(number, when_full)
     }
 
-    /// Stores the reply to an admitted command. Called after the command was applied.
+    /// Whether [`SessionTable::keep_range`] may store a range of `count` commands, whose replies have `bytes` bytes. Replicas divide an
+    /// entry into different ranges, but must drop the same replies. So near a limit, they store one command at a time.
+    pub(crate) fn takes_range(&self, session: u64, count: usize, bytes: usize, when_full: WhenFull) -> bool {
+        self.count() + count <= COMMANDS_MAX
+            && self.bytes + bytes <= REPLY_BYTES_MAX
+            && self.sessions.takes_ranges(session, when_full)
+    }
+
+    #[cfg(all(test, not(madsim)))]
     pub(crate) fn keep(&mut self, number: Number, time: u64, index: u64, reply: &[u8], when_full: WhenFull) {
-        let SessionUpdate { lowest, evicted } = self.sessions.enter(number, time, when_full);
+        self.keep_range(number, time, index, [reply].into_iter(), when_full);
+    }
+
+    /// Stores the replies to an admitted range of commands, after they were applied. The range begins at log index `first_index`, and ends
+    /// with the command `last`. A range of one command is always allowed.
+    pub(crate) fn keep_range<'a>(
+        &mut self,
+        last: Number,
+        time: u64,
+        first_index: u64,
+        range: impl ExactSizeIterator<Item = &'a [u8]>,
+        when_full: WhenFull,
+    ) {
+        let SessionUpdate { lowest, evicted } = self.sessions.enter(last, time, when_full);
         for session in evicted {
             self.forget(session);
         }
-        let mut count = self.count();
-        let replies = self.replies.entry(number.session).or_default();
-        self.bytes += reply.len();
-        replies.insert(number.sequence, KeptReply { index, bytes: Some(ReplyBytes::of(reply)) });
-        count += 1;
+        let (mut count, first) = (self.count() + range.len(), last.sequence + 1 - range.len() as u64);
+        let replies = self.replies.entry(last.session).or_default();
+        for (nth, reply) in (0..).zip(range) {
+            self.bytes += reply.len();
+            replies.insert(
+                first + nth,
+                KeptReply { index: first_index + nth, bytes: Some(ReplyBytes::of(reply)) },
+            );
+        }
         while let Some(settled) = replies.pop_below(lowest) {
             self.bytes -= settled.bytes.map_or(0, |bytes| bytes.len());
             count -= 1;

@@ -56,6 +56,8 @@ pub(crate) struct LeaderState {
     version_entry: VersionEntry,
     validator: Validator,
     sessions: Sessions,
+    /// The last command of a range that has entered the current entry. `sessions` does not know this range yet.
+    open_range: Option<Number>,
     copy: Option<Box<dyn WorkingCopy>>,
     /// Time at which the primary stops executing requests for the current entry.
     executes_until: Instant,
@@ -120,6 +122,7 @@ impl LeaderState {
             version_entry,
             validator,
             sessions,
+            open_range: None,
             copy,
             executes_until: Instant::now(),
             is_poisoned: false,
@@ -185,10 +188,17 @@ impl LeaderState {
         for record in records_in(&batch.batch) {
             let record = record.expect("the propose server has checked the batch");
             let number = record.number;
+            if !self.open_range.is_some_and(|last| number.continues(last)) {
+                self.close_range();
+            }
             let index = self.last_index + 1 + u64::from(entering);
             let decision = match self.decide(record, index, &mut outcomes, executing) {
                 Ok(()) => {
-                    if number.session != 0 {
+                    if self.open_range.is_some()
+                        || self.sessions.takes_ranges(number.session, self.when_full())
+                    {
+                        self.open_range = Some(number);
+                    } else if number.session != 0 {
                         self.sessions.enter(number, self.time, self.when_full());
                     }
                     entering += 1;
@@ -203,6 +213,7 @@ impl LeaderState {
             confirmed |= decision.needs_confirmation();
             decisions.push(decision);
         }
+        self.close_range();
         if entering == 0 {
             crate::sometimes!(confirmed, "a refusal waits for the entry that confirms it");
             let entry = confirmed.then(|| self.entry(EntryKind::Sessions, batch.codec, Bytes::new(), 0));
@@ -222,13 +233,19 @@ impl LeaderState {
         Plan { batch, decisions, entry: Some(entry) }
     }
 
+    fn close_range(&mut self) {
+        if let Some(last) = self.open_range.take() {
+            self.sessions.enter(last, self.time, self.when_full());
+        }
+    }
+
     fn when_full(&self) -> WhenFull {
         WhenFull::of(self.version_entry.versions.library)
     }
 
     /// Checks whether the session accepts a record with this number.
     fn admit(&self, number: Number) -> Result<(), Decision> {
-        if number.session == 0 {
+        if number.session == 0 || self.open_range.is_some_and(|last| number.continues(last)) {
             return Ok(());
         }
         Err(match self.sessions.admit(number, self.when_full()) {

@@ -232,7 +232,7 @@ impl CommandSender {
                     }
                 },
                 () = waiting.wait_or_closed(), if free => {
-                    runtime::yield_now().await;
+                    waiting.gather().await;
                     self.send(stream);
                 }
                 () = runtime::sleep(now.until(self.next_check)), if !stream.messages.in_flight.is_empty() => {

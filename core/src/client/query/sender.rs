@@ -203,7 +203,7 @@ impl Stream {
                 Err(error) => Err(self.give_up(&error.to_string())),
             },
             () = self.waiting.wait_or_closed(), if is_free => {
-                runtime::yield_now().await;
+                self.waiting.gather().await;
                 if self.waiting.is_closed() || self.nodes.preferred().0 != self.turn {
                     return Err(End::Left);
                 }

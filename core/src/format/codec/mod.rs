@@ -99,7 +99,8 @@ impl Codec for Bincode {
     const ID: u8 = 1;
 
     fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-        let mut bytes = Vec::new();
+        // Most commands fit, so they need one allocation.
+        let mut bytes = Vec::with_capacity(120);
         value.serialize(&mut Encoder::new(&mut bytes)).map_err(|error| CodecError(error.to_string()))?;
         Ok(bytes)
     }

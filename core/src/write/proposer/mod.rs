@@ -167,7 +167,7 @@ impl Proposer {
                     in_flight.push_back(outcome_of(plan, proposed));
                 }
                 () = self.queue.wait(), if free => {
-                    runtime::yield_now().await;
+                    self.queue.gather().await;
                     let Some(batch) = Batch::take(&self.queue) else { continue };
                     let now = self.consensus.clock().now(term);
                     // A primary's service may be slow. If the leadership ends, the proposer does not wait for the service.
