@@ -34,6 +34,10 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of connections that are still silent or in their handshake.
 pub const NEW_CONNECTIONS_MAX: usize = 1024;
 
+/// Number of connections that the system queues until the server accepts them. With tokio's default of 128, the system would drop
+/// connections when many clients connect at once, and each of them would lose at least a second.
+pub const LISTEN_BACKLOG: i32 = 4096;
+
 /// Maximum number of connections from operators with a certificate.
 pub const OPERATOR_CONNECTIONS_MAX: usize = 64;
 

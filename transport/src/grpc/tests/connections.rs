@@ -85,3 +85,15 @@ async fn one_certificate_cannot_take_all_connections() {
     assert!(greedy[0].remote.clone().closed().now_or_never().is_some());
     assert!(honest.remote.clone().closed().now_or_never().is_none());
 }
+
+/// The server runs on the test's thread, so it accepts nothing during the blocking calls.
+#[tokio::test]
+async fn hundreds_of_clients_connect_while_the_server_is_busy() {
+    let mut sockets = Sockets::new();
+    let (script, _events) = ScriptedNode::new(Behavior::Answer);
+    let address = sockets.start(script).await;
+    in_time(sockets.transport.endpoint(&address).status(1)).await.unwrap();
+    for _ in 0..300 {
+        std::net::TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(10)).unwrap();
+    }
+}
