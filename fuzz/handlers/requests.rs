@@ -189,6 +189,16 @@ impl Facts {
                 claim: input.u64(),
                 takes_part: input.yes(),
             }),
+            _ if input.yes() => Request::ReadRounds(
+                route,
+                input.few_or(100, |input| match input.yes() {
+                    true => RoundRequest::Term,
+                    false => RoundRequest::ReadIndex {
+                        confirm: input.one_of(&[Confirm::Quorum, Confirm::Lease]),
+                        term: self.leader_vote(input, from).term,
+                    },
+                }),
+            ),
             _ => Request::ReadIndex(route, input.one_of(&[Confirm::Quorum, Confirm::Lease])),
         }
     }

@@ -19,6 +19,11 @@ pub fn steady() -> Options {
     Options { heartbeat: Duration::from_millis(100), election: Duration::from_secs(1), ..quick() }
 }
 
+/// Options with which no test lasts until a heartbeat or an election. The founder, node 1, stays the leader.
+pub fn without_timers() -> Options {
+    Options { heartbeat: Duration::from_secs(10_000), election: Duration::from_secs(50_000), ..quick() }
+}
+
 /// Starts three nodes and waits until they have a leader.
 pub async fn three_nodes<S: Service + Default>(options: Options) -> Cluster<S> {
     let cluster = Cluster::start_with(3, options, |_| S::default()).await;

@@ -11,3 +11,4 @@ mod raft_groups;
 mod reads;
 mod sessions;
 mod refusals;
+mod read_rounds;

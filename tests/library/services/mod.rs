@@ -7,3 +7,4 @@ mod primary_backup;
 mod slow;
 mod state_with_lock;
 mod undecodable_state;
+mod in_place;

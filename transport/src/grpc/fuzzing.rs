@@ -12,8 +12,8 @@ use http_body::Body as HttpBody;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::transport::{
     AppendRequest, ChangeRequest, Confirm, Endpoint, HandOverRequest, Hello, ProposeOpen, ProposeRequest,
-    QueryOpen, QueryRequest, Route, SnapshotChunk, SnapshotOffer, SubscribeRequest, TransferRequest,
-    VoteRequest,
+    QueryOpen, QueryRequest, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SubscribeRequest,
+    TransferRequest, VoteRequest,
 };
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -33,6 +33,7 @@ pub enum Request {
     Transfer(Route, TransferRequest),
     Hello(Hello),
     ReadIndex(Route, Confirm),
+    ReadRounds(Route, Vec<RoundRequest>),
     Propose(ProposeOpen, Vec<ProposeRequest>),
     Query(QueryOpen, Vec<QueryRequest>),
     Subscribe(SubscribeRequest),
@@ -56,6 +57,7 @@ impl Request {
             Request::ReadIndex(route, confirm) => {
                 ("Peers/ReadIndex", one(wire::ReadIndexRequest(route, confirm)))
             }
+            Request::ReadRounds(route, requests) => ("Peers/ReadRounds", many(route, requests)),
             Request::Propose(open, requests) => ("Clients/Propose", many(open, requests)),
             Request::Query(open, requests) => ("Clients/Queries", many(open, requests)),
             Request::Subscribe(request) => ("Clients/Subscribe", one(request)),

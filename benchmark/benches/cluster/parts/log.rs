@@ -11,12 +11,14 @@ use lovebird_benchmark::{Goal, Spread, Table, duration, grouped, mebibytes};
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use super::goals::at_least;
+use crate::limits::Probe;
 use crate::load::Value;
 use crate::parts::Part;
 use crate::process::Usage;
 use crate::scale::Scale;
 use crate::service::{Put, Values};
-use crate::system::{Outcome, System};
+use crate::system::{Outcome, System, Target};
 use crate::systems::{Lovebird, Settings};
 
 /// Records per batch.
@@ -28,6 +30,9 @@ const IN_FLIGHT: usize = 8;
 /// Goals for the producer and for each reader, in records per second.
 const APPEND_GOAL: f64 = 1_000_000.0;
 const READ_GOAL: f64 = 2_000_000.0;
+
+/// Goal for the producer, as a share of the probe's rate.
+const PROBE_GOAL: f64 = 0.6;
 
 /// Number of keys in the state.
 const KEYS: u64 = 4_096;
@@ -42,6 +47,28 @@ fn record(index: u64) -> Put {
 
 /// Appends records in batches. Returns the number of acknowledged records per second. `client` has no session.
 async fn append(client: &Client, first: u64, records: u64) -> Outcome<f64> {
+    append_with(first, records, |batch| {
+        let client = client.clone();
+        async move { Ok(client.propose_all(&batch).await?.into_iter().try_for_each(|outcome| outcome.map(drop))?) }
+    })
+    .await
+}
+
+/// Appends the same records to the probe.
+async fn append_to_probe(dir: &Path, records: u64) -> Outcome<f64> {
+    let probe = Probe::start(dir).await?;
+    let client = probe.connect(Target::Leader).await?;
+    append_with(1, records, |batch| {
+        let client = client.clone();
+        async move { client.write_all(&batch).await }
+    })
+    .await
+}
+
+async fn append_with<F>(first: u64, records: u64, send: impl Fn(Arc<Vec<Put>>) -> F) -> Outcome<f64>
+where
+    F: Future<Output = Outcome<()>> + Send + 'static,
+{
     let batches: Vec<Arc<Vec<Put>>> = (first..first + records)
         .step_by(BATCH as usize)
         .map(|from| Arc::new((from..(from + BATCH).min(first + records)).map(record).collect()))
@@ -54,13 +81,7 @@ async fn append(client: &Client, first: u64, records: u64) -> Outcome<f64> {
         {
             done??;
         }
-        let client = client.clone();
-        in_flight.spawn(async move {
-            for outcome in client.propose_all(&batch).await? {
-                outcome?;
-            }
-            Ok(())
-        });
+        in_flight.spawn(send(batch));
     }
     while let Some(done) = in_flight.join_next().await {
         done??;
@@ -97,7 +118,7 @@ async fn read_back(client: &Client, records: u64) -> Outcome<f64> {
 /// Measures appending and reading back.
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let settings = Settings { snapshots_by_hand: true, ..Settings::default() };
-    let (mut appended, mut read) = (Vec::new(), Vec::new());
+    let (mut appended, mut read, mut probed) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..scale.rounds {
         eprintln!("the log, round {}", round + 1);
         let dir = dir.join(round.to_string());
@@ -107,6 +128,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         appended.push(append(&client, BATCH + 1, scale.log_records - BATCH).await?);
         read.push(read_back(&client, scale.log_records).await?);
         drop(system);
+        probed.push(append_to_probe(&dir, scale.log_records).await?);
         std::fs::remove_dir_all(&dir)?;
     }
     let title = format!(
@@ -115,7 +137,9 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         grouped(scale.log_records as f64)
     );
     let mut table = Table::new(title, &["what", "records/s", "min to max"]);
-    let mut goals = Vec::new();
+    let probe = Spread::of(&probed).median;
+    let mut goals =
+        vec![at_least("log append, one producer", "probe", PROBE_GOAL, Spread::of(&appended).median, probe)];
     let what = [
         ("one producer, batches of 1,000", &appended, APPEND_GOAL, "log append, one producer"),
         ("one subscriber reads and decodes them", &read, READ_GOAL, "subscription, one reader"),
@@ -133,7 +157,8 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     table.note(format!(
         "The producer has {IN_FLIGHT} batches under way, each one entry of the log, synced by two of three."
     ));
-    let figures = json!({ "append": Spread::of(&appended).median, "read": Spread::of(&read).median });
+    let figures =
+        json!({ "append": Spread::of(&appended).median, "probe": probe, "read": Spread::of(&read).median });
     Ok(Part { name: "log", tables: vec![table], goals, figures })
 }
 

@@ -345,6 +345,15 @@ round_trips! {
     hello_replies: hello_reply();
     read_index_requests: read_index_request();
     read_index_replies: any::<u64>().prop_map(|number| ReadIndex { raft_index: number });
+    round_opening: route().prop_map(Frame::<Route, RoundRequest>::Open);
+    round_requests: (read_index_request(), any::<Option<u64>>()).prop_map(|(ReadIndexRequest(_, confirm), term)| {
+        Frame::<Route, _>::Message(term.map_or(RoundRequest::Term, |term| RoundRequest::ReadIndex { confirm, term }))
+    });
+    round_replies: prop_oneof![
+        any::<u64>().prop_map(RoundReply::Term),
+        any::<u64>().prop_map(RoundReply::ReadIndex),
+        any::<String>().prop_map(RoundReply::Refused),
+    ];
     propose_opening: any::<(u64, u32, bool, u64)>().prop_map(|(cluster, group, forwarded, incarnation)| {
         Frame::<ProposeOpen, ProposeRequest>::Open(ProposeOpen { cluster: ClusterName(cluster), group, forwarded, incarnation })
     });

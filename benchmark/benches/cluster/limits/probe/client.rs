@@ -12,6 +12,7 @@ use tonic::Streaming;
 
 use super::raw_grpc;
 use super::wire::{NO_VALUE, READS, SendBuffer, WRITES};
+use crate::service::Put;
 use crate::system::{Client, Freshness, Outcome};
 
 /// The client. Clones share one stream. The stream stays open until the leader's process ends.
@@ -48,6 +49,27 @@ impl Handle {
         let replies = raw_grpc::stream(&raw_grpc::connect(port).await?, messages).await?;
         tokio::spawn(receive(shared.clone(), replies));
         Ok(Handle(shared))
+    }
+
+    /// Writes many values in one message.
+    pub(crate) async fn write_all(&self, puts: &[Put]) -> Outcome<()> {
+        let mut slots = Vec::new();
+        poll_fn(|context| {
+            let mut state = self.0.lock();
+            if slots.is_empty() {
+                for Put { key, value } in puts {
+                    let (slot, sender) = state.begin(*key, Some(value), context);
+                    slots.push(slot);
+                    sender.into_iter().for_each(Waker::wake);
+                }
+            }
+            while let Some(slot) = slots.last() {
+                std::task::ready!(state.poll_reply(*slot, context))?;
+                slots.pop();
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
     }
 
     /// Writes `value`, or reads the key if `value` is `None`.
