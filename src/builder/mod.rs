@@ -208,7 +208,7 @@ impl<S: Service> NodeBuilder<S> {
     ///
     /// Use it only if both methods take microseconds, never block, and need little stack: a thread of tokio has 2 MiB, the replica's thread
     /// has 64 MiB. A slow call blocks a thread of your runtime, and may delay heartbeats. After such a call, the node uses the replica's
-    /// thread again for twenty times as long as the call took.
+    /// thread again for twenty times as long as the call took, up to a minute.
     pub fn apply_in_place(mut self) -> Self {
         self.settings.options.applies_in_place = true;
         self

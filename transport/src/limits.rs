@@ -58,7 +58,7 @@ pub const CALL_BYTES: usize = 8 << 10;
 
 /// Maximum size of an HTTP/2 frame. Each frame needs a system call. With the default of 16 KiB, a batch of 256 small commands needs two.
 /// Heartbeats and pings cannot overtake a frame, so a much larger frame would block them on a slow link.
-pub const FRAME_BYTES_MAX: u32 = 128 << 10;
+pub const FRAME_BYTES_MAX: u32 = 32 << 10;
 
 /// Maximum number of unread bytes on one stream. Unread bytes were sent, but the receiving handler has not read them.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;

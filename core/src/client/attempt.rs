@@ -6,7 +6,7 @@ use super::command::Numbering;
 use super::ticket::Ticket;
 use super::{Client, Committed, GRACE};
 use crate::error::ProposeError;
-use crate::ports::runtime::Instant;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::service::Service;
@@ -81,6 +81,8 @@ pub(super) struct PendingCommand {
 
 impl PendingCommand {
     pub(super) async fn outcome(&mut self, deadline: Instant) -> Outcome {
+        // A full queue refuses at once. A caller that retries in a loop must not block its thread.
+        runtime::yield_if_busy().await;
         let outcome = std::future::poll_fn(|context| match self.ticket.poll_outcome(context) {
             Poll::Pending if deadline + GRACE <= Instant::now() => Poll::Ready(None),
             outcome => outcome.map(Some),

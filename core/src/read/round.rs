@@ -10,6 +10,7 @@
 //! If this fails, the round takes the slower way of release 0.1: the leader sends heartbeats, and a follower makes a call of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,8 +22,10 @@ use super::read_index::ReadRounds;
 use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant, lock};
-use crate::ports::transport::request_stream::outgoing;
-use crate::ports::transport::{Confirm, Replies, Role, RoundReply, RoundRequest};
+use crate::ports::transport::request_stream::{no_answer, outgoing};
+use crate::ports::transport::{
+    Confirm, Replies, Role, RoundReply, RoundRequest, TransportError, TransportResult,
+};
 use crate::raft::Consensus;
 
 /// The leader waits this long for the voters that answered first last time, before it asks all voters.
@@ -39,19 +42,13 @@ pub(crate) struct RoundRunner {
     consensus: Consensus,
     peers: Arc<Peers>,
     own_term: OwnTerm,
-    election: Duration,
     /// The two kinds of rounds run at the same time, so each kind has its own streams.
     streams: Mutex<BTreeMap<(RaftId, Confirm), IdleStream>>,
 }
 
 impl RoundRunner {
-    pub(crate) fn new(
-        consensus: Consensus,
-        peers: Arc<Peers>,
-        own_term: OwnTerm,
-        election: Duration,
-    ) -> Self {
-        RoundRunner { consensus, peers, own_term, election, streams: Mutex::default() }
+    pub(crate) fn new(consensus: Consensus, peers: Arc<Peers>, own_term: OwnTerm) -> Self {
+        RoundRunner { consensus, peers, own_term, streams: Mutex::default() }
     }
 
     /// Runs one round, and returns the read index.
@@ -62,9 +59,9 @@ impl RoundRunner {
             return self.ask_leader(leader.ok_or("no leader is known")?, confirm).await;
         }
         if confirm == Confirm::Quorum
-            && let Ok(Some(raft_index)) = runtime::timeout(self.election / 2, self.ask_voters()).await
+            && let Some(unconfirmed) = self.unconfirmed().await
         {
-            return Ok(raft_index);
+            return self.ask_voters(unconfirmed).await;
         }
         self.consensus.read_index(confirm).await
     }
@@ -122,8 +119,10 @@ impl RoundRunner {
             && membership.voters.iter().all(|set| 2 * set.iter().filter(confirms).count() > set.len())
     }
 
-    async fn ask_voters(&self) -> Option<u64> {
-        let (term, raft_index, membership) = self.unconfirmed().await?;
+    async fn ask_voters(
+        &self,
+        (term, raft_index, membership): (u64, u64, Membership),
+    ) -> Result<u64, String> {
         let membership = &membership;
         let voters = membership
             .members
@@ -135,14 +134,23 @@ impl RoundRunner {
                 runtime::sleep(HEAD_START).await;
             }
             let reply = self.ask(voter, Confirm::Quorum, RoundRequest::Term, membership).await;
-            (reply == Some(RoundReply::Term(term))).then_some(voter)
+            (reply == Ok(RoundReply::Term(term))).then_some(voter)
         };
         let mut answers: FuturesUnordered<_> = voters.map(ask).collect();
         let mut confirmed = BTreeSet::new();
+        let mut by_heartbeats = pin!(self.consensus.read_index(Confirm::Quorum));
+        let mut has_failure = false;
         while !self.is_majority(membership, &confirmed) {
-            confirmed.extend(answers.next().await?);
+            tokio::select! {
+                biased;
+                answer = answers.next(), if !answers.is_empty() => match answer.flatten() {
+                    Some(voter) => _ = confirmed.insert(voter),
+                    None => has_failure = true,
+                },
+                found = &mut by_heartbeats, if has_failure || answers.is_empty() => return found,
+            }
         }
-        Some(raft_index)
+        Ok(raft_index)
     }
 
     async fn ask_leader(&self, leader: RaftId, confirm: Confirm) -> Result<u64, String> {
@@ -151,14 +159,16 @@ impl RoundRunner {
             return Err("this node does not know the address of the leader yet".to_owned());
         }
         let request = RoundRequest::ReadIndex { confirm, term: (self.own_term)().unwrap_or(0) };
-        match self.ask(leader, confirm, request, &membership).await {
-            Some(RoundReply::ReadIndex(raft_index)) => return Ok(raft_index),
-            Some(RoundReply::Refused(reason)) => return Err(reason),
-            Some(RoundReply::Term(_)) | None => {}
-        }
-        let endpoint = self.peers.endpoint_of(leader, &membership);
-        let answer = endpoint.read_index(self.peers.route(leader), confirm).await;
-        answer.map(|answer| answer.raft_index).map_err(|error| {
+        let found = match self.ask(leader, confirm, request, &membership).await {
+            Ok(RoundReply::ReadIndex(raft_index)) => Ok(raft_index),
+            Ok(RoundReply::Refused(reason)) => return Err(reason),
+            Err(error @ TransportError::Unreachable { .. }) => Err(error),
+            Ok(RoundReply::Term(_)) | Err(_) => {
+                let endpoint = self.peers.endpoint_of(leader, &membership);
+                endpoint.read_index(self.peers.route(leader), confirm).await.map(|answer| answer.raft_index)
+            }
+        };
+        found.map_err(|error| {
             self.peers.report_failure(leader);
             error.to_string()
         })
@@ -171,26 +181,25 @@ impl RoundRunner {
         kind: Confirm,
         request: RoundRequest,
         membership: &Membership,
-    ) -> Option<RoundReply> {
+    ) -> TransportResult<RoundReply> {
         let idle = lock(&self.streams).remove(&(id, kind));
         let (requests, mut replies) = match idle {
-            Some((requests, replies)) => requests.send(request).ok().map(|()| (requests, replies))?,
-            None => {
+            Some((requests, replies)) if requests.send(request).is_ok() => (requests, replies),
+            _ => {
                 lock(&self.streams).retain(|(id, _), _| membership.members.contains_key(id));
                 let (requests, outgoing) = outgoing();
-                requests.send(request).ok()?;
-                let opened =
-                    self.peers.endpoint_of(id, membership).read_rounds(self.peers.route(id), outgoing).await;
+                requests.send(request).map_err(|_| no_answer())?;
                 (
                     requests,
-                    opened
-                        .inspect_err(|error| tracing::debug!(%error, "cannot open a stream for read rounds"))
-                        .ok()?,
+                    self.peers
+                        .endpoint_of(id, membership)
+                        .read_rounds(self.peers.route(id), outgoing)
+                        .await?,
                 )
             }
         };
-        let reply = replies.next().await?.ok()?;
+        let reply = replies.next().await.ok_or_else(no_answer)??;
         lock(&self.streams).insert((id, kind), (requests, replies));
-        Some(reply)
+        Ok(reply)
     }
 }

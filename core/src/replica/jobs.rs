@@ -31,6 +31,9 @@ const SLOW: Duration = Duration::from_millis(1);
 /// After a slow job, no job runs in place for this many times its duration. So slow jobs take at most a twentieth of a runtime thread.
 const BAN_FACTOR: u32 = 20;
 
+/// Longest ban. A job may have been slow only because the process was paused.
+const BAN_MAX: Duration = Duration::from_secs(60);
+
 /// Says whether a job is small enough to run in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JobSize {
@@ -66,7 +69,7 @@ impl Placement {
         if took >= SLOW
             && let Some(from) = &mut *lock(&self.allowed_from)
         {
-            *from = (now + took * BAN_FACTOR).max(*from);
+            *from = (now + (took * BAN_FACTOR).min(BAN_MAX)).max(*from);
         }
     }
 }

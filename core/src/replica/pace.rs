@@ -12,10 +12,10 @@ const SLICE_BYTES: usize = 256 << 10;
 const REST_FACTOR: u32 = 7;
 
 /// Longest rest. A slice may have been slow for other reasons, such as a paused process.
-const REST_MAX: Duration = Duration::from_millis(50);
+const REST_MAX: Duration = Duration::from_millis(20);
 
-/// The replica counts as busy for this time after it has applied a record.
-const BUSY_FOR: Duration = Duration::from_millis(50);
+/// The replica counts as busy for this time after it has applied a record. The time is short, so that rare writes hardly slow a snapshot.
+const BUSY_FOR: Duration = Duration::from_millis(10);
 
 /// A reader or a writer that rests between slices while the replica is busy. It blocks its thread.
 pub(super) struct Paced<'a, T> {
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(rest_after(1), Duration::ZERO);
         applied.set(6);
         assert_eq!(rest_after(2), Duration::from_millis(2) * REST_FACTOR);
-        assert_eq!(rest_after(40), REST_MAX);
-        assert_eq!(rest_after(60), Duration::ZERO);
+        assert_eq!(rest_after(8), REST_MAX);
+        assert_eq!(rest_after(13), Duration::ZERO);
     }
 }

@@ -241,6 +241,7 @@ pub trait Snapshot: Sized + Send + 'static {
     ///
     /// - **Called** once for each state that [`StateMachine::snapshot`] has captured.
     /// - **Thread**: a new thread for each snapshot. The node continues to apply commands and to answer queries, so this may take long.
+    ///   Under load, `out` sleeps now and then, to let commands pass. So do not hold a lock that `apply` needs.
     /// - **Error or panic**: the node continues without this snapshot. It keeps its log, and tries again later with a new state. The pause
     ///   between two attempts grows from one second to one minute.
     /// - **Do not** write data in the order of a `HashMap` if you want to compare snapshots. This order differs between replicas.

@@ -147,7 +147,7 @@ fn of_the_last_segment() -> Vec<(&'static str, Verdict)> {
             ]),
         ),
         (
-            "after a clean end, or when the process was killed: the last frame zeroed, or a bit of it flipped",
+            "after a clean end, or when the process was killed 2 ms or more after the last write: the last frame zeroed, or a bit of it flipped",
             same([Shutdown::Closed, Shutdown::Killed].map(|end| {
                 same([
                     verdict_after(small(end), |disk| overwrite(disk, frame_of(5), &[0; 512])),

@@ -118,6 +118,22 @@ fn damage_to_any_acknowledged_sector_is_refused() {
 }
 
 #[test]
+fn destroyed_end_is_not_taken_for_old_content() {
+    let (disk, _, mark) = killed();
+    last_segment(&disk).write_at(mark - 1024, &[7; 1536]).unwrap();
+    assert!(matches!(verdict(&disk), Verdict::Torn { .. }));
+}
+
+#[test]
+fn log_without_its_mark_is_good() {
+    let disk = killed().0;
+    let log = open(&disk).group(0);
+    append(&*log, 1);
+    disk.crash();
+    assert_eq!(verdict(&disk), Verdict::Good);
+}
+
+#[test]
 fn frame_after_a_lost_frame_never_returns() {
     let (disk, acknowledged, mark) = killed();
     let log = open(&disk).group(0);

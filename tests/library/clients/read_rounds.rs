@@ -72,6 +72,17 @@ async fn reads_work_without_the_stream_for_rounds() {
 }
 
 #[tokio::test]
+async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
+    let (_firewall, network) = Firewall::closed(Fault::Reset, |message| {
+        message.kind == "read round opening" && message.to == "node-2"
+    });
+    let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
+    increment(&cluster, &[1], 1).await;
+    cluster.isolate(3);
+    assert_eq!(read(&cluster, 1, LONG).await, Some(1));
+}
+
+#[tokio::test]
 async fn a_held_commit_index_goes_at_once_to_a_follower_where_somebody_waits() {
     let cluster = Cluster::start_with(3, without_timers(), |_| Sum::default()).await;
     increment(&cluster, &[1], 2).await;

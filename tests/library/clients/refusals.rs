@@ -81,3 +81,15 @@ async fn abandoned_commands_cost_no_round_each() {
     };
     tokio::time::timeout(LONG / 2, outcomes).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_caller_that_retries_a_refused_command_lets_other_tasks_run() {
+    let mut cluster = lovebird::testing::Cluster::start(1, lovebird_tests::in_memory::Sum::default).await;
+    let client = cluster.node(1).client();
+    cluster.kill(1).await;
+    let other = tokio::spawn(async {});
+    for _ in 0..10_000 {
+        client.propose(1).await.unwrap_err();
+    }
+    assert!(other.is_finished());
+}

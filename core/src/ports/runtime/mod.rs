@@ -57,6 +57,12 @@ pub async fn yield_now() {
     chosen::yield_now().await;
 }
 
+/// Lets other tasks run if this task has done much work without a pause.
+pub(crate) async fn yield_if_busy() {
+    #[cfg(not(madsim))]
+    tokio::task::coop::consume_budget().await;
+}
+
 /// Nanoseconds since the Unix epoch, by this node's clock. That clock may be wrong and may jump.
 pub fn unix_time() -> u64 {
     chosen::unix_time()

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime;
 
-use super::replay::replay;
+use super::replay::{header, replay};
 use super::scan::{Scan, Tail};
 use crate::disk::{Disk, read_exact_at};
 use crate::log::error::{OpenError, foreign};
@@ -66,6 +66,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
     let end = StreamEnd {
         log: replay.log,
         capacity: segment.file.len()?,
+        is_reused: header(segment)?.reused,
         segments: replay.segments,
         end: last.end,
         stream: replay.stream,

@@ -15,6 +15,7 @@
 //! In a reused segment, old content follows the frames. Stream offsets only grow, so an old frame never has the stream offset of its
 //! position. A sector there counts only if it begins with a frame header that has the right stream offset. The scan treats all other
 //! sectors like zeros. They may hold the payload of an unfinished write, but a payload without its header can never become a frame.
+//! There is one exception: the sector directly after the frames. The writer always puts zeros or a mark there, so other bytes count.
 
 use bytes::Bytes;
 use lovebird_core::planted::{self, Bug};
@@ -147,7 +148,7 @@ fn tail(bytes: &Bytes, end: usize, mark_bytes: usize, stream: u64, expected: Seg
             }
         } else if found.is_some() && planted::is(Bug::TakeOldFrames) {
             return Tail::Damaged { proof: Some(at as u64) };
-        } else if !expected.reused && sector != &ZEROS[..sector.len()] {
+        } else if (!expected.reused || at == end) && sector != &ZEROS[..sector.len()] {
             until = Some(at + sector.len());
         }
         at += SECTOR_BYTES;

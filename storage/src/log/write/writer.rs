@@ -45,6 +45,8 @@ pub(crate) struct Writer {
     durable: u64,
     /// Whether a mark follows the last frame.
     marked: bool,
+    /// Whether the last segment has old content after its frames.
+    is_reused: bool,
     spares: SparePool,
     removal: SegmentRemover,
     /// The segment before the last one, if its footer is not written yet.
@@ -101,6 +103,8 @@ pub(crate) struct StreamEnd {
     pub(crate) sequence: u64,
     /// Whether a mark follows the last frame.
     pub(crate) marked: bool,
+    /// Whether the last segment has old content after its frames.
+    pub(crate) is_reused: bool,
 }
 
 impl Writer {
@@ -121,6 +125,7 @@ impl Writer {
             sequence: end.sequence,
             durable: end.stream,
             marked: end.marked,
+            is_reused: end.is_reused,
             pending_footer: None,
             frame: BytesMut::new(),
             operations_at: Vec::new(),
@@ -137,6 +142,7 @@ impl Writer {
             stream: 0,
             sequence: 1,
             marked: false,
+            is_reused: false,
         };
         let mut writer = Writer::new(disk, dir, options, end);
         writer.rotate(&[], 0)?;
@@ -290,7 +296,14 @@ impl Writer {
     fn put(&self, segment: &Segment, frame: &mut BytesMut) -> io::Result<()> {
         let Writer { log, stream, sequence, durable, .. } = *self;
         frame::seal(frame, FrameHeader { log, sequence, stream, durable });
-        segment.file.write_at(self.end, frame).map_err(|e| failed("written", segment, e))
+        let bytes = frame.len();
+        if self.is_reused && self.end + (bytes + SECTOR_BYTES) as u64 <= self.capacity {
+            // A sector of zeros shows where the log ends. Without it, a destroyed last frame would look like old content.
+            frame.resize(bytes + SECTOR_BYTES, 0);
+        }
+        let written = segment.file.write_at(self.end, frame);
+        frame.truncate(bytes);
+        written.map_err(|e| failed("written", segment, e))
     }
 
     /// The segment to which the writer appends.
@@ -328,6 +341,7 @@ impl Writer {
             Arc::new(Segment { number, path: segment::path(&self.dir, number), file: spare.file.clone() });
         spare.file.write_at(0, &header.encode()).map_err(|e| failed("written", &segment, e))?;
         (self.end, self.capacity) = (SEGMENT_HEADER_BYTES as u64, spare.bytes);
+        self.is_reused = spare.reused;
         self.write_frame(&segment, &mut head)?;
         spare.file.sync_data().map_err(|e| failed("synced", &segment, e))?;
         self.disk.rename(&spare.path, &segment.path).map_err(|e| failed("named", &segment, e))?;

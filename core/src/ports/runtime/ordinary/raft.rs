@@ -49,14 +49,10 @@ impl AsyncRuntime for Raft {
 
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
         // If two syncs end together, openraft sleeps for 1 µs. tokio's timer would make 1 to 2 ms of that.
-        let now = <TokioInstant as Instant>::now;
-        if deadline > now() + Duration::from_micros(1) {
-            return Either::Right(TokioRuntime::sleep_until(deadline));
+        match deadline > <TokioInstant as Instant>::now() + Duration::from_micros(1) {
+            true => Either::Right(TokioRuntime::sleep_until(deadline)),
+            false => Either::Left(ready(())),
         }
-        while now() < deadline {
-            std::hint::spin_loop();
-        }
-        Either::Left(ready(()))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Timeout<F> {
