@@ -12,7 +12,7 @@ const SLICE_BYTES: usize = 256 << 10;
 const REST_FACTOR: u32 = 7;
 
 /// Longest rest. A slice may have been slow for other reasons, such as a paused process.
-const REST_MAX: Duration = Duration::from_millis(20);
+const REST_MAX: Duration = Duration::from_millis(50);
 
 /// The replica counts as busy for this time after it has applied a record. The time is short, so that rare writes hardly slow a snapshot.
 const BUSY_FOR: Duration = Duration::from_millis(10);
@@ -56,6 +56,10 @@ impl<'a, T> Paced<'a, T> {
 
 impl<T: Write> Write for Paced<'_, T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.slice_left == 0 && self.slice_begun < self.busy_until {
+            // Many short syncs delay the log's own syncs less than a few long ones.
+            self.inner.flush()?;
+        }
         let allowed = self.allow(bytes.len());
         self.inner.write(&bytes[..allowed]).inspect(|written| self.slice_left -= written)
     }

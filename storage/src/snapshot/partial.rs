@@ -91,7 +91,16 @@ impl PartialFile {
             partial.file.write_at(partial.bytes, bytes)?;
             partial.crc = crc32c::crc32c_append(partial.crc, bytes);
             partial.bytes += bytes.len() as u64;
-            if partial.bytes - partial.synced >= SYNC_BYTES {
+            Ok(())
+        })?;
+        if self.bytes - self.synced >= SYNC_BYTES { self.sync() } else { Ok(()) }
+    }
+
+    /// Syncs the bytes that were appended since the last sync, if there are any.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.unless_failed(|partial| {
+            if partial.synced < partial.bytes {
+                let _permit = partial.gate.permit()?;
                 partial.file.sync_data()?;
                 partial.synced = partial.bytes;
             }

@@ -91,10 +91,10 @@ impl Write for ChunkWriter {
         Ok(part)
     }
 
-    /// Does nothing. Only the last chunk of a file may be smaller than [`CHUNK_BYTES`]. So this writer must wait until it has the data for
-    /// a full chunk.
+    /// Syncs the complete chunks. The current chunk stays in memory, because only the last chunk of a file may be smaller than
+    /// [`CHUNK_BYTES`].
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.partial.sync()
     }
 }
 
