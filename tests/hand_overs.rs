@@ -58,9 +58,9 @@ async fn a_lone_call_takes_few_messages_polls_and_context_switches() {
     let cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
     let [leader, follower] = [1, 2].map(|node| cluster.client_at("client", &[node]));
     leader.propose(1).await.unwrap();
-    assert_at_most("a write", [6, 60, 10], async || _ = leader.propose(1).await.unwrap()).await;
+    assert_at_most("a write", [6, 45, 9], async || _ = leader.propose(1).await.unwrap()).await;
     for (what, client) in [("a read at the leader", leader), ("a read at a follower", follower)] {
-        assert_at_most(what, [4, 30, 0], async || _ = client.query((), Read::Linearizable).await.unwrap())
+        assert_at_most(what, [4, 18, 0], async || _ = client.query((), Read::Linearizable).await.unwrap())
             .await;
     }
 }

@@ -71,7 +71,11 @@ fn damage_to_a_majority_ends_in_loud_stops_and_no_wrong_answers() {
 
 /// A test with many seeds must reach these `sometimes!` marks. These marks show that the faults really happen, and that the checks have
 /// data to check.
-const REQUIRED_MARKS: [&str; 25] = [
+const REQUIRED_MARKS: [&str; 29] = [
+    "a commit index travels with a later request",
+    "a job of the state machine runs in place",
+    "a follower confirms the leader for its own reads",
+    "a new segment reuses the file of a purged segment",
     "a call arrives twice",
     "the beginning of a stream arrives twice",
     "a connection is reset under a stream",

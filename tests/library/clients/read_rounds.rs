@@ -85,8 +85,8 @@ async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
 #[tokio::test]
 async fn a_held_commit_index_goes_at_once_to_a_follower_where_somebody_waits() {
     let cluster = Cluster::start_with(3, without_timers(), |_| Sum::default()).await;
-    increment(&cluster, &[1], 2).await;
-    assert_eq!(cluster.client_at("reader", &[2]).query((), Read::AtLeast(2)).await.unwrap().answer, 2);
-    assert!(cluster.node(3).status().applied < 2, "the commit index was not held back");
-    tokio::time::timeout(LONG, cluster.node(3).client().subscribe(2).next()).await.unwrap().unwrap();
+    increment(&cluster, &[1], 5).await;
+    assert_eq!(cluster.client_at("reader", &[2]).query((), Read::AtLeast(5)).await.unwrap().answer, 5);
+    assert!(cluster.node(3).status().applied < 5, "the commit index was not held back");
+    tokio::time::timeout(LONG, cluster.node(3).client().subscribe(5).next()).await.unwrap().unwrap();
 }

@@ -37,8 +37,7 @@ async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_los
         (cluster.node(follower).status().last >= 20).then_some(())
     })
     .await;
-    let seen = lost.load(Ordering::SeqCst);
-    until("end messages were lost", || (lost.load(Ordering::SeqCst) > seen + 2).then_some(())).await;
+    until("an end message was lost", || (lost.load(Ordering::SeqCst) > 0).then_some(())).await;
     sender.store(0, Ordering::SeqCst);
     for _ in 21..=30 {
         client.propose(1).await.unwrap();

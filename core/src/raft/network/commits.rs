@@ -2,6 +2,10 @@
 //!
 //! Such a request costs two messages for each follower. Holding it back does not delay the reply to a write. It delays only the moment
 //! at which the follower applies the write. So the leader holds nothing back while somebody on that follower waits.
+//!
+//! The leader holds requests back only while entries follow each other closely. Otherwise no entry would come in time. There is a second
+//! reason: the request also says which entry the leader has on disk, and this reveals an older copy of the leader's directory. So a copy
+//! can profit from a held request only if it was made in the last moments before the leader failed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +15,38 @@ use futures_util::stream::{self, BoxStream};
 use openraft::raft::AppendEntriesRequest;
 
 use crate::planted::{self, Bug};
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Instant};
 use crate::raft::leadership::followers::Follower;
 use crate::raft::types::Types;
 
 pub(super) type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
-/// Delays each request without entries by at most `hold`. If the next request comes within this time, it replaces the delayed one. It
+/// Entries follow each other closely if the last two were sent within this many times the longest delay.
+const BUSY_HOLDS: u32 = 10;
+
+/// Delays requests without entries by at most `hold`. If the next request comes within this time, it replaces the delayed one. It
 /// begins at the same entry, and has the same commit index or a later one.
 pub(super) fn hold_back(requests: Requests, follower: Arc<Follower>, hold: Duration) -> Requests {
-    let next = move |(mut requests, follower): (stream::Fuse<Requests>, Arc<Follower>)| async move {
-        let mut request = requests.next().await?;
-        if may_wait(&request) {
+    let holder = Holder { requests: requests.fuse(), follower, hold, entries_sent: [None; 2] };
+    stream::unfold(holder, async |mut holder| Some((holder.next().await?, holder))).boxed()
+}
+
+struct Holder {
+    requests: stream::Fuse<Requests>,
+    follower: Arc<Follower>,
+    hold: Duration,
+    /// The times of the last two requests with entries, the older one first.
+    entries_sent: [Option<Instant>; 2],
+}
+
+impl Holder {
+    async fn next(&mut self) -> Option<AppendEntriesRequest<Types>> {
+        let mut request = self.requests.next().await?;
+        let is_recent = |sent: Instant| sent.until(Instant::now()) < self.hold * BUSY_HOLDS;
+        if may_wait(&request) && self.entries_sent[0].is_some_and(is_recent) {
             let replace = async {
                 while may_wait(&request)
-                    && let Some(next) = requests.next().await
+                    && let Some(next) = self.requests.next().await
                 {
                     crate::sometimes!("a commit index travels with a later request");
                     request = next;
@@ -33,14 +54,16 @@ pub(super) fn hold_back(requests: Requests, follower: Arc<Follower>, hold: Durat
             };
             tokio::select! {
                 biased;
-                () = follower.until_commits_are_awaited() => {}
+                () = self.follower.until_commits_are_awaited() => {}
                 () = replace => {}
-                () = runtime::sleep(hold) => {}
+                () = runtime::sleep(self.hold) => {}
             }
         }
-        Some((request, (requests, follower)))
-    };
-    stream::unfold((requests.fuse(), follower), next).boxed()
+        if !request.entries.is_empty() {
+            self.entries_sent = [self.entries_sent[1], Some(Instant::now())];
+        }
+        Some(request)
+    }
 }
 
 fn may_wait(request: &AppendEntriesRequest<Types>) -> bool {
