@@ -1,4 +1,4 @@
-//! Counts the hand-overs of a lone write and a lone read, on three nodes in memory. Counts, unlike times, hold on a busy machine.
+//! Counts the hand-overs of a lone write and a lone read, on three nodes in memory. Unlike timings, counts are reliable on a busy machine.
 //!
 //! The counts cover the whole process. So this file has only one test.
 #![allow(clippy::unwrap_used)]

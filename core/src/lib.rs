@@ -33,8 +33,8 @@
 //!    rule.
 //! 4. The log engine gives the batch its log indexes and appends it with one write and one sync. Meanwhile the followers receive the
 //!    same bytes.
-//! 5. The entry is committed once a majority holds it durably. Every replica applies the records of the entry in order, on a separate
-//!    thread, and keeps the replies for retries.
+//! 5. The entry is committed once a majority holds it durably. Every replica applies the records of the entry in order, by default on a
+//!    separate thread, and keeps the replies for retries.
 //! 6. The leader sends all replies of the batch in one message. Each caller learns the log index of its command. If anything fails on the
 //!    way, the client sends the command again.
 //! 7. Subscribers receive the same bytes once the node has applied them.

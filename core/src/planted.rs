@@ -65,7 +65,7 @@ bugs! {
     /// A purge makes some segments unnecessary. The log deletes these segments before the purge itself is durable. After a crash, entries
     /// are missing (breaks promise 4).
     RemoveSegmentsEarly = "remove-segments-early",
-    /// The log takes an old frame in a reused segment for a proof of damage. The node refuses to start with an undamaged log.
+    /// The log treats an old frame in a reused segment as proof of damage. The node refuses to start with an undamaged log.
     TakeOldFrames = "take-old-frames",
     /// A snapshot file gets its final name before its content is synced. After a crash the file may have no valid content (breaks promise
     /// 4).

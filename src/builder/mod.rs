@@ -195,8 +195,8 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Takes a snapshot when the log has grown by this many records, or by this many bytes. The default is 100,000 records or 64 MiB.
     ///
-    /// Each snapshot may come up to a third earlier, so that the nodes do not all take theirs at once. While the node applies commands, a
-    /// snapshot yields to them, and takes up to eight times as long.
+    /// Each snapshot may come up to a third earlier, so that the nodes do not all take theirs at once. While the node applies commands, it
+    /// slows the snapshot down. The snapshot then takes up to eight times as long.
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
         self.settings.options.snapshot_records = records;
         self.settings.options.snapshot_bytes = bytes;

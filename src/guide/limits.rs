@@ -37,8 +37,9 @@
 //!
 //! # Disk
 //!
-//! A node takes a snapshot after 100,000 commands, or after 64 MiB of commands. Then the node deletes all but the last 10,000 commands from
-//! its log. You can change these numbers with the methods of [`NodeBuilder`](crate::NodeBuilder).
+//! A node takes a snapshot after 100,000 commands, or after 64 MiB of commands, or up to a third earlier. Then the node
+//! deletes all but the last 10,000 commands from its log. You can change these numbers with the methods of
+//! [`NodeBuilder`](crate::NodeBuilder).
 //!
 //! - A node that was offline for a long time receives a snapshot instead of the missing commands.
 //! - A [subscriber](crate::Client::subscribe) that is too far behind gets [`SubscribeError::Purged`](crate::SubscribeError::Purged). The

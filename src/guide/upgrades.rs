@@ -97,7 +97,7 @@
 //!
 //! Commands, replies and snapshots are stored without the names of their fields. So their layout must stay the same:
 //!
-//! - Add new variants at the end of an enum.
+//! - Add new variants at the end of an enum. Only variants with `#[serde(skip)]` must stay after them.
 //! - Never add, remove or reorder fields of a type that is in use, and never remove or reorder variants.
 //! - Make the snapshot an enum in the first version of your service. Later versions can then add variants.
 //!

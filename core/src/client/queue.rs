@@ -1,10 +1,11 @@
 //! Queues for items that wait to be sent: a client's commands, a client's queries, or a node's proposals. Each queue keeps its items in the
 //! order of arrival.
 //!
-//! The sending task uses no timer to collect items. It lets other tasks run while they add items, and then takes all queued items that fit into one
-//! batch. A queue is limited in bytes and in number of items. When a queue is full, it refuses new items at once. So under overload,
-//! callers get a quick error instead of a long wait. If an item is removed without being sent, its caller gets an error with the reason.
-//! For a command, this error is "not committed". But if an earlier attempt may have put the command into the log, the error is "unknown".
+//! The sending task uses no timer to collect items. It lets other tasks run while they add items, and then takes all queued items that fit
+//! into one batch. A queue is limited in bytes and in number of items. When a queue is full, it refuses new items at once. So under
+//! overload, callers get a quick error instead of a long wait. If an item is removed without being sent, its caller gets an error with the
+//! reason. For a command, this error is "not committed". But if an earlier attempt may have put the command into the log, the error is
+//! "unknown".
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};

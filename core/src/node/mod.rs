@@ -63,9 +63,9 @@ pub struct Parts {
 /// The settings of a node. They may differ between nodes and between starts, except for [`Options::election`].
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The node takes a snapshot after this many records.
+    /// The node takes a snapshot after this many records, or up to a third earlier.
     pub snapshot_records: u64,
-    /// The node also takes a snapshot after this many bytes of entries.
+    /// The node also takes a snapshot after this many bytes of entries, or up to a third earlier.
     pub snapshot_bytes: u64,
     /// Number of records that the log keeps although a snapshot covers them. So a follower that was away briefly needs no snapshot.
     pub keep_records: u64,
@@ -88,7 +88,8 @@ pub struct Options {
     /// The node's wall clock. Returns nanoseconds since the Unix epoch. The default is the system's clock. Some tests use a clock that
     /// shows a wrong time.
     pub wall_clock: fn() -> u64,
-    /// Whether `apply` and `query` run on the async runtime for small batches. `lovebird::NodeBuilder::apply_in_place` says when this is safe.
+    /// Whether `apply` and `query` may run on the async runtime for small batches. `lovebird::NodeBuilder::apply_in_place` says when this
+    /// is safe.
     pub applies_in_place: bool,
     /// Settings of the clients that [`Node::client`] returns.
     pub client: ClientOptions,

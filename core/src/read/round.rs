@@ -7,7 +7,8 @@
 //! - A follower sends its own term with its question. Among three voters, the follower and the leader are a majority, so the leader
 //!   answers at once. Otherwise the question joins the leader's next round.
 //!
-//! If this fails, the round takes the slower way of release 0.1: the leader sends heartbeats, and a follower makes a call of its own.
+//! If this fails, the round falls back to the slower method of release 0.1: the leader sends heartbeats, and a follower calls
+//! `Endpoint::read_index`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -42,7 +43,7 @@ pub(crate) struct RoundRunner {
     consensus: Consensus,
     peers: Arc<Peers>,
     own_term: OwnTerm,
-    /// The two kinds of rounds run at the same time, so each kind has its own streams.
+    /// Quorum rounds and lease rounds run at the same time, so each kind has its own streams.
     streams: Mutex<BTreeMap<(RaftId, Confirm), IdleStream>>,
 }
 

@@ -1,6 +1,6 @@
 //! Applies committed entries to the state, the sessions and the position.
 //!
-//! The replica's thread applies entries in short jobs of about [`JOB_TIME`]. Queries can run between two jobs, so they do not wait long. A
+//! The replica applies entries in short jobs of about [`JOB_TIME`]. Queries can run between two jobs, so they do not wait long. A
 //! job may end in the middle of an entry. Queries then see the state after the last applied record.
 
 use std::time::Duration;

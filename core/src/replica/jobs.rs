@@ -1,4 +1,4 @@
-//! Runs jobs on the state machine, one at a time: on the replica's thread, or *in place*, which means in the task that asks.
+//! Runs jobs on the state machine, one at a time: on the replica's thread, or *in place*, which means in the caller's task.
 //!
 //! A job in place saves two thread wake-ups, but blocks a thread of the runtime. So a job runs in place only if all of these hold:
 //!
@@ -31,7 +31,7 @@ const SLOW: Duration = Duration::from_millis(1);
 /// After a slow job, no job runs in place for this many times its duration. So slow jobs take at most a twentieth of a runtime thread.
 const BAN_FACTOR: u32 = 20;
 
-/// Longest ban. A job may have been slow only because the process was paused.
+/// Longest time for which a slow job prevents jobs in place. A job may have been slow only because the process was paused.
 const BAN_MAX: Duration = Duration::from_secs(60);
 
 /// Says whether a job is small enough to run in place.

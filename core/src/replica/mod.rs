@@ -78,7 +78,7 @@ pub(crate) struct Position {
     pub(crate) version_entry: VersionEntry,
 }
 
-/// State that changes when the replica's thread applies entries.
+/// State that changes when the replica applies entries.
 struct AppliedState {
     origin: ClusterId,
     telemetry: Arc<Telemetry>,

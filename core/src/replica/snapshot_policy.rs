@@ -18,7 +18,7 @@ pub(crate) struct SnapshotPolicy {
 }
 
 impl SnapshotPolicy {
-    /// Draws the growth after which the next snapshot is due: up to a third less than the limits. All replicas apply the same records, so
+    /// Chooses random limits for the next snapshot, up to a third below the configured limits. All replicas apply the same records, so
     /// with exact limits they would all take their snapshots at the same moment. Small limits stay exact.
     fn draw(&self) -> Amount {
         let lower = |limit: u64, step: u64| limit - runtime::random_u64() % (limit / 3 / step + 1) * step;

@@ -103,7 +103,7 @@ pub trait PrimaryBackup: StateMachine + Clone {
     ///   even if they are not committed yet. Backups never call `execute`, and a restart does not repeat the call.
     /// - **Called again** for the same request if the first outcome was lost in a change of leadership. So if `execute` calls another
     ///   service, that service may get the call twice.
-    /// - **Thread**: the primary's own thread, one request at a time. At the same time, the replica's thread applies committed commands and
+    /// - **Thread**: the primary's own thread, one request at a time. At the same time, the replica applies committed commands and
     ///   answers queries, on its own copy of the state.
     /// - **Refusals** are commands, too. Return a command whose `apply` changes nothing and replies with the reason. So each request gets a
     ///   log index, as in the state machine model.

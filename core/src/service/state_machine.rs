@@ -186,7 +186,8 @@ pub trait StateMachine: Send + 'static {
     ///
     /// - **Called** by every replica, once for each committed command, in the order of the log. After a restart, the replica restores its
     ///   newest snapshot, and applies the later commands again.
-    /// - **Thread**: the replica's own thread. While `apply` runs, no other method uses this state.
+    /// - **Thread**: the replica's own thread. With `NodeBuilder::apply_in_place`, also the async runtime. While `apply` runs, no other
+    ///   method uses this state.
     /// - **Refusals** are replies. If the service cannot carry out a command, return a `Reply` that says so. The command stays in the log,
     ///   and every replica returns the same reply.
     /// - **Panic**: the node stops. Panic only if the state of this node is damaged. If the command itself causes the panic, all nodes
@@ -205,8 +206,8 @@ pub trait StateMachine: Send + 'static {
     ///
     /// - **Called** only by the replica that the client asks. If the node of this replica does not answer, the client may send the same
     ///   query to another node.
-    /// - **Thread**: the replica's own thread, between two commands. Queries run one after the other. Commands wait for two milliseconds at
-    ///   most, unless a single query takes longer.
+    /// - **Thread**: the replica's own thread. With `NodeBuilder::apply_in_place`, also the async runtime. Queries run one after the other,
+    ///   between two commands. Commands wait for two milliseconds at most, unless a single query takes longer.
     /// - **Panic**: the caller gets [`QueryError::Panicked`](crate::error::QueryError::Panicked). The node continues with the same state.
     /// - **Do not** change the state, not even through a `Mutex` or a `Cell`: the other replicas do not see this query.
     /// - **Do not** take long, as in [`StateMachine::apply`].
@@ -241,7 +242,8 @@ pub trait Snapshot: Sized + Send + 'static {
     ///
     /// - **Called** once for each state that [`StateMachine::snapshot`] has captured.
     /// - **Thread**: a new thread for each snapshot. The node continues to apply commands and to answer queries, so this may take long.
-    ///   Under load, `out` sleeps now and then, to let commands pass. So do not hold a lock that `apply` needs.
+    ///   Under load, `out` sleeps now and then, to leave the processor and the disk to the commands. So do not hold a lock that `apply`
+    ///   needs.
     /// - **Error or panic**: the node continues without this snapshot. It keeps its log, and tries again later with a new state. The pause
     ///   between two attempts grows from one second to one minute.
     /// - **Do not** write data in the order of a `HashMap` if you want to compare snapshots. This order differs between replicas.

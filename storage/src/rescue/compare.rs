@@ -52,7 +52,7 @@ impl Comparison {
         (!self.is_majority).then_some(self.first_uncertain_index())
     }
 
-    /// A later leader may have acknowledged other records in the place of the uncertain ones.
+    /// A later leader may have acknowledged other records at the log indexes of the uncertain records.
     fn first_uncertain_index(&self) -> u64 {
         self.committed_index.min(self.last_index) + 1
     }

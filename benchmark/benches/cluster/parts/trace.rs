@@ -1,6 +1,6 @@
 //! Merges the traces of the nodes and the client into the median time of each hop.
 //!
-//! A write is followed by its raft index. Where no raft index is known, the nearest mark in time counts. This is exact with one caller.
+//! The raft index identifies a write. Where no raft index is known, the nearest mark in time counts. This is exact with one caller.
 //! With many callers it is an estimate, because several messages are in flight.
 
 use std::collections::BTreeMap;

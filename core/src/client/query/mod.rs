@@ -23,7 +23,7 @@ impl<S: Service> Client<S> {
     /// Queries the state. Returns the answer, and the log index at which the state was read. `read` says how fresh the state must be. If in
     /// doubt, use [`Read::Linearizable`].
     ///
-    /// One replica runs the query on its own thread, between two commands. If a node does not answer, the client asks the next one. You can
+    /// One replica runs the query between two commands. If a node does not answer, the client asks the next one. You can
     /// drop the future at any time.
     ///
     /// # Errors

@@ -35,7 +35,8 @@ pub const MEMORY_MAX: usize = 256 << 20;
 /// Types that can be a command, a reply, a query or an answer: all serde types that own their data.
 ///
 /// Enum variants with `#[serde(skip)]` must come last. serde counts them when it writes, but not when it reads. So each later variant would
-/// be read as the wrong one. A node refuses to take a snapshot of such a state, but it does not notice the mistake in other values.
+/// be read as the wrong one. A node refuses to take a snapshot of such a state. It does not detect this mistake in commands, replies,
+/// queries or answers.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}

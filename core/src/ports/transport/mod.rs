@@ -263,7 +263,8 @@ pub enum RoundRequest {
     ReadIndex {
         /// How the leader checks that it still leads.
         confirm: Confirm,
-        /// The follower's term after its round has begun. With it, the follower itself confirms the leader. 0 if it cannot confirm.
+        /// The follower's term, read after the round began. If it equals the leader's term, the follower confirms the leader. 0 if the
+        /// follower cannot confirm.
         term: u64,
     },
 }
@@ -374,7 +375,8 @@ pub trait Endpoint: Send + Sync + 'static {
     /// Asks the leader for a read index, on behalf of a follower.
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex>;
 
-    /// Answers the questions of read rounds, in order. If this call fails, nodes use heartbeats and [`Endpoint::read_index`], which is slower.
+    /// Answers the questions of read rounds, in order. If this call fails, nodes fall back to heartbeats and [`Endpoint::read_index`]. That
+    /// is slower.
     async fn read_rounds(
         &self,
         _route: Route,

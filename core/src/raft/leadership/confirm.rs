@@ -19,12 +19,12 @@ impl Consensus {
         self.followers.confirm(&voters, own, term, |sent| sent.until(now) <= within)
     }
 
-    /// Tells the leader that somebody on a follower waits for new commands.
+    /// Tells the leader that a query or a subscriber on a follower waits for new commands.
     pub(crate) fn expedite_commits(&self, follower: RaftId) {
         self.followers.expedite_commits(follower);
     }
 
-    /// Returns this leader's term, and the read index that is right if no later leader exists. The caller must check that. `None` if this
+    /// Returns this leader's term, and an unconfirmed read index. The caller must check that no later leader exists. `None` if this
     /// node does not lead, or has not heard from a majority lately.
     pub(crate) async fn unconfirmed_read_index(&self) -> Option<(u64, u64)> {
         if planted::is(Bug::UnconfirmedRead) || planted::is(Bug::CountEarlyAnswers) {

@@ -64,7 +64,7 @@ impl Followers {
     }
 }
 
-/// After a follower has asked for a read index, the leader assumes for this long that somebody waits there for new commands.
+/// After a follower has asked for a read index, the leader holds back no commit index from it for this time.
 pub(crate) const COMMITS_AWAITED_FOR: Duration = Duration::from_secs(1);
 
 /// Timeouts grow until they suffice for a link of this speed.
@@ -88,7 +88,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Returns as soon as somebody on this follower waits for new commands.
+    /// Returns as soon as a query or a subscriber on this follower waits for new commands.
     pub(crate) async fn until_commits_are_awaited(&self) {
         let began = self.began_to_await.notified();
         if lock(&self.awaits_commits_until).is_none_or(|until| until < Instant::now()) {

@@ -1,11 +1,11 @@
-//! Holds back requests that carry only a new commit index, so that the next entry can carry it.
+//! Holds back requests that carry only a new commit index, so that the next request with entries can carry the index.
 //!
 //! Such a request costs two messages for each follower. Holding it back does not delay the reply to a write. It delays only the moment
-//! at which the follower applies the write. So the leader holds nothing back while somebody on that follower waits.
+//! at which the follower applies the write. So the leader holds nothing back while a query or a subscriber on that follower waits.
 //!
 //! The leader holds requests back only while entries follow each other closely. Otherwise no entry would come in time. There is a second
-//! reason: the request also says which entry the leader has on disk, and this reveals an older copy of the leader's directory. So a copy
-//! can profit from a held request only if it was made in the last moments before the leader failed.
+//! reason: the request also says which entry the leader has on disk. Followers use this to detect an older copy of the leader's directory.
+//! So a held request can hide only a copy that was made just before the leader failed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use crate::raft::types::Types;
 
 pub(super) type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
-/// Entries follow each other closely if the last two were sent within this many times the longest delay.
+/// Entries follow each other closely if the last two were sent within `hold` times this factor.
 const BUSY_HOLDS: u32 = 10;
 
-/// Delays requests without entries by at most `hold`. If the next request comes within this time, it replaces the delayed one. It
-/// begins at the same entry, and has the same commit index or a later one.
+/// Delays requests without entries by at most `hold`. If the next request comes within this time, it replaces the delayed one. The next
+/// request begins at the same entry, and has the same commit index or a later one.
 pub(super) fn hold_back(requests: Requests, follower: Arc<Follower>, hold: Duration) -> Requests {
     let holder = Holder { requests: requests.fuse(), follower, hold, entries_sent: [None; 2] };
     stream::unfold(holder, async |mut holder| Some((holder.next().await?, holder))).boxed()

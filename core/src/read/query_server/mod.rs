@@ -8,7 +8,7 @@
 //! 3. A query can also name a minimum log index. The node answers each query as soon as the replica has reached the minimum of that query.
 //!    So a query never waits for the minimum of another query.
 //!
-//! One job on the replica's thread answers many queries from one state. Each job has limits ([`JobLimits`]). The remaining queries are
+//! One job of the replica answers many queries from one state. Each job has limits ([`JobLimits`]). The remaining queries are
 //! answered by further jobs. At most [`JOBS_MAX`] jobs are queued at a time. So the replica can apply new commands between two jobs, even
 //! if there are many queries.
 //!
@@ -59,14 +59,14 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// stream until the client reads a reply.
 const AHEAD_MAX: usize = 16;
 
-/// Limits of one job on the replica's thread. When a job reaches one of these limits, it ends. But each job answers at least one query.
+/// Limits of one job of the replica. When a job reaches one of these limits, it ends. But each job answers at least one query.
 struct JobLimits {
     queries: u32,
     bytes: usize,
     time: Duration,
 }
 
-/// Maximum number of jobs that run or are queued on the replica's thread. With two jobs, the second one can start as soon as the first one
+/// Maximum number of jobs that run or are queued on the replica. With two jobs, the second one can start as soon as the first one
 /// ends. A command waits for two jobs at most.
 const JOBS_MAX: usize = 2;
 
@@ -81,7 +81,7 @@ pub(crate) struct QueryServer {
     pub(crate) reads: Arc<ReadRounds>,
     pub(crate) lease_reads: Arc<ReadRounds>,
     pub(crate) stop: Arc<Stop>,
-    /// Permits for jobs on the replica's thread. The task that asks first gets the first permit.
+    /// Permits for jobs of the replica. The task that asks first gets the first permit.
     jobs: Arc<Semaphore>,
 }
 
@@ -311,7 +311,7 @@ impl Message {
         self.replies.send((Ok(QueryReply { id: self.id, answers }), None)).await.map_err(|_| ClientGone)
     }
 
-    /// Answers the queries in `parts`. If necessary, uses several jobs on the replica's thread.
+    /// Answers the queries in `parts`. If necessary, uses several jobs of the replica.
     async fn answer(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
         let parts: Arc<[Part]> = parts.into();
         let mut cursor = Cursor::default();

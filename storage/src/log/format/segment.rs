@@ -14,7 +14,7 @@
 //! | 56 | 456 | 0 |
 //!
 //! In a *reused* segment, old content follows the frames instead of zeros. The checksum does not cover this flag, and older builds ignore
-//! the flag. Both are safe: without the flag, the log takes the old content for an unfinished write and overwrites it with zeros.
+//! the flag. Both are safe: without the flag, the log treats the old content as an unfinished write and overwrites it with zeros.
 //!
 //! The first frame is the *head*. The head holds one checkpoint of every group, so that earlier segments can be removed. The log syncs the
 //! header and the head before it gives the file its name. Then the log syncs the directory, before it writes anything else. So if a file

@@ -19,8 +19,8 @@ pub(crate) struct GroupView {
     control_entries: ControlEntries,
 }
 
-/// Membership entries and version entries, by raft index. If the log had two entries with the same raft index, this map contains only the later
-/// entry. Some of these entries may no longer be in the log, because the log was truncated or purged later.
+/// Membership entries and version entries, by raft index. If the log had two entries with the same raft index, this map contains only the
+/// later entry. Some of these entries may no longer be in the log, because the log was truncated or purged later.
 #[derive(Default)]
 pub(super) struct ControlEntries(BTreeMap<u64, Entry>);
 

@@ -48,7 +48,7 @@ impl AsyncRuntime for Raft {
     }
 
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
-        // If two syncs end together, openraft sleeps for 1 µs. tokio's timer would make 1 to 2 ms of that.
+        // If two syncs end together, openraft sleeps for 1 µs. tokio's timer would extend this sleep to 1 or 2 ms.
         match deadline > <TokioInstant as Instant>::now() + Duration::from_micros(1) {
             true => Either::Right(TokioRuntime::sleep_until(deadline)),
             false => Either::Left(ready(())),
