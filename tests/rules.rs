@@ -46,11 +46,7 @@ const DRIVERS: &[Driver] = &[
         names: &["Instant::now", "SystemTime::now", "thread::Builder", "thread::sleep", "thread_rng"],
         reason: "the ordinary runtime: the system's time, threads and random numbers",
     },
-    Driver {
-        file: "core/src/ports/runtime/ordinary/raft.rs",
-        names: &["thread_rng"],
-        reason: "the ordinary runtime's random numbers for openraft",
-    },
+    Driver { file: "core/src/ports/runtime/ordinary/raft.rs", names: &["thread_rng"], reason: "the same" },
     Driver {
         file: "core/src/ports/runtime/simulated/raft.rs",
         names: &["thread_rng"],

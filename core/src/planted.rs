@@ -104,9 +104,8 @@ bugs! {
     /// A follower needs entries that the leader has just purged from its log. The leader sends only the later entries, so the follower
     /// misses some. The simulator once found this bug at our boundary to openraft.
     SendBehindGap = "send-behind-gap",
-    /// The leader holds back requests with entries as if they carried only a commit index. The next request replaces them, so the
-    /// follower never gets these entries.
-    HoldBackEntries = "hold-back-entries",
+    /// When an entry carries a commit index that was held back, the leader reports this entry itself as committed (breaks promises 4 and 6).
+    CommitCarrier = "commit-carrier",
     /// After a restart, a leader continues to lead in its old term. The leader may have lost entries that it had sent in that term (breaks
     /// promises 3 and 4).
     RestoreLeader = "restore-leader",

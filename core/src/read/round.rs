@@ -38,6 +38,13 @@ pub(crate) type OwnTerm = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 /// A stream on which no question is in flight.
 type IdleStream = (mpsc::UnboundedSender<RoundRequest>, Replies<RoundReply>);
 
+/// The leader's view at the beginning of a round. No other voter has confirmed it yet.
+struct Unconfirmed {
+    term: u64,
+    raft_index: u64,
+    membership: Membership,
+}
+
 /// Runs the rounds of this node, and answers the questions of other nodes.
 pub(crate) struct RoundRunner {
     consensus: Consensus,
@@ -93,7 +100,7 @@ impl RoundRunner {
             return self.consensus.read_index(confirm).await;
         }
         match self.unconfirmed().await {
-            Some((term, raft_index, membership))
+            Some(Unconfirmed { term, raft_index, membership })
                 if its_term == term && self.is_majority(&membership, &[follower].into()) =>
             {
                 crate::sometimes!("a follower confirms the leader for its own reads");
@@ -105,12 +112,12 @@ impl RoundRunner {
     }
 
     /// Returns this leader's term, its read index and its members. This node has confirmed the term; no other voter has.
-    async fn unconfirmed(&self) -> Option<(u64, u64, Membership)> {
+    async fn unconfirmed(&self) -> Option<Unconfirmed> {
         let (term, raft_index) = self.consensus.unconfirmed_read_index().await?;
         let membership = self.consensus.membership();
         // These checks come last. So the members are those of this term, and not those of a later leader.
         let still_leads = self.consensus.leadership().term == term && (self.own_term)() == Some(term);
-        still_leads.then_some((term, raft_index, membership))
+        still_leads.then_some(Unconfirmed { term, raft_index, membership })
     }
 
     /// Whether this node and `others` are a majority of each set of voters.
@@ -122,7 +129,7 @@ impl RoundRunner {
 
     async fn ask_voters(
         &self,
-        (term, raft_index, membership): (u64, u64, Membership),
+        Unconfirmed { term, raft_index, membership }: Unconfirmed,
     ) -> Result<u64, String> {
         let membership = &membership;
         let voters = membership

@@ -44,8 +44,9 @@ impl<'a, T> Paced<'a, T> {
     }
 
     fn rest_at(&mut self, now: Instant) -> Duration {
-        if std::mem::replace(&mut self.seen, (self.reached)()) != self.seen {
-            self.busy_until = now + BUSY_FOR;
+        let reached = (self.reached)();
+        if reached != self.seen {
+            (self.seen, self.busy_until) = (reached, now + BUSY_FOR);
         }
         match now < self.busy_until {
             true => (self.slice_begun.until(now) * REST_FACTOR).min(REST_MAX),

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use lovebird_benchmark::{Latencies, lock};
 
 use super::caller::{Caller, Mix, Value, check_all};
@@ -23,7 +24,7 @@ const OVER: u8 = 2;
 pub(crate) struct ClosedLoop {
     pub(crate) callers: usize,
     pub(crate) mix: Mix,
-    /// Time at the start that is not measured. In this time, connections are opened, clients find the leader, and code and caches warm up.
+    /// Time at the start that is not measured. In this time, code and caches warm up.
     pub(crate) warm_up: Duration,
     pub(crate) time: Duration,
 }
@@ -68,11 +69,19 @@ pub(crate) async fn closed<C: Client>(
     let phase = Arc::new(AtomicU8::new(WARMING_UP));
     let latencies: Arc<[Mutex<Latencies>; HISTOGRAMS]> = Arc::default();
     acknowledged.resize(acknowledged.len().max(load.callers), Value(0));
+    // Each caller makes one call before the warm-up. So no connection or handshake is measured, however long it takes.
+    let connected = try_join_all((0..load.callers).map(|number| {
+        let mut caller = Caller::new(
+            clients[number % clients.len()].clone(),
+            number as u32,
+            load.mix,
+            acknowledged[number],
+        );
+        tokio::spawn(async move { caller.call().await.map(|()| caller) })
+    }));
     let mut calling = Vec::with_capacity(load.callers);
-    for number in 0..load.callers {
-        let client = clients[number % clients.len()].clone();
-        let caller = Caller::new(client, number as u32, load.mix, acknowledged[number]);
-        calling.push(tokio::spawn(call(caller, phase.clone(), latencies.clone(), number % HISTOGRAMS)));
+    for (number, caller) in connected.await?.into_iter().enumerate() {
+        calling.push(tokio::spawn(call(caller?, phase.clone(), latencies.clone(), number % HISTOGRAMS)));
     }
     tokio::time::sleep(load.warm_up).await;
     let own = [std::process::id()];

@@ -36,7 +36,9 @@ impl Followers {
     /// Sends a follower each new commit index at once, for the next [`COMMITS_AWAITED_FOR`].
     pub(crate) fn expedite_commits(&self, id: RaftId) {
         let Some(follower) = lock(&self.all).get(&id).cloned() else { return };
-        *lock(&follower.awaits_commits_until) = Some(Instant::now() + COMMITS_AWAITED_FOR);
+        // In the simulator, somebody reads on every node. With the full time, no run would hold anything back.
+        let time = COMMITS_AWAITED_FOR / if cfg!(madsim) { 200 } else { 1 };
+        *lock(&follower.awaits_commits_until) = Some(Instant::now() + time);
         follower.began_to_await.notify_waiters();
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 
 use crate::planted::{self, Bug};
@@ -43,13 +44,14 @@ impl Holder {
     async fn next(&mut self) -> Option<AppendEntriesRequest<Types>> {
         let mut request = self.requests.next().await?;
         let is_recent = |sent: Instant| sent.until(Instant::now()) < self.hold * BUSY_HOLDS;
-        if may_wait(&request) && self.entries_sent[0].is_some_and(is_recent) {
+        if request.entries.is_empty() && self.entries_sent[0].is_some_and(is_recent) {
             let replace = async {
-                while may_wait(&request)
+                while request.entries.is_empty()
                     && let Some(next) = self.requests.next().await
                 {
                     crate::sometimes!("a commit index travels with a later request");
                     request = next;
+                    overstate_commit(&mut request);
                 }
             };
             tokio::select! {
@@ -66,6 +68,11 @@ impl Holder {
     }
 }
 
-fn may_wait(request: &AppendEntriesRequest<Types>) -> bool {
-    request.entries.is_empty() || planted::is(Bug::HoldBackEntries)
+/// A planted bug: the request claims that its own entries are committed.
+fn overstate_commit(request: &mut AppendEntriesRequest<Types>) {
+    if planted::is(Bug::CommitCarrier)
+        && let Some(last) = request.entries.last()
+    {
+        request.leader_commit = Some(last.log_id());
+    }
 }
