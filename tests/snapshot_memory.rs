@@ -53,7 +53,7 @@ impl Snapshot for SumSnapshot {
         Ok(())
     }
 
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
+    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         let mut seed = [0; 8];
         input.read_exact(&mut seed)?;
         let seed = u64::from_le_bytes(seed);
@@ -83,11 +83,11 @@ impl StateMachine for Large {
         self.0
     }
 
-    fn snapshot(&self) -> SumSnapshot {
+    fn snapshot(&self, _version: u32) -> SumSnapshot {
         SumSnapshot(self.0)
     }
 
-    fn restore(&mut self, snapshot: SumSnapshot) {
+    fn restore(&mut self, _version: u32, snapshot: SumSnapshot) {
         self.0 = snapshot.0;
     }
 }

@@ -72,7 +72,7 @@ fn fixtures() -> [(&'static str, &'static [u8], Entry); 7] {
     let outcomes = batch(EntryKind::Outcomes, 2, (1208, 4), &outcomes);
     let sessions = batch(EntryKind::Sessions, 3, (0, 0), &openings);
     let versions = Versions { library: 1, service: 300 };
-    let body = Bincode::encode(&VersionEntry { versions, cluster_key: 0x0102_0304_0506_0708 }).unwrap();
+    let body = VersionEntry { versions, cluster_key: 0x0102_0304_0506_0708, hold: None }.encode();
     let mut version = batch(EntryKind::Version, 4, (0, 0), &[]);
     version = Entry { header: version.header, ..Entry::new(EntryKind::Version, body.into()) };
     let Header { body_bytes, body_crc, .. } = Entry::new(EntryKind::Version, version.body.clone()).header;
@@ -210,7 +210,8 @@ fn snapshot_metadata_ends_with_the_size_of_the_sessions() {
 #[test]
 fn snapshot_metadata_contains_the_active_versions() {
     let frozen = include_bytes!("fixtures/snapshot-meta.bin");
-    let version_entry = VersionEntry { versions: Versions { library: 1, service: 2 }, cluster_key: 3 };
+    let version_entry =
+        VersionEntry { versions: Versions { library: 1, service: 2 }, cluster_key: 3, hold: None };
     for (sessions_bytes, ending) in [(0, [0, 1, 2, 3]), (5, [5, 1, 2, 3])] {
         let meta = SnapshotMeta { sessions_bytes, version_entry, ..meta_without_sessions() };
         let bytes = [&frozen[..], &ending].concat();

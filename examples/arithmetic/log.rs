@@ -125,8 +125,8 @@ fn events<S: Calculator>(
                 let event = sse::Event::default().id(record.index.to_string());
                 return Some((Ok(event.data(json(&record).to_string())), Some(subscription)));
             }
-            // `State` never occurs, because this subscription did not ask for the state.
-            Ok(Event::State { .. }) | Err(SubscribeError::Ended { .. }) => return None,
+            // The service has no timers, and this subscription did not ask for the state.
+            Ok(Event::Wake { .. } | Event::State { .. }) | Err(SubscribeError::Ended { .. }) => return None,
             Err(error) => sse::Event::default().event("error").data(error.to_string()),
         };
         Some((Ok(event), None))
@@ -137,10 +137,10 @@ pub async fn snapshot<S: Calculator>(State(node): State<Node<S>>) -> Response {
     let mut subscription = node.client().subscribe_with_state();
     let state = tokio::time::timeout(Duration::from_millis(default_timeout_ms()), subscription.next()).await;
     match state {
-        Ok(Ok(Event::State { index, snapshot })) => {
+        Ok(Ok(Event::State { index, snapshot, .. })) => {
             reply(StatusCode::OK, json!({ "index": index, "variables": snapshot }))
         }
-        Ok(Ok(Event::Record(_))) => {
+        Ok(Ok(Event::Record(_) | Event::Wake { .. })) => {
             failure(StatusCode::INTERNAL_SERVER_ERROR, "expected the state, got a record")
         }
         Ok(Err(error)) => refused(&error),

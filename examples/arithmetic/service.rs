@@ -35,10 +35,10 @@ impl StateMachine for Arithmetic {
     fn query(&self, _: &Context, name: String) -> i64 {
         self.0.get(&name).copied().unwrap_or(0)
     }
-    fn snapshot(&self) -> Self::Snapshot {
+    fn snapshot(&self, _version: u32) -> Self::Snapshot {
         self.0.clone()
     }
-    fn restore(&mut self, snapshot: Self::Snapshot) {
+    fn restore(&mut self, _version: u32, snapshot: Self::Snapshot) {
         self.0 = snapshot;
     }
 }

@@ -73,11 +73,11 @@ impl StateMachine for Jobs {
         self.0.clone()
     }
 
-    fn snapshot(&self) -> Saved {
+    fn snapshot(&self, _version: u32) -> Saved {
         Saved::V1(self.0.clone())
     }
 
-    fn restore(&mut self, saved: Saved) {
+    fn restore(&mut self, _version: u32, saved: Saved) {
         let Saved::V1(jobs) = saved;
         self.0 = jobs;
     }

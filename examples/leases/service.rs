@@ -93,11 +93,11 @@ impl StateMachine for Leases {
         self.leases.get(&lease).cloned()
     }
 
-    fn snapshot(&self) -> Leases {
+    fn snapshot(&self, _version: u32) -> Leases {
         self.clone()
     }
 
-    fn restore(&mut self, snapshot: Leases) {
+    fn restore(&mut self, _version: u32, snapshot: Leases) {
         *self = snapshot;
     }
 }

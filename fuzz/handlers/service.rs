@@ -25,11 +25,11 @@ impl StateMachine for Counter {
         self.0
     }
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.0
     }
 
-    fn restore(&mut self, snapshot: u64) {
+    fn restore(&mut self, _version: u32, snapshot: u64) {
         self.0 = snapshot;
     }
 }

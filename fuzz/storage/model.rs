@@ -75,7 +75,11 @@ impl Model {
                 let of_session = Number { session: term, sequence: number + 1, window: number.min(1) as u16 };
                 push_record(&mut run, of_session, &vec![number as u8; bytes]);
             }
-            EntryKind::Blank | EntryKind::Membership | EntryKind::Barrier | EntryKind::Version => {}
+            EntryKind::Blank
+            | EntryKind::Membership
+            | EntryKind::Barrier
+            | EntryKind::Version
+            | EntryKind::Wake => {}
         }
         // Session openings do not count as records.
         let records = u32::from(matches!(kind, EntryKind::Commands | EntryKind::Outcomes));

@@ -69,12 +69,12 @@
 //!     }
 //!
 //!     /// Old programs must be able to read the snapshot while version 1 is active.
-//!     fn snapshot(&self) -> Saved {
+//!     fn snapshot(&self, _version: u32) -> Saved {
 //!         let Account { balance, withdrawals, version } = *self;
 //!         if version < 2 { Saved::V1 { balance } } else { Saved::V2 { balance, withdrawals } }
 //!     }
 //!
-//!     fn restore(&mut self, saved: Saved) {
+//!     fn restore(&mut self, _version: u32, saved: Saved) {
 //!         *self = match saved {
 //!             Saved::V1 { balance } => Account { balance, withdrawals: 0, version: 1 },
 //!             Saved::V2 { balance, withdrawals } => Account { balance, withdrawals, version: 2 },

@@ -15,8 +15,8 @@
 //! #     type Snapshot = u64;
 //! #     fn apply(&mut self, _: &Context, add: u64) -> u64 { self.0 += add; self.0 }
 //! #     fn query(&self, _: &Context, _: ()) -> u64 { self.0 }
-//! #     fn snapshot(&self) -> u64 { self.0 }
-//! #     fn restore(&mut self, snapshot: u64) { self.0 = snapshot; }
+//! #     fn snapshot(&self, _version: u32) -> u64 { self.0 }
+//! #     fn restore(&mut self, _version: u32, snapshot: u64) { self.0 = snapshot; }
 //! # }
 //! use lovebird::testing::Cluster;
 //!
@@ -358,6 +358,8 @@ impl<S: Service> Cluster<S> {
     }
 
     /// Moves log time forward by the duration `by`. Later commands see the new time in [`Context::time`](crate::Context::time).
+    ///
+    /// If timers are due by then, waits until a node has applied their wakes. For that, a majority of the nodes must be available.
     pub async fn advance_time(&self, by: Duration) {
         let nodes = || self.running.values().map(|running| &running.node);
         let latest = || nodes().filter_map(|node| node.status().clock?.log_time_ns).max();
@@ -365,6 +367,11 @@ impl<S: Service> Cluster<S> {
         let after = before.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
         self.advanced_time_ns.store(after, Ordering::Relaxed);
         nodes().for_each(|node| node.advance_log_time(after));
+        until("the timers that are due have been handled", || {
+            let newest = nodes().max_by_key(|node| node.status().applied)?;
+            newest.next_wake_ns().is_none_or(|wake| wake > after).then_some(())
+        })
+        .await;
     }
 
     /// Waits until all running nodes have applied the same commands, and compares their states, byte by byte. Also restores each
@@ -386,17 +393,17 @@ impl<S: Service> Cluster<S> {
         let mut states = BTreeMap::new();
         for (id, RunningNode { node, .. }) in &self.running {
             let first = runtime::timeout(TIMEOUT, node.client().subscribe_with_state().next()).await;
-            let Ok(Ok(Event::State { index, snapshot })) = first else {
+            let Ok(Ok(Event::State { index, version, snapshot })) = first else {
                 panic!("node {id} does not give its state: {first:?}");
             };
             let mut bytes = Vec::new();
             snapshot.write(&mut bytes).unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
-            let (other, expected) = states.entry(index).or_insert((*id, bytes.clone()));
+            let (other, _, expected) = states.entry(index).or_insert((*id, version, bytes.clone()));
             assert!(bytes == *expected, "nodes {other} and {id} differ at log index {index}");
         }
         assert!(states.len() == 1, "commands were proposed while the states were compared");
-        for (index, (id, bytes)) in states {
-            let restored = (self.make)(id).erase().restore_and_write(&bytes);
+        for (index, (id, version, bytes)) in states {
+            let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
             let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
             assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
         }

@@ -32,11 +32,11 @@ impl StateMachine for Clock {
         (context.index(), since)
     }
 
-    fn snapshot(&self) -> Option<SystemTime> {
+    fn snapshot(&self, _version: u32) -> Option<SystemTime> {
         self.0
     }
 
-    fn restore(&mut self, snapshot: Option<SystemTime>) {
+    fn restore(&mut self, _version: u32, snapshot: Option<SystemTime>) {
         self.0 = snapshot;
     }
 }
@@ -93,11 +93,11 @@ impl StateMachine for Random {
 
     fn query(&self, _: &Context, (): ()) {}
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.0
     }
 
-    fn restore(&mut self, _: u64) {}
+    fn restore(&mut self, _version: u32, _: u64) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

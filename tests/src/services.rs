@@ -27,11 +27,11 @@ impl StateMachine for Sum {
         self.0
     }
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.0
     }
 
-    fn restore(&mut self, snapshot: u64) {
+    fn restore(&mut self, _version: u32, snapshot: u64) {
         self.0 = snapshot;
     }
 }
@@ -56,11 +56,11 @@ impl StateMachine for List {
         self.0.clone()
     }
 
-    fn snapshot(&self) -> Vec<u64> {
+    fn snapshot(&self, _version: u32) -> Vec<u64> {
         self.0.clone()
     }
 
-    fn restore(&mut self, list: Vec<u64>) {
+    fn restore(&mut self, _version: u32, list: Vec<u64>) {
         self.0 = list;
     }
 }
@@ -124,12 +124,12 @@ impl StateMachine for HookedSum {
         self.sum
     }
 
-    fn snapshot(&self) -> HookedSnapshot {
+    fn snapshot(&self, _version: u32) -> HookedSnapshot {
         (self.hook)(ServiceCall::Snapshot);
         HookedSnapshot { sum: self.sum, hook: self.hook.clone() }
     }
 
-    fn restore(&mut self, snapshot: HookedSnapshot) {
+    fn restore(&mut self, _version: u32, snapshot: HookedSnapshot) {
         self.sum = snapshot.sum;
     }
 }
@@ -168,7 +168,7 @@ impl Snapshot for HookedSnapshot {
         out.write_all(&self.sum.to_le_bytes())
     }
 
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
+    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         let mut sum = [0; 8];
         input.read_exact(&mut sum)?;
         Ok(HookedSnapshot { sum: u64::from_le_bytes(sum), hook: Arc::new(|_| ()) })
@@ -205,7 +205,7 @@ impl StateMachine for Sizes {
 
     fn query(&self, _: &Context, (): ()) {}
 
-    fn snapshot(&self) {}
+    fn snapshot(&self, _version: u32) {}
 
-    fn restore(&mut self, (): ()) {}
+    fn restore(&mut self, _version: u32, (): ()) {}
 }

@@ -224,6 +224,15 @@ pub(crate) enum Online {
         #[arg(value_name = "ID")]
         node: Option<NodeId>,
     },
+    /// Shows the versions in force, and the versions that each member supports. Holds back the next version, or releases it.
+    Versions {
+        /// Keep the service at version N or below, so that you can still go back to the old build after the upgrade.
+        #[arg(long, value_name = "N", conflicts_with = "release", value_parser = clap::value_parser!(u32).range(1..))]
+        hold: Option<u32>,
+        /// End the hold. The cluster then switches to the newest versions that all members support, for good.
+        #[arg(long)]
+        release: bool,
+    },
     /// Takes a snapshot now, on the first node that answers.
     Snapshot,
     /// Writes the state to a file, and verifies the file. With --out, makes backups.

@@ -768,6 +768,9 @@ pub struct StatePiece {
     /// True for the last piece.
     #[prost(bool, tag = "3")]
     pub last: bool,
+    /// Version of the service that was in force at this log index. Older builds send 0.
+    #[prost(uint32, tag = "4")]
+    pub version: u32,
 }
 /// The record is no longer in any log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -900,6 +903,12 @@ pub struct StatusReply {
     /// Versions in force after the last applied record; absent from nodes of release 0.1.
     #[prost(message, optional, tag = "30")]
     pub versions: ::core::option::Option<Versions>,
+    /// The newest versions that the node's build supports; absent from older nodes.
+    #[prost(message, optional, tag = "31")]
+    pub supported: ::core::option::Option<Versions>,
+    /// The highest version of the service that an operator allows; absent if there is no hold.
+    #[prost(uint32, optional, tag = "32")]
+    pub hold: ::core::option::Option<u32>,
     /// The node's clocks; absent from older nodes.
     #[prost(message, optional, tag = "40")]
     pub clock: ::core::option::Option<ClockReading>,
@@ -937,7 +946,7 @@ pub struct ChangeRequest {
 /// A change of the members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Change {
-    #[prost(oneof = "change::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<change::Kind>,
 }
 /// Nested message and enum types in `Change`.
@@ -962,6 +971,12 @@ pub mod change {
         /// Sets the list of voters.
         #[prost(message, tag = "6")]
         Voters(super::SetVoters),
+        /// Keeps the versions from rising.
+        #[prost(message, tag = "7")]
+        Hold(super::HoldVersion),
+        /// Ends a hold.
+        #[prost(message, tag = "8")]
+        Release(super::ReleaseVersion),
     }
 }
 /// Adds the node at an address. It starts as a learner, and becomes a voter once it holds the log.
@@ -1021,6 +1036,16 @@ pub struct SetVoters {
     #[prost(uint64, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
 }
+/// Keeps the service's version from rising above a limit, and the library's version from rising at all.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldVersion {
+    /// The highest allowed version of the service.
+    #[prost(uint32, tag = "1")]
+    pub version: u32,
+}
+/// Ends a hold on versions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseVersion {}
 /// Progress or result of a change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeReply {

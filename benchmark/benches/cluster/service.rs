@@ -51,11 +51,11 @@ impl StateMachine for Values {
         self.values.get(key as usize).cloned().flatten()
     }
 
-    fn snapshot(&self) -> Self::Snapshot {
+    fn snapshot(&self, _version: u32) -> Self::Snapshot {
         (self.values.clone(), self.ballast.clone())
     }
 
-    fn restore(&mut self, (values, ballast): Self::Snapshot) {
+    fn restore(&mut self, _version: u32, (values, ballast): Self::Snapshot) {
         (self.values, self.ballast) = (values, ballast);
     }
 }

@@ -59,12 +59,24 @@ pub struct Logged<C> {
 
 /// The next item of a subscription.
 pub enum Event<S: Service> {
-    /// The next record.
+    /// The next record, which is a command.
     Record(Logged<S::Command>),
+    /// The next record, which is a wake: the replicas have called [`StateMachine::wake`](crate::service::state_machine::StateMachine::wake).
+    /// Only services with timers have such records.
+    Wake {
+        /// Log index of the record.
+        index: u64,
+        /// The term of the leader that proposed the record.
+        term: u64,
+        /// Log time of the record.
+        time: SystemTime,
+    },
     /// The state at a log index. It replaces all records up to that index. The next event is the record after that index.
     State {
         /// The log index.
         index: u64,
+        /// The version of the service that was in force at this log index.
+        version: u32,
         /// The state.
         snapshot: S::Snapshot,
     },
@@ -77,6 +89,7 @@ impl<S: Service> std::fmt::Debug for Event<S> {
             Event::Record(record) => {
                 f.debug_struct("Record").field("index", &record.index).finish_non_exhaustive()
             }
+            Event::Wake { index, .. } => f.debug_struct("Wake").field("index", index).finish_non_exhaustive(),
             Event::State { index, .. } => {
                 f.debug_struct("State").field("index", index).finish_non_exhaustive()
             }
@@ -93,8 +106,9 @@ impl<S: Service> std::fmt::Debug for Event<S> {
 /// loop {
 ///     match subscription.next().await? {
 ///         Event::Record(record) => println!("{}: {}", record.index, record.command),
+///         Event::Wake { index, .. } => println!("{index}: a timer was due"),
 ///         // The records up to `index` are gone. Their effect is in the state.
-///         Event::State { index, snapshot: _ } => println!("begin again with the state at {index}"),
+///         Event::State { index, .. } => println!("begin again with the state at {index}"),
 ///     }
 /// }
 /// # }
@@ -119,6 +133,8 @@ pub struct Subscription<S: Service> {
     arrived: VecDeque<ReceivedRecord>,
     /// The part of an encoded state that has arrived so far.
     state: BytesMut,
+    /// The version in force when the stream was opened. An older node sends a state without its version, so this one is used instead.
+    node_version: u32,
     types: std::marker::PhantomData<fn() -> S>,
 }
 
@@ -126,7 +142,7 @@ struct ReceivedRecord {
     index: u64,
     term: u64,
     time: SystemTime,
-    model: Model,
+    kind: EntryKind,
     payload: Bytes,
 }
 
@@ -150,6 +166,7 @@ impl<S: Service> Subscription<S> {
             cluster: None,
             arrived: VecDeque::new(),
             state: BytesMut::new(),
+            node_version: 1,
             types: std::marker::PhantomData,
         }
     }
@@ -182,7 +199,7 @@ impl<S: Service> Subscription<S> {
     pub async fn next(&mut self) -> Result<Event<S>, SubscribeError> {
         loop {
             if let Some(arrived) = self.arrived.pop_front() {
-                return self.record(arrived).map(Event::Record);
+                return self.record(arrived);
             }
             let Some(stream) = &mut self.stream else {
                 if let Some(reason) = self.nodes.ended() {
@@ -216,10 +233,10 @@ impl<S: Service> Subscription<S> {
                         self.try_next_node().await;
                     }
                 }
-                Ok(Some(Ok(SubscribeReply::State { index, bytes, last }))) => {
+                Ok(Some(Ok(SubscribeReply::State { index, version, bytes, last }))) => {
                     self.state.extend_from_slice(&bytes);
                     if last {
-                        return self.restored(index);
+                        return self.restored(index, if version == 0 { self.node_version } else { version });
                     }
                 }
                 Ok(Some(Ok(SubscribeReply::Purged { first }))) => {
@@ -268,6 +285,7 @@ impl<S: Service> Subscription<S> {
                     self.try_next_node().await;
                     return Ok(());
                 }
+                self.node_version = status.versions.service;
                 (self.stream, self.last_reply) = (Some(stream), Instant::now());
             }
             Ok(Err(error)) => {
@@ -308,11 +326,10 @@ impl<S: Service> Subscription<S> {
     /// Stores the new records of an entry in `arrived`. Returns `false` if the subscription cannot use the entry, for example because
     /// earlier records are missing.
     fn take(&mut self, entry: Entry) -> bool {
-        let model = match entry.header.kind {
-            EntryKind::Commands => Model::StateMachine,
-            EntryKind::Outcomes => Model::PrimaryBackup,
-            _ => return false,
-        };
+        let kind = entry.header.kind;
+        if !kind.holds_records() {
+            return false;
+        }
         let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(entry.header.time);
         for (index, record) in (entry.header.first_index..).zip(records(entry.body)) {
             let next = self.arrived.back().map_or(self.next, |last| last.index + 1);
@@ -322,22 +339,27 @@ impl<S: Service> Subscription<S> {
             }
             if index == next {
                 let (term, payload) = (entry.header.term, record.payload);
-                self.arrived.push_back(ReceivedRecord { index, term, time, model, payload });
+                self.arrived.push_back(ReceivedRecord { index, term, time, kind, payload });
             }
         }
         true
     }
 
-    fn record(&mut self, arrived: ReceivedRecord) -> Result<Logged<S::Command>, SubscribeError> {
-        let ReceivedRecord { index, term, time, model, payload } = arrived;
+    fn record(&mut self, arrived: ReceivedRecord) -> Result<Event<S>, SubscribeError> {
+        let ReceivedRecord { index, term, time, kind, payload } = arrived;
         self.next = index + 1;
+        let model = match kind {
+            EntryKind::Wake => return Ok(Event::Wake { index, term, time }),
+            EntryKind::Outcomes => Model::PrimaryBackup,
+            _ => Model::StateMachine,
+        };
         match Bincode::decode(&payload) {
-            Ok(command) => Ok(Logged { index, term, time, model, command }),
+            Ok(command) => Ok(Event::Record(Logged { index, term, time, model, command })),
             Err(error) => Err(SubscribeError::Codec { index, reason: error.to_string() }),
         }
     }
 
-    fn restored(&mut self, index: u64) -> Result<Event<S>, SubscribeError> {
+    fn restored(&mut self, index: u64, version: u32) -> Result<Event<S>, SubscribeError> {
         let bytes = std::mem::take(&mut self.state);
         // After an error or a panic, the next call must ask for the state again. The later records are useless without it.
         let stream = self.stream.take();
@@ -345,9 +367,9 @@ impl<S: Service> Subscription<S> {
             index,
             reason: format!("the state up to this record is unreadable: {error}"),
         };
-        let snapshot = read_state(&mut &bytes[..]).map_err(unreadable)?;
+        let snapshot = read_state(version, &mut &bytes[..]).map_err(unreadable)?;
         self.stream = stream;
         self.next = index + 1 + u64::from(planted::is(Bug::SkipBehindState));
-        Ok(Event::State { index, snapshot })
+        Ok(Event::State { index, version, snapshot })
     }
 }

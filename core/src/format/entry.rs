@@ -4,6 +4,7 @@
 //! network and at a subscriber. The body depends on the kind of entry:
 //!
 //! - `Commands` and `Outcomes`: a batch of records ([`crate::format::record`]).
+//! - `Wake`: one record with an empty payload.
 //! - `Sessions`: a batch of session openings ([`crate::session`]), which are not counted as records.
 //! - `Membership`: the encoded membership.
 //! - `Version`: a [`crate::format::versions::VersionEntry`].
@@ -14,7 +15,7 @@
 //! | offset | bytes | field |
 //! |---:|---:|---|
 //! | 0 | 1 | version, 1 |
-//! | 1 | 1 | kind: 1 blank, 2 membership, 3 barrier, 4 commands, 5 outcomes, 6 sessions, 7 version |
+//! | 1 | 1 | kind: 1 blank, 2 membership, 3 barrier, 4 commands, 5 outcomes, 6 sessions, 7 version, 8 wake |
 //! | 2 | 1 | codec of the records: 0 none, 1 bincode 2 standard |
 //! | 3 | 1 | flags, 0 (reserved for compression) |
 //! | 4 | 4 | group |
@@ -90,12 +91,14 @@ pub enum EntryKind {
     /// Sets the versions that are in force after this entry ([`crate::format::versions`]). Such an entry holds no records, but it has a
     /// token and a position.
     Version,
+    /// One record that makes the service handle its due timers. The leader writes it.
+    Wake,
 }
 
 impl EntryKind {
     /// Whether entries of this kind hold records. Only records have log indexes.
     pub fn holds_records(self) -> bool {
-        matches!(self, EntryKind::Commands | EntryKind::Outcomes)
+        matches!(self, EntryKind::Commands | EntryKind::Outcomes | EntryKind::Wake)
     }
 
     fn to_byte(self) -> u8 {
@@ -107,6 +110,7 @@ impl EntryKind {
             EntryKind::Outcomes => 5,
             EntryKind::Sessions => 6,
             EntryKind::Version => 7,
+            EntryKind::Wake => 8,
         }
     }
 
@@ -119,6 +123,7 @@ impl EntryKind {
             5 => Some(EntryKind::Outcomes),
             6 => Some(EntryKind::Sessions),
             7 => Some(EntryKind::Version),
+            8 => Some(EntryKind::Wake),
             _ => None,
         }
     }

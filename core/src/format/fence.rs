@@ -95,7 +95,11 @@ pub fn count(before: FenceState, header: &Header) -> (FenceState, Option<u64>) {
             };
             (after, None)
         }
-        EntryKind::Commands | EntryKind::Outcomes | EntryKind::Sessions | EntryKind::Version => {
+        EntryKind::Commands
+        | EntryKind::Outcomes
+        | EntryKind::Wake
+        | EntryKind::Sessions
+        | EntryKind::Version => {
             let counts = !before.token.is_none()
                 && (header.fence.token == before.token || planted::is(Bug::CountByTerm))
                 && header.term == before.term

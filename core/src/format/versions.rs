@@ -9,6 +9,7 @@
 //!   Until then, all nodes follow the old rules, and you can go back to the old build.
 //! - `context.version()` tells the service which version of its rules applies to the current command. The leader refuses commands that need
 //!   a later version ([`crate::service::state_machine::StateMachine::version_needed`]).
+//! - An operator can set a *hold*, which keeps the versions from rising. So the way back stays open after all nodes run the new build.
 //! - If a node reads a version entry that it does not support, it stops with an error that asks for an upgrade. A new member must support
 //!   the versions in force.
 //!
@@ -18,11 +19,17 @@
 //! |---:|---|
 //! | 0 | the rules of release 0.1, which wrote no version entries |
 //! | 1 | a replica that cannot decode a committed command stops (in version 0, it skips the command); the cluster never removes a session before the session expires; each new leader uses new session ids ([`crate::session`]); a membership entry lists the members that were replaced |
+//! | 2 | the log may hold wakes; version entries and snapshots may hold a [`VersionEntry::hold`] |
+//!
+//! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
+//! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::codec::{Bincode, Codec, CodecError};
+
 /// The newest version of the library's own rules.
-pub const LIBRARY_VERSION: u32 = 1;
+pub const LIBRARY_VERSION: u32 = 2;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -57,6 +64,16 @@ impl Versions {
         self.library >= 1
     }
 
+    /// Whether these versions allow wakes in the log.
+    pub(crate) fn allow_wakes(self) -> bool {
+        self.library >= 2
+    }
+
+    /// Whether these versions allow a [`VersionEntry::hold`].
+    pub fn allow_hold(self) -> bool {
+        self.library >= 2
+    }
+
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.
     pub fn common(self, others: Versions) -> Versions {
         Versions { library: self.library.min(others.library), service: self.service.min(others.service) }
@@ -76,6 +93,88 @@ pub struct VersionEntry {
     /// The leader draws this random number for the first version entry. It distinguishes clusters that have the same name and the same
     /// members. Before the first version entry, this field is 0.
     pub cluster_key: u64,
+    /// The highest version of the service that an operator allows. During a hold, the library's version does not rise either. If there is
+    /// a hold, it follows the other fields in the encoding.
+    #[serde(skip)]
+    pub hold: Option<u32>,
+}
+
+impl VersionEntry {
+    /// Encodes the body of a version entry.
+    pub fn encode(&self) -> Vec<u8> {
+        let encoded = match self.hold {
+            Some(hold) => Bincode::encode(&(self, hold)),
+            None => Bincode::encode(self),
+        };
+        encoded.expect("a version entry is plain data")
+    }
+
+    /// Decodes the result of [`VersionEntry::encode`].
+    pub fn decode(body: &[u8]) -> Result<Self, CodecError> {
+        Bincode::decode(body).or_else(|_| {
+            Bincode::decode(body).map(|(entry, hold)| VersionEntry { hold: Some(hold), ..entry })
+        })
+    }
+
+    /// The versions that may come into force if all members support `supported`. They are never lower than the present ones.
+    pub(crate) fn raised_to(&self, supported: Versions) -> Versions {
+        let limit = self.hold.map_or(supported, |service| Versions { service, ..self.versions });
+        self.versions.latest(supported.common(limit))
+    }
+
+    /// Returns this entry with another hold. `None` releases the hold.
+    ///
+    /// # Errors
+    /// Returns a sentence for the operator if the hold is not possible.
+    pub(crate) fn with_hold(self, hold: Option<u32>) -> Result<Self, String> {
+        let in_force = self.versions.service;
+        match hold {
+            Some(_) if !self.versions.allow_hold() => Err(NO_HOLD_YET.to_owned()),
+            Some(version) if version < in_force => Err(format!(
+                "version {in_force} is already in force, and a cluster cannot go back to version {version}"
+            )),
+            hold => Ok(VersionEntry { hold, ..self }),
+        }
+    }
+}
+
+/// Says why a cluster cannot store a hold; see [`Versions::allow_hold`].
+pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which not every member supports yet: \
+                               to keep the way back open, leave one node on the old build";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(library: u32, service: u32, hold: Option<u32>) -> VersionEntry {
+        VersionEntry { versions: Versions { library, service }, cluster_key: 7, hold }
+    }
+
+    #[test]
+    fn a_hold_limits_the_service_and_freezes_the_library() {
+        let newest = Versions { library: 3, service: 5 };
+        assert_eq!(entry(2, 1, None).raised_to(newest), newest);
+        assert_eq!(entry(2, 1, Some(1)).raised_to(newest), Versions { library: 2, service: 1 });
+        assert_eq!(entry(2, 1, Some(4)).raised_to(newest), Versions { library: 2, service: 4 });
+        assert_eq!(entry(2, 1, Some(9)).raised_to(newest), Versions { library: 2, service: 5 });
+        assert_eq!(entry(2, 4, None).raised_to(Versions::default()), Versions { library: 2, service: 4 });
+    }
+
+    #[test]
+    fn a_hold_cannot_go_back_and_needs_builds_that_can_read_it() {
+        assert_eq!(entry(2, 3, None).with_hold(Some(3)), Ok(entry(2, 3, Some(3))));
+        assert_eq!(entry(2, 3, Some(3)).with_hold(None), Ok(entry(2, 3, None)));
+        assert!(entry(2, 3, None).with_hold(Some(2)).is_err());
+        assert!(entry(1, 3, None).with_hold(Some(3)).is_err());
+    }
+
+    #[test]
+    fn a_hold_follows_the_bytes_that_older_builds_know() {
+        for (entry, bytes) in [(entry(1, 3, None), &[1, 3, 7][..]), (entry(2, 3, Some(4)), &[2, 3, 7, 4])] {
+            assert_eq!(entry.encode(), bytes);
+            assert_eq!(VersionEntry::decode(bytes).unwrap(), entry);
+        }
+    }
 }
 
 /// Says why a node cannot follow a log. The node supports `supported`, and the log needs `needed`. Returns `None` if the node can follow

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::catch_up::{LearnerProgress, Rounds, remaining};
 use super::goal::{Goal, Step, goal, next};
 use super::hand_over::HandOver;
-use super::version_upgrade::{UPGRADE_DESCRIPTION, VersionUpgrade};
+use super::version_upgrade::{UPGRADE_DESCRIPTION, VersionChange, VersionUpgrade};
 use crate::format::identity::{Membership, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
@@ -163,6 +163,12 @@ impl Changer {
         let ChangeRequest { change, expected, .. } = request;
         // A replaced leader would use an old membership, and could report a change as done that nobody has made.
         self.hand_over.confirm_leadership().await?;
+        if let Change::Hold { .. } | Change::Release = change {
+            // A hold needs no permit, because the proposer puts all version entries in order. So it never waits for a slow learner.
+            let hold = if let Change::Hold { version } = change { Some(version) } else { None };
+            self.write_version_entry(VersionChange::Hold(hold)).await?;
+            return Ok(self.latest_membership().await?.0);
+        }
         let _turn = self.acquire_permit(&change.to_string())?;
         let (mut version, mut now) = self.latest_membership().await?;
         if self
@@ -289,9 +295,7 @@ impl Changer {
     async fn candidate(&self, change: &Change) -> Result<Option<RaftId>, Refusal> {
         let (node, address) = match change {
             Change::Add { node, address, .. } | Change::Replace { node, address, .. } => (*node, address),
-            Change::Promote { .. } | Change::Remove { .. } | Change::Move { .. } | Change::Voters { .. } => {
-                return Ok(None);
-            }
+            _ => return Ok(None),
         };
         let endpoint = self.peers.endpoint_at(node, address);
         let asked = endpoint.hello(self.peers.hello());

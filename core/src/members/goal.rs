@@ -71,6 +71,7 @@ pub(crate) fn goal(change: &Change, now: &Membership, candidate: Option<RaftId>)
         Change::Move { node, address } => {
             goal.members.insert(only_incarnation(now, *node)?, address.clone());
         }
+        Change::Hold { .. } | Change::Release => {}
         Change::Voters { nodes } => {
             let voters =
                 nodes.iter().map(|node| only_incarnation(now, *node)).collect::<Result<BTreeSet<_>, _>>()?;

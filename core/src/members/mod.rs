@@ -36,7 +36,8 @@
 //! # Versions
 //!
 //! The leader puts newer versions into force once every member supports them ([`version_upgrade`]). While the leader does this, the members
-//! cannot change. The leader does not add a node that does not support the versions in force.
+//! cannot change. The leader does not add a node that does not support the versions in force. An operator can hold the versions
+//! back with [`Change::Hold`](crate::ports::transport::Change::Hold).
 //!
 //! # Removed nodes
 //!

@@ -1,65 +1,93 @@
 //! Puts newer versions into force ([`crate::format::versions`]).
 
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::changer::Changer;
 use crate::format::identity::Membership;
 use crate::format::versions::{Versions, unsupported_reason};
 use crate::planted::{self, Bug};
-use crate::ports::runtime::lock;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, lock};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Refusal;
 
 /// Timeout for a member to say which versions it supports.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time to wait until a version entry is applied. If the entry is not applied by then, consensus has probably refused it, and the
-/// leader tries again later.
+/// Maximum time to wait until a version entry is applied. After this time, the outcome is unknown.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Interval for checking whether the version entry is applied.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Marks the upgrade as the change in progress. Until the upgrade ends, the leader refuses other changes.
 pub(super) const UPGRADE_DESCRIPTION: &str = "put newer versions into force";
 
+/// The purpose of a version entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum VersionChange {
+    /// All members support these versions. They come into force, as far as a hold allows it.
+    Raise(Versions),
+    /// Sets the hold, or releases it.
+    Hold(Option<u32>),
+}
+
+/// Asks the leader of one term for a version entry.
+#[derive(Debug)]
+pub(crate) struct VersionRequest {
+    term: u64,
+    pub(crate) change: VersionChange,
+    done: oneshot::Sender<Result<(), String>>,
+}
+
+impl VersionRequest {
+    /// Reports that the entry is applied, or why it is refused.
+    pub(crate) fn answer(self, result: Result<(), String>) {
+        // An error means that the request has timed out.
+        let _ = self.done.send(result);
+    }
+}
+
 /// Passes the request for a version entry to the proposer, which writes the entry.
 #[derive(Debug, Default)]
 pub(crate) struct VersionUpgrade {
-    versions: Mutex<Option<Versions>>,
+    requests: Mutex<VecDeque<VersionRequest>>,
     changed: Notify,
 }
 
 impl VersionUpgrade {
-    fn ask(&self, versions: Option<Versions>) {
-        *lock(&self.versions) = versions;
+    fn ask(&self, request: VersionRequest) {
+        let mut requests = lock(&self.requests);
+        requests.retain(|request| !request.done.is_closed());
+        requests.push_back(request);
         self.changed.notify_one();
     }
 
-    /// Waits until somebody requests a version entry, and takes the request.
-    pub(crate) async fn asked(&self) -> Versions {
+    /// Waits until somebody requests a version entry in `term`, and takes the request. Drops requests that are out of date.
+    pub(crate) async fn asked(&self, term: u64) -> VersionRequest {
         loop {
-            if let Some(versions) = lock(&self.versions).take() {
-                return versions;
+            let request = lock(&self.requests).pop_front();
+            match request {
+                Some(request) if request.term == term && !request.done.is_closed() => return request,
+                Some(_) => {}
+                None => self.changed.notified().await,
             }
-            self.changed.notified().await;
         }
     }
 }
 
 impl Changer {
-    /// Puts the newest versions into force that every member supports. The leader calls this regularly.
+    /// Puts the newest versions into force that every member supports, and that a hold allows. The leader calls this regularly.
     ///
     /// The leader first asks the members which versions they support. After they have answered, it refuses all other changes until this
     /// method ends. It writes the version entry only if the membership is still the same.
     pub(crate) async fn upgrade_versions(&self) {
-        let supported = self.replica.supported();
-        if self.replica.version_entry().versions.supports(supported) || !self.is_idle() {
+        let would_rise = |supported| {
+            let entry = self.replica.version_entry();
+            entry.raised_to(supported) != entry.versions
+        };
+        if !would_rise(self.replica.supported()) || !self.is_idle() {
             return;
         }
         let Ok((version, members)) = self.latest_membership().await else { return };
@@ -67,26 +95,36 @@ impl Changer {
             return;
         }
         let Some(common) = self.supported_by_all(&members).await else { return };
-        if self.replica.version_entry().versions.supports(common) {
+        if !would_rise(common) {
             return;
         }
         let Ok(_turn) = self.acquire_permit(UPGRADE_DESCRIPTION) else { return };
         if !matches!(self.latest_membership().await, Ok((still, _)) if still == version) {
             return;
         }
-        let before = self.consensus.leadership();
-        if before.role != Role::Leader {
-            return;
+        if let Err(refusal) = self.write_version_entry(VersionChange::Raise(common)).await {
+            crate::sometimes!("a version entry does not get into the log, and is tried again");
+            tracing::debug!(reason = refusal.reason, "cannot put newer versions into force yet");
         }
-        self.version_upgrade.ask(Some(common));
-        let until = Instant::now() + ENTRY_TIMEOUT;
-        while !self.replica.version_entry().versions.supports(common) {
-            let is_over = self.consensus.leadership() != before || self.consensus.fatal().is_some();
-            if is_over || Instant::now() >= until {
-                crate::sometimes!(!is_over, "a version entry does not get into the log, and is tried again");
-                return self.version_upgrade.ask(None);
-            }
-            runtime::sleep(POLL_INTERVAL).await;
+    }
+
+    /// Asks the proposer for a version entry, and waits until this node has applied it.
+    pub(super) async fn write_version_entry(&self, change: VersionChange) -> Result<(), Refusal> {
+        let mut watch = self.consensus.watch();
+        let before = watch.now();
+        if before.role != Role::Leader {
+            return Err(Refusal::temporary("the node is no longer the leader"));
+        }
+        let (done, answer) = oneshot::channel();
+        self.version_upgrade.ask(VersionRequest { term: before.term, change, done });
+        let ended = async { while watch.changed().await && watch.now() == before {} };
+        tokio::select! {
+            biased;
+            answer = runtime::timeout(ENTRY_TIMEOUT, answer) => match answer {
+                Ok(Ok(result)) => result.map_err(Refusal::permanent),
+                _ => Err(Refusal::unknown("no majority has stored the version entry in time")),
+            },
+            () = ended => Err(Refusal::unknown("the leader changed while it wrote the version entry")),
         }
     }
 

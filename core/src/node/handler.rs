@@ -11,6 +11,7 @@ use crate::client::queue::Queue;
 use crate::error::Stopped;
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, Identity};
+use crate::format::versions::VersionEntry;
 use crate::members::changer::Changer;
 use crate::monitoring::{NodeState, Summary};
 use crate::node::formation::{FirstEntryGuard, Formation};
@@ -135,6 +136,7 @@ impl Handler {
     }
 
     pub(crate) fn status_now(&self) -> Status {
+        let VersionEntry { versions, hold, .. } = self.replica.version_entry();
         let leadership = self.consensus.leadership();
         let log = self.log.state();
         let index_at = |raft_index| self.log.numbering_at(raft_index).map(|n| n.last_index);
@@ -167,7 +169,9 @@ impl Handler {
             members,
             version,
             cluster: self.cluster_info(),
-            versions: self.replica.version_entry().versions,
+            versions,
+            supported: Some(self.replica.supported()),
+            hold,
             clock: Some(self.consensus.clock().reading()),
         }
     }

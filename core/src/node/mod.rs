@@ -226,6 +226,13 @@ impl<S: Service> Node<S> {
     #[doc(hidden)]
     pub fn advance_log_time(&self, time_ns: u64) {
         self.inner.handler.consensus.clock().skip_to(time_ns);
+        self.inner.handler.replica.check_next_wake();
+    }
+
+    /// The log time of the service's next wake, in nanoseconds since the Unix epoch. Only for tests.
+    #[doc(hidden)]
+    pub fn next_wake_ns(&self) -> Option<u64> {
+        self.inner.handler.replica.next_wake()
     }
 
     /// Returns the node's view of itself and its cluster. This method asks no other node, so its result may be out of date. For example, a

@@ -43,9 +43,9 @@ pub struct SnapshotMeta {
     pub version_entry: VersionEntry,
 }
 
-/// The fields that every snapshot has. In the encoding, three more fields follow: [`SnapshotMeta::sessions_bytes`],
-/// [`SnapshotMeta::version_entry`] and [`Membership::replaces`]. Empty fields at the end are left out. So if all three fields are empty,
-/// the snapshot has the same bytes as in older releases.
+/// The fields that every snapshot has. In the encoding, four more fields follow: [`SnapshotMeta::sessions_bytes`],
+/// [`SnapshotMeta::version_entry`], [`Membership::replaces`] and [`VersionEntry::hold`]. Empty fields at the end are left out. So older
+/// builds can read a snapshot as long as the fields that they do not know are empty.
 #[derive(Serialize, Deserialize)]
 struct RequiredFields {
     cluster: ClusterId,
@@ -64,15 +64,20 @@ impl SnapshotMeta {
         let mut bytes =
             Bincode::encode(&RequiredFields { cluster, group, last, numbering, membership_at, membership })?;
         let replaces = &self.membership.replaces;
-        let has_version = self.version_entry != VersionEntry::default() || !replaces.is_empty();
+        let hold = self.version_entry.hold;
+        let has_replaces = !replaces.is_empty() || hold.is_some();
+        let has_version = self.version_entry != VersionEntry::default() || has_replaces;
         if self.sessions_bytes > 0 || has_version {
             bytes.extend(Bincode::encode(&self.sessions_bytes)?);
         }
         if has_version {
             bytes.extend(Bincode::encode(&self.version_entry)?);
         }
-        if !replaces.is_empty() {
+        if has_replaces {
             bytes.extend(Bincode::encode(replaces)?);
+        }
+        if let Some(hold) = hold {
+            bytes.extend(Bincode::encode(&hold)?);
         }
         Ok(bytes)
     }
@@ -81,6 +86,8 @@ impl SnapshotMeta {
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         // Tries the longest form first. Each attempt fails if bytes are missing or left over.
         let (beginning, (sessions_bytes, version_entry, replaces)) = Bincode::decode(bytes)
+            .map(|(b, (s, v, r, hold))| (b, (s, VersionEntry { hold: Some(hold), ..v }, r)))
+            .or_else(|_| Bincode::decode(bytes))
             .or_else(|_| Bincode::decode(bytes).map(|(b, (s, v))| (b, (s, v, BTreeMap::new()))))
             .or_else(|_| Bincode::decode(bytes).map(|(b, s)| (b, (s, Default::default(), BTreeMap::new()))))
             .or_else(|_| Bincode::decode(bytes).map(|b| (b, Default::default())))?;
@@ -96,6 +103,11 @@ impl SnapshotMeta {
             sessions_bytes,
             version_entry,
         })
+    }
+
+    /// The version of the service that was in force when the state was captured.
+    pub fn service_version(&self) -> u32 {
+        self.version_entry.versions.service
     }
 
     /// The last applied entry.

@@ -56,7 +56,7 @@ mod machine;
 pub(crate) mod log_time;
 pub(crate) mod snapshots;
 
-pub(crate) use consensus::{Consensus, ConsensusConfig, ProposalHandle, ProposeFailure, STOPPED};
+pub(crate) use consensus::{Consensus, ConsensusConfig, ProposeFailure, STOPPED};
 pub(crate) use leadership::followers::COMMITS_AWAITED_FOR;
 pub(crate) use leadership::{Leadership, LeadershipWatch};
 pub(crate) use members::{MembershipFailure, Refusal, Replication};

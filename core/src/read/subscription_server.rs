@@ -333,7 +333,7 @@ impl Feed {
     /// Sends the state from a snapshot that covers the next record. Then continues with the first record after the snapshot.
     async fn send_state(&mut self) -> Result<(), End> {
         let file = self.subscriber.wait(self.source.snapshots.snapshot_with(self.next)).await??;
-        let index = file.meta().numbering.last_index;
+        let (index, version) = (file.meta().numbering.last_index, file.meta().service_version());
         let mut state = match self.subscriber.wait(StateReader::open(file)).await? {
             Ok(state) => state,
             Err(error) => return Err(self.unreadable(error).await),
@@ -346,7 +346,7 @@ impl Feed {
             };
             state = rest;
             let last = bytes.is_empty();
-            self.subscriber.send(SubscribeReply::State { index, bytes, last }, Some(room)).await?;
+            self.subscriber.send(SubscribeReply::State { index, version, bytes, last }, Some(room)).await?;
             if last {
                 break;
             }

@@ -68,9 +68,10 @@ impl Backlog {
     }
 
     /// The size of the job that applies all entries, which have `bytes` bytes. A barrier is large, because it may clone the state.
+    /// A wake is large, because any number of timers may be due.
     pub(super) fn size(&self, bytes: u64) -> JobSize {
         let headers = || self.entries.as_slice().iter().map(|committed| &committed.entry.header);
-        match headers().any(|header| header.kind == EntryKind::Barrier) {
+        match headers().any(|header| matches!(header.kind, EntryKind::Barrier | EntryKind::Wake)) {
             true => JobSize::Large,
             false => JobSize::of(headers().map(|header| u64::from(header.record_count)).sum(), bytes),
         }
@@ -95,7 +96,7 @@ impl Backlog {
             let Some(mut step) = next else { break };
             job.steps += 1;
             if step.apply_records(applying, machine, &mut job) {
-                applied.push(step.finish(applying));
+                applied.push(step.finish(applying, machine));
             } else {
                 crate::sometimes!("queries run in the middle of an entry");
                 self.begun = Some(step);
@@ -127,7 +128,7 @@ struct Step {
     version_entry: VersionEntry,
     /// The value for [`AppliedEntry::first_index`].
     reply_index: Option<u64>,
-    /// Whether the entry is valid and has records. If `false`, [`Step::begin`] has already applied the whole entry.
+    /// Whether the entry is valid and has commands. If `false`, [`Step::begin`] has already applied the whole entry.
     has_records: bool,
     /// Total size of the records that are already applied, in bytes.
     offset: usize,
@@ -138,7 +139,7 @@ struct Step {
 
 impl Step {
     /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry.
-    fn begin(applying: &AppliedState, machine: &dyn Machine, committed: CommittedEntry) -> Step {
+    fn begin(applying: &AppliedState, machine: &mut dyn Machine, committed: CommittedEntry) -> Step {
         let CommittedEntry { entry, is_awaited } = committed;
         let (last, before, mut version_entry) = {
             let position = lock(&applying.position);
@@ -184,6 +185,11 @@ impl Step {
                     version_entry = take_version(applying, &entry);
                     lock(&applying.sessions).apply_versions(before, version_entry);
                     reply_index = Some(after.last_index + 1);
+                }
+            }
+            EntryKind::Wake => {
+                if first_index.is_some() {
+                    applying.apply_wake(machine, after, version_entry.versions.service);
                 }
             }
             EntryKind::Commands | EntryKind::Outcomes => {
@@ -243,8 +249,9 @@ impl Step {
     }
 
     /// Moves the position to the end of the entry.
-    fn finish(self, applying: &AppliedState) -> AppliedEntry {
+    fn finish(self, applying: &AppliedState, machine: &dyn Machine) -> AppliedEntry {
         let Step { entry, after, version_entry, reply_index, replies, .. } = self;
+        applying.update_next_wake(machine, after.last_index, version_entry.versions.service);
         let membership = Membership::of(&entry);
         let mut position = lock(&applying.position);
         if let Some(membership) = membership {
@@ -261,7 +268,7 @@ impl Step {
 
 /// Applies a version entry. Stops the node if this build does not support the new versions.
 fn take_version(applying: &AppliedState, entry: &Entry) -> VersionEntry {
-    let version_entry = Bincode::decode::<VersionEntry>(&entry.body).unwrap_or_else(|e| {
+    let version_entry = VersionEntry::decode(&entry.body).unwrap_or_else(|e| {
         halt(Stopped::Outdated(format!("cannot decode version entry {} ({e})", entry.id())))
     });
     if let Some(reason) = unsupported_reason(applying.supported, version_entry.versions) {
@@ -271,6 +278,7 @@ fn take_version(applying: &AppliedState, entry: &Entry) -> VersionEntry {
     tracing::info!(
         library = version_entry.versions.library,
         service = version_entry.versions.service,
+        hold = version_entry.hold,
         "these versions are in force from here on"
     );
     version_entry

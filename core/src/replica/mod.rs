@@ -15,10 +15,11 @@
 //! - The replica applies entries in the order of their raft indexes, without a gap.
 //! - Each record has the same log index in the replica and in the log.
 //!
-//! A panic in the user's `apply` or `restore` stops the node. A panic in this module also stops the node.
+//! A panic in the user's `apply`, `wake` or `restore` stops the node. A panic in this module also stops the node.
 
 mod copy_for_leader;
 mod apply;
+mod timer;
 mod jobs;
 mod snapshot_policy;
 pub(crate) mod progress;
@@ -59,6 +60,7 @@ use copy_for_leader::AwaitedBarrier;
 pub(crate) use jobs::JobSize;
 use jobs::Placement;
 use snapshot_policy::{Amount, Growth};
+use timer::NextWake;
 
 pub(crate) use apply::CommittedEntry;
 pub(crate) use copy_for_leader::LeaderStart;
@@ -94,6 +96,7 @@ struct AppliedState {
     reached_time: AtomicU64,
     sessions: Mutex<SessionTable>,
     awaited: AwaitedBarrier,
+    next_wake: NextWake,
     /// Whether the state is being cloned for a primary.
     is_cloning: AtomicBool,
     placement: Placement,
@@ -174,6 +177,7 @@ impl Replica {
                 reached_time: AtomicU64::new(0),
                 sessions: Mutex::default(),
                 awaited: AwaitedBarrier::default(),
+                next_wake: NextWake::default(),
                 is_cloning: AtomicBool::new(false),
                 placement: Placement::default(),
             }),

@@ -42,8 +42,7 @@ impl CapturedState {
         let mut writer = snapshots.create(&self.meta)?;
         writer.write_all(&sessions)?;
         let fingerprint = (self.state)(&mut Paced::new(&mut writer, reached))?;
-        if check(self.check, Paced::new(writer.read_back()?, reached), sessions.len() as u64)? != fingerprint
-        {
+        if check(self.check, &self.meta, Paced::new(writer.read_back()?, reached))? != fingerprint {
             return Err(io::Error::other(
                 "the state has other enum variants after it is read back: put variants with `#[serde(skip)]` last",
             ));
@@ -57,9 +56,10 @@ impl CapturedState {
 /// Some types can be written, but not read back. For some types, this happens only with certain values. If the written state cannot be
 /// read, the log is the only usable copy of the state. The user's `read` must not run at the same time as `write`, because both may take
 /// the same lock.
-fn check(read: StateCheck, mut written: impl Read, sessions_bytes: u64) -> io::Result<u64> {
-    io::copy(&mut written.by_ref().take(sessions_bytes), &mut io::sink())?;
-    let outcome = contain(|| read(&mut written)).unwrap_or_else(|panic| Err(io::Error::other(panic)));
+fn check(read: StateCheck, meta: &SnapshotMeta, mut written: impl Read) -> io::Result<u64> {
+    io::copy(&mut written.by_ref().take(meta.sessions_bytes), &mut io::sink())?;
+    let outcome = contain(|| read(meta.service_version(), &mut written))
+        .unwrap_or_else(|panic| Err(io::Error::other(panic)));
     outcome.map_err(|error| {
         io::Error::new(
             error.kind(),
@@ -85,7 +85,7 @@ impl Replica {
             if applying.reached() != position.numbering.last_index {
                 return Err(io::Error::other("the node stopped in the middle of an entry"));
             }
-            let state = machine.capture().map_err(|panic| {
+            let state = machine.capture(position.version_entry.versions.service).map_err(|panic| {
                 io::Error::other(format!("the state machine panicked in `snapshot`: {panic}"))
             })?;
             let meta = SnapshotMeta {
@@ -115,7 +115,7 @@ impl Replica {
                 }
                 let mut input = file.open()?;
                 let sessions = read_sessions(&meta, &mut *input)?;
-                match contain(|| machine.restore(&mut *input)) {
+                match contain(|| machine.restore(meta.service_version(), &mut *input)) {
                     Ok(restored) => restored?,
                     Err(panic) => {
                         let panic = format!("while it restored the snapshot up to this index: {panic}");

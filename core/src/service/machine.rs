@@ -3,6 +3,7 @@
 //! Each replica decodes each command once, in this module.
 
 use std::io::{self, Read, Write};
+use std::time::SystemTime;
 
 use bytes::BytesMut;
 
@@ -20,8 +21,8 @@ use crate::service::state_machine::{Snapshot, StateMachine};
 /// Writes a captured state, and returns its fingerprint. This function does not run on the state machine's thread.
 pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<u64> + Send>;
 
-/// Checks whether a written state can be read. Reads the whole state, and returns its fingerprint.
-pub(crate) type StateCheck = fn(&mut dyn Read) -> io::Result<u64>;
+/// Checks whether a written state of this version can be read. Reads the whole state, and returns its fingerprint.
+pub(crate) type StateCheck = fn(u32, &mut dyn Read) -> io::Result<u64>;
 
 /// Decodes a proposed command. Returns the version of the service that the command needs.
 pub(crate) type Validator = fn(&[u8]) -> Result<u32, CodecError>;
@@ -55,6 +56,18 @@ pub(crate) trait Machine: Send {
         replies: &mut BytesMut,
     ) -> Result<(), CodecError>;
 
+    /// The log time of the next wake, in nanoseconds since the Unix epoch. `version` is the version of the service that is in force.
+    ///
+    /// # Panics
+    /// Panics if the user's code panics.
+    fn next_wake(&self, version: u32) -> Option<u64>;
+
+    /// Lets the service handle its due timers.
+    ///
+    /// # Panics
+    /// Panics if the user's code panics. The state may then be half-changed.
+    fn wake(&mut self, context: &Context);
+
     /// Answers one query and appends the answer. If the query cannot be decoded, or the answer cannot be encoded, appends an error text
     /// instead.
     ///
@@ -66,13 +79,13 @@ pub(crate) trait Machine: Send {
     ///
     /// # Errors
     /// Returns an error if the user's `snapshot` panics. The error is the text of the panic.
-    fn capture(&self) -> Result<Capture, String>;
+    fn capture(&self, version: u32) -> Result<Capture, String>;
 
     /// The function that checks whether a written state can be read.
     fn state_check(&self) -> StateCheck;
 
     /// Replaces the state with a state that a [`Capture`] has written.
-    fn restore(&mut self, input: &mut dyn Read) -> io::Result<()>;
+    fn restore(&mut self, version: u32, input: &mut dyn Read) -> io::Result<()>;
 
     /// Clones the state for a primary. Returns `None` in the state machine model.
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>>;
@@ -89,11 +102,17 @@ pub(crate) trait WorkingCopy: Send {
     /// # Panics
     /// Panics if the user's code panics. After a panic, do not use the copy again.
     fn execute(&mut self, context: &Context, library: u32, request: &[u8]) -> Result<Vec<u8>, CodecError>;
+
+    /// Applies a wake to this copy.
+    ///
+    /// # Panics
+    /// Panics if the user's code panics. After a panic, do not use the copy again.
+    fn wake(&mut self, context: &Context);
 }
 
 /// Hides the types of `machine`, which runs in the state machine model.
 pub(crate) fn erase<S: StateMachine>(machine: S) -> Box<dyn Machine> {
-    const { assert!(S::VERSION >= 1, "`StateMachine::VERSION` begins with 1") };
+    const { check_constants::<S>() };
     let machine = UserValue::new(machine);
     let (model, version) = (Model::StateMachine, S::VERSION);
     Box::new(TypedMachine { machine, model, version, validator: validate::<S>, copy: |_| None })
@@ -101,13 +120,18 @@ pub(crate) fn erase<S: StateMachine>(machine: S) -> Box<dyn Machine> {
 
 /// Hides the types of `machine`, which runs in the primary-backup model.
 pub(crate) fn erase_primary<S: PrimaryBackup>(machine: S) -> Box<dyn Machine> {
-    const { assert!(S::VERSION >= 1, "`StateMachine::VERSION` begins with 1") };
+    const { check_constants::<S>() };
     let copy = |machine: &S| -> Option<Box<dyn WorkingCopy>> {
         Some(Box::new(TypedCopy(UserValue::new(machine.clone()))))
     };
     let machine = UserValue::new(machine);
     let (model, version) = (Model::PrimaryBackup, S::VERSION);
     Box::new(TypedMachine { machine, model, version, validator: validate_request, copy })
+}
+
+const fn check_constants<S: StateMachine>() {
+    assert!(S::VERSION >= 1, "`StateMachine::VERSION` begins with 1");
+    assert!(S::TIMERS_SINCE <= S::VERSION, "`StateMachine::TIMERS_SINCE` must not exceed `VERSION`");
 }
 
 fn validate<S: StateMachine>(command: &[u8]) -> Result<u32, CodecError> {
@@ -167,6 +191,19 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         Ok(())
     }
 
+    fn next_wake(&self, version: u32) -> Option<u64> {
+        if version < S::TIMERS_SINCE {
+            return None;
+        }
+        let since_epoch =
+            self.machine.next_wake()?.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Some(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    fn wake(&mut self, context: &Context) {
+        self.machine.wake(context);
+    }
+
     fn query(&self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), String> {
         let start = answers.len();
         let answered = contain(|| match Bincode::decode_new::<S::Query>(query) {
@@ -182,8 +219,8 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         answered.inspect_err(|_| answers.truncate(start))
     }
 
-    fn capture(&self) -> Result<Capture, String> {
-        let snapshot = UserValue::new(contain(|| self.machine.snapshot())?);
+    fn capture(&self, version: u32) -> Result<Capture, String> {
+        let snapshot = UserValue::new(contain(|| self.machine.snapshot(version))?);
         Ok(Box::new(move |out| {
             contain(|| snapshot.write(out).and_then(|()| snapshot.fingerprint())).unwrap_or_else(|panic| {
                 Err(io::Error::other(format!("the state machine panicked in `Snapshot::write`: {panic}")))
@@ -192,11 +229,11 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     }
 
     fn state_check(&self) -> StateCheck {
-        |input| read_state::<S::Snapshot>(input)?.fingerprint()
+        |version, input| read_state::<S::Snapshot>(version, input)?.fingerprint()
     }
 
-    fn restore(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        self.machine.restore(read_state(input)?);
+    fn restore(&mut self, version: u32, input: &mut dyn Read) -> io::Result<()> {
+        self.machine.restore(version, read_state(version, input)?);
         Ok(())
     }
 
@@ -223,8 +260,8 @@ fn decode_command<S: StateMachine>(
 }
 
 /// Reads a whole state. Fails if bytes remain after the state: the user's type then reads less than it writes.
-pub(crate) fn read_state<T: Snapshot>(input: &mut dyn Read) -> io::Result<T> {
-    let snapshot = T::read(input)?;
+pub(crate) fn read_state<T: Snapshot>(version: u32, input: &mut dyn Read) -> io::Result<T> {
+    let snapshot = T::read(version, input)?;
     match io::copy(&mut input.take(1), &mut io::sink())? {
         0 => Ok(snapshot),
         _ => Err(io::Error::new(
@@ -272,5 +309,9 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
             self.0.apply(context, command);
         }
         Ok(payload)
+    }
+
+    fn wake(&mut self, context: &Context) {
+        self.0.wake(context);
     }
 }

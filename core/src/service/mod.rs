@@ -83,10 +83,10 @@ pub struct Erased(pub(crate) Box<dyn Machine>);
 impl Erased {
     /// Restores a written state, and writes it again. Only for tests of a service's `restore`.
     #[doc(hidden)]
-    pub fn restore_and_write(mut self, mut state: &[u8]) -> io::Result<Vec<u8>> {
-        self.0.restore(&mut state)?;
+    pub fn restore_and_write(mut self, version: u32, mut state: &[u8]) -> io::Result<Vec<u8>> {
+        self.0.restore(version, &mut state)?;
         let mut written = Vec::new();
-        self.0.capture().map_err(io::Error::other)?(&mut written)?;
+        self.0.capture(version).map_err(io::Error::other)?(&mut written)?;
         Ok(written)
     }
 }

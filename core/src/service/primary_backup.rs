@@ -73,8 +73,8 @@ use crate::service::state_machine::StateMachine;
 ///         value
 ///     }
 /// #   fn query(&self, _: &Context, (): ()) -> u64 { self.0 }
-/// #   fn snapshot(&self) -> u64 { self.0 }
-/// #   fn restore(&mut self, value: u64) { self.0 = value; }
+/// #   fn snapshot(&self, _version: u32) -> u64 { self.0 }
+/// #   fn restore(&mut self, _version: u32, value: u64) { self.0 = value; }
 /// }
 ///
 /// impl PrimaryBackup for Counter {

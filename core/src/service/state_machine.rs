@@ -10,6 +10,7 @@
 //! | instead of | use |
 //! |---|---|
 //! | a clock | [`Context::time`] |
+//! | a timer or a background thread | [`StateMachine::next_wake`] |
 //! | a random number generator | [`Context::random`] |
 //! | a loop over a `HashMap`, whose order differs between processes | a `BTreeMap` |
 //! | a file, a socket or a setting that may differ between nodes | a field of the command. The client fills it in |
@@ -21,21 +22,22 @@
 //!
 //! | thread | what runs there |
 //! |---|---|
-//! | the replica's thread, `lovebird-apply` | `apply`, `query`, `snapshot` and `restore`, one call at a time |
+//! | the replica's thread, `lovebird-apply` | `apply`, `query`, `next_wake`, `wake`, `snapshot` and `restore`, one call at a time |
 //! | a new thread for each snapshot, `lovebird-snapshot` | [`Snapshot::write`], then [`Snapshot::read`] as a check |
 //! | a task of the leader, on the async runtime | `version_needed` |
-//! | the primary's thread, `lovebird-execute`, only in the primary-backup model | `execute`, and `apply` on the working copy |
+//! | the primary's thread, `lovebird-execute`, only in the primary-backup model | `execute`, and `apply` and `wake` on the working copy |
 //!
 //! A node encodes and decodes commands, replies, queries and answers on these threads. The three named threads have a stack of 64 MiB, so
 //! that a deeply nested state does not overflow the stack.
 //!
-//! With `NodeBuilder::apply_in_place`, `apply` and `query` may also run on the async runtime. There is still only one call at a time.
+//! With `NodeBuilder::apply_in_place`, `apply`, `next_wake` and `query` may also run on the async runtime. There is still only one call at a
+//! time.
 //!
 //! # Panics
 //!
 //! | panic in | effect |
 //! |---|---|
-//! | `apply`, `restore` | the node stops: its state may be half-changed |
+//! | `apply`, `next_wake`, `wake`, `restore` | the node stops: its state may be half-changed |
 //! | `query` | the caller gets an error. The node continues |
 //! | `snapshot`, [`Snapshot::write`] | there is no new snapshot. The node continues, keeps its log, and tries again later |
 //! | `version_needed` | the leader refuses the command |
@@ -47,6 +49,7 @@
 //! ends the process.
 
 use std::io::{self, Read, Write};
+use std::time::SystemTime;
 
 use crate::format::codec::{self, Data};
 use crate::service::context::Context;
@@ -77,11 +80,11 @@ use crate::service::context::Context;
 ///         (self.yes, self.no)
 ///     }
 ///
-///     fn snapshot(&self) -> (u64, u64) {
+///     fn snapshot(&self, _version: u32) -> (u64, u64) {
 ///         (self.yes, self.no)
 ///     }
 ///
-///     fn restore(&mut self, (yes, no): (u64, u64)) {
+///     fn restore(&mut self, _version: u32, (yes, no): (u64, u64)) {
 ///         *self = Votes { yes, no };
 ///     }
 /// }
@@ -122,8 +125,8 @@ pub trait StateMachine: Send + 'static {
     ///
     /// Increase it by 1 in each build that has a new command, or that changes the effect of a command. Then upgrade one node after the
     /// other. When every member supports the new version, the cluster switches to it. All replicas switch at the same record. Until then,
-    /// all nodes follow the old rules, and you can go back to the old build. (But an old build cannot read the snapshots of a new one if
-    /// [`StateMachine::Snapshot`] has changed.)
+    /// all nodes follow the old rules, and you can go back to the old build. An operator can hold the switch back with
+    /// `lovebird versions --hold`.
     ///
     /// ```
     /// # use lovebird_core::service::{context::Context, state_machine::StateMachine};
@@ -162,11 +165,18 @@ pub trait StateMachine: Send + 'static {
     /// #    type Answer = u64;
     /// #    type Snapshot = u64;
     /// #    fn query(&self, _: &Context, (): ()) -> u64 { self.0 }
-    /// #    fn snapshot(&self) -> u64 { self.0 }
-    /// #    fn restore(&mut self, snapshot: u64) { self.0 = snapshot; }
+    /// #    fn snapshot(&self, _version: u32) -> u64 { self.0 }
+    /// #    fn restore(&mut self, _version: u32, snapshot: u64) { self.0 = snapshot; }
     /// }
     /// ```
     const VERSION: u32 = 1;
+
+    /// The first version of the service that has timers. While an older version is in force, the node does not call
+    /// [`StateMachine::next_wake`].
+    ///
+    /// Set this if you add timers to a service that already runs. Otherwise a new build could write a wake while old builds still run.
+    /// These nodes would stop at the wake.
+    const TIMERS_SINCE: u32 = 1;
 
     /// Returns the lowest version of the service that knows this command. Return 1 for the commands of the first version.
     ///
@@ -198,6 +208,36 @@ pub trait StateMachine: Send + 'static {
     ///   election timeouts, it hands over its leadership.
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Reply;
 
+    /// Returns the log time at which the service next wants a call of [`StateMachine::wake`], or `None` if no timer is set. A time in the
+    /// past means "at once".
+    ///
+    /// Timers are a part of the state. To set, move or cancel one, change the state in `apply` or `wake`. So timers survive restarts and
+    /// changes of the leader. While no timer is due, nothing is written to the log.
+    ///
+    /// - **Called** by every replica after each batch of commands, and after each wake.
+    /// - **Thread**: as for [`StateMachine::apply`].
+    /// - **Panic**: the node stops.
+    /// - **Do not** use anything but the state. If a replica finds no timer due where the leader found one, the replica stops.
+    /// - **Do not** search a large state. Keep the deadlines sorted, for example in a `BTreeSet`, and return the first.
+    fn next_wake(&self) -> Option<SystemTime> {
+        None
+    }
+
+    /// Handles the timers that are due at [`Context::time`]. A *wake* is a record with a log index of its own. So every replica and every
+    /// replay calls `wake` at the same place between the commands, with the same context.
+    ///
+    /// A wake never comes early, and never for a timer that was cancelled. It comes late if the cluster has no leader, or was stopped. So
+    /// handle everything that is due, not only the first timer.
+    ///
+    /// When a timer is due, the leader writes the wake before the next command. There are two exceptions. A command may overtake a timer
+    /// if the command that sets the timer is still in flight. And commands stop waiting if `wake` leaves timers due for a whole second.
+    ///
+    /// - **Called** by every replica, once for each wake in the log. In the primary-backup model, also on the primary's working copy.
+    /// - **Thread**: the replica's own thread. While `wake` runs, no other method uses this state.
+    /// - **Panic**: as for [`StateMachine::apply`]. The rules for determinism are the same, too.
+    /// - **Do not** leave [`StateMachine::next_wake`] unchanged without getting any work done. The leader would write wakes for ever.
+    fn wake(&mut self, _context: &Context) {}
+
     /// Answers a question about the state.
     ///
     /// The context describes the state: the log index of the last applied record, the log time of the last applied entry, and the version
@@ -215,6 +255,9 @@ pub trait StateMachine: Send + 'static {
 
     /// Captures the state. [`Snapshot::write`] writes it to disk later.
     ///
+    /// `version` is the version in force, and the snapshot file records it. Every build that supports this version must be able to read
+    /// the snapshot. So if a version changes the layout, keep the old layout for older versions.
+    ///
     /// - **Called** by each replica when it has applied enough records or bytes since its own last snapshot. Also called when an operator
     ///   or a subscriber asks for the state.
     /// - **Thread**: the replica's own thread. All commands and queries of this node wait until `snapshot` returns. So return quickly: for
@@ -222,16 +265,17 @@ pub trait StateMachine: Send + 'static {
     /// - **Panic**: the node continues without this snapshot. It keeps its log, and tries again after a second or more.
     /// - **Do not** let the snapshot share data that `apply` changes in place, for example behind an `Arc<Mutex<_>>`. `apply` continues
     ///   while the snapshot is written.
-    fn snapshot(&self) -> Self::Snapshot;
+    fn snapshot(&self, version: u32) -> Self::Snapshot;
 
-    /// Replaces the whole state with a captured one.
+    /// Replaces the whole state with a captured one. `version` is the version that [`StateMachine::snapshot`] got, perhaps in an older
+    /// build. It is never higher than [`StateMachine::VERSION`].
     ///
     /// - **Called** when a node starts and has a snapshot. If a running follower is far behind, the leader's log may no longer hold the
     ///   next records. The follower then gets a snapshot, and also calls `restore`. In this case, the old state is not empty.
     /// - **Thread**: the replica's own thread. While `restore` runs, no other method uses this state.
     /// - **Panic**: the node stops. At each later start, the node stops again, until its build can restore the snapshot.
     /// - **Do not** keep any part of the old state. The result must equal the state that [`StateMachine::snapshot`] captured.
-    fn restore(&mut self, snapshot: Self::Snapshot);
+    fn restore(&mut self, version: u32, snapshot: Self::Snapshot);
 }
 
 /// A captured state that can be written and read. Every [`Data`] type already implements this trait.
@@ -250,7 +294,7 @@ pub trait Snapshot: Sized + Send + 'static {
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
 
     /// Reads the whole state that `write` has written. The node verifies checksums, so `read` gets exactly the bytes that `write` has
-    /// written.
+    /// written. `version` is the version that [`StateMachine::snapshot`] got, so `read` can choose the layout by it.
     ///
     /// - **Called** in three situations. First, the node reads each new snapshot to check it, on the thread that has written it. Second,
     ///   the node reads the snapshot before [`StateMachine::restore`], on the replica's thread. Third, a subscriber reads a state that it
@@ -260,7 +304,7 @@ pub trait Snapshot: Sized + Send + 'static {
     /// - **Error or panic**: if the check fails, the node continues without this snapshot, as in [`Snapshot::write`]. If the read before
     ///   `restore` fails, the node stops, or does not start. In a subscription, the subscriber gets the error or the panic.
     /// - **Do not** stop before the last byte. If bytes remain, the node treats the read as failed.
-    fn read(input: &mut dyn Read) -> io::Result<Self>;
+    fn read(version: u32, input: &mut dyn Read) -> io::Result<Self>;
 
     /// A number that must be the same before a state is written and after it is read.
     #[doc(hidden)]
@@ -274,7 +318,7 @@ impl<T: Data> Snapshot for T {
         codec::write_to(self, out)
     }
 
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
+    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         codec::read_from(input)
     }
 

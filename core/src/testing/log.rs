@@ -245,7 +245,7 @@ impl StateMachine for Nothing {
 
     fn query(&self, _: &Context, _: ()) {}
 
-    fn snapshot(&self) {}
+    fn snapshot(&self, _version: u32) {}
 
-    fn restore(&mut self, _: ()) {}
+    fn restore(&mut self, _version: u32, _: ()) {}
 }

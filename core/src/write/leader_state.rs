@@ -18,7 +18,7 @@ use crate::format::identity::{ClusterId, GroupId};
 use crate::format::record::{
     Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record, records_in,
 };
-use crate::format::versions::{VersionEntry, Versions};
+use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
@@ -99,6 +99,12 @@ pub(crate) struct Plan {
     pub(crate) entry: Option<Entry>,
 }
 
+impl Plan {
+    fn without_callers(entry: Entry) -> Plan {
+        Plan { batch: Batch::default(), decisions: Vec::new(), entry: Some(entry) }
+    }
+}
+
 impl LeaderState {
     pub(crate) fn new(
         origin: ClusterId,
@@ -155,16 +161,42 @@ impl LeaderState {
         self.version_entry == VersionEntry::default()
     }
 
-    /// Plans a version entry that raises the versions in the log to `versions`. A version that is already higher does not change.
-    /// `cluster_key` is used only for the first version entry.
-    pub(crate) fn upgrade(&mut self, versions: Versions, cluster_key: u64) -> Plan {
-        let before = self.version_entry;
-        let cluster_key = if before.cluster_key == 0 { cluster_key } else { before.cluster_key };
-        self.version_entry = VersionEntry { versions: before.versions.latest(versions), cluster_key };
-        self.sessions.apply_versions(before, self.version_entry);
-        let body = Bincode::encode(&self.version_entry).expect("a version entry is plain data");
-        let entry = self.entry(EntryKind::Version, Bincode::ID, body.into(), 0);
-        Plan { batch: Batch::default(), decisions: Vec::new(), entry: Some(entry) }
+    /// The content of the latest version entry, committed or not.
+    pub(crate) fn version_entry(&self) -> VersionEntry {
+        self.version_entry
+    }
+
+    /// The log time of the latest entry.
+    pub(crate) fn time(&self) -> u64 {
+        self.time
+    }
+
+    /// Plans a version entry.
+    pub(crate) fn set_versions(&mut self, after: VersionEntry) -> Plan {
+        let before = std::mem::replace(&mut self.version_entry, after);
+        self.sessions.apply_versions(before, after);
+        Plan::without_callers(self.entry(EntryKind::Version, Bincode::ID, after.encode().into(), 0))
+    }
+
+    /// Plans a wake at log time `now`. A timer must be due in the state after all earlier entries.
+    pub(super) fn wake(&mut self, now: u64, executing: &ExecutionTimer) -> Plan {
+        self.time = self.time.max(now);
+        self.last_index += 1;
+        let context = self.context(self.last_index);
+        if let Some(copy) = &mut self.copy {
+            executing.begin();
+            // A wake cannot be refused. If it panics here, it still enters the log, and the replicas report the panic.
+            self.is_poisoned |= contain(|| copy.wake(&context)).is_err();
+        }
+        let mut body = BytesMut::new();
+        push_record(&mut body, Number::NONE, &[]);
+        Plan::without_callers(self.entry(EntryKind::Wake, Bincode::ID, body.freeze(), 1))
+    }
+
+    /// The context that the record at this log index will have on the replicas.
+    fn context(&self, index: u64) -> Context {
+        Context::new(self.origin, index, self.term, Duration::from_nanos(self.time))
+            .with_version(self.version_entry.versions.service)
     }
 
     fn openings(&mut self, batch: Batch) -> Plan {
@@ -300,8 +332,8 @@ impl LeaderState {
     ) -> Result<(), Decision> {
         let number = record.number;
         let admitted = self.admit(number);
-        let in_force = self.version_entry.versions.service;
-        let Some(copy) = &mut self.copy else {
+        let context = self.copy.is_some().then(|| self.context(index));
+        let (Some(copy), Some(context)) = (&mut self.copy, context) else {
             // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each
             // invalid command would cost a round trip of its own.
             if matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })))
@@ -326,8 +358,6 @@ impl LeaderState {
                 "the primary is copying its state again after a panic; try again",
             )));
         }
-        let context = Context::new(self.origin, index, self.term, Duration::from_nanos(self.time))
-            .with_version(in_force);
         executing.begin();
         match contain(|| copy.execute(&context, self.version_entry.versions.library, record.payload)) {
             Ok(Ok(payload)) => {

@@ -12,7 +12,6 @@ use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::panics::panic_text;
 use crate::write::leader_state::{LeaderState, Plan};
-use crate::write::proposal::Batch;
 
 const THREAD_NAME: &str = "lovebird-execute";
 
@@ -105,16 +104,15 @@ impl Planner {
         }
     }
 
-    /// Makes the plan for a batch, and returns it with the state. If a panic occurs outside the user's code, the node stops, and this
+    /// Calls `make` on the right thread, and returns its plan with the state. If a panic occurs outside the user's code, the node stops, and this
     /// function returns `None`.
     pub(crate) async fn plan(
         &self,
         mut state: LeaderState,
-        batch: Batch,
-        now: u64,
+        make: impl FnOnce(&mut LeaderState, &ExecutionTimer) -> Plan + Send + 'static,
     ) -> Option<(LeaderState, Plan)> {
         let Some(executor) = &self.executor else {
-            let plan = state.plan(batch, now, &ExecutionTimer::default());
+            let plan = make(&mut state, &ExecutionTimer::default());
             return Some((state, plan));
         };
         let (done, planned) = oneshot::channel();
@@ -125,7 +123,7 @@ impl Planner {
         let stop = self.stop.clone();
         worker.submit(move || {
             let planned = catch_unwind(AssertUnwindSafe(|| {
-                let plan = state.plan(batch, now, &executing);
+                let plan = make(&mut state, &executing);
                 (state, plan)
             }));
             executing.end();

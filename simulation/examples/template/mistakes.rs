@@ -46,11 +46,11 @@ impl StateMachine for HashShop {
         self.0.get(&item).copied().unwrap_or(0)
     }
 
-    fn snapshot(&self) -> HashMap<u64, u64> {
+    fn snapshot(&self, _version: u32) -> HashMap<u64, u64> {
         self.0.clone()
     }
 
-    fn restore(&mut self, snapshot: HashMap<u64, u64>) {
+    fn restore(&mut self, _version: u32, snapshot: HashMap<u64, u64>) {
         self.0 = snapshot;
     }
 }
@@ -105,11 +105,11 @@ impl StateMachine for ClockShop {
         self.stock.query(context, item)
     }
 
-    fn snapshot(&self) -> ClockShop {
+    fn snapshot(&self, _version: u32) -> ClockShop {
         self.clone()
     }
 
-    fn restore(&mut self, snapshot: ClockShop) {
+    fn restore(&mut self, _version: u32, snapshot: ClockShop) {
         *self = snapshot;
     }
 }
@@ -139,11 +139,11 @@ impl StateMachine for LoyaltyShop {
         self.stock.query(context, item)
     }
 
-    fn snapshot(&self) -> Stock {
+    fn snapshot(&self, _version: u32) -> Stock {
         self.stock.clone()
     }
 
-    fn restore(&mut self, snapshot: Stock) {
+    fn restore(&mut self, _version: u32, snapshot: Stock) {
         self.stock = snapshot;
     }
 }

@@ -93,11 +93,11 @@ impl StateMachine for Stock {
         self.counts.get(&item).copied().unwrap_or(0)
     }
 
-    fn snapshot(&self) -> Stock {
+    fn snapshot(&self, _version: u32) -> Stock {
         self.clone()
     }
 
-    fn restore(&mut self, snapshot: Stock) {
+    fn restore(&mut self, _version: u32, snapshot: Stock) {
         *self = snapshot;
     }
 }

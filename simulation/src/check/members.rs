@@ -22,7 +22,7 @@ impl CompletedChange {
             Change::Add { node, .. } | Change::Promote { node } => votes(node),
             Change::Remove { node } => !is_member(node),
             Change::Replace { old, node, .. } => is_member(node) && (old == node || !is_member(old)),
-            Change::Move { .. } | Change::Voters { .. } => true,
+            Change::Move { .. } | Change::Voters { .. } | Change::Hold { .. } | Change::Release => true,
         }
     }
 }

@@ -130,7 +130,8 @@ impl<S: Subject> Subscriber<S> {
                     self.checker.on_subscriber_record(self.id, self.last_index, &received);
                     self.last_index = logged.index;
                 }
-                Ok(Event::State { index, snapshot }) => {
+                Ok(Event::Wake { index, .. }) => self.last_index = index,
+                Ok(Event::State { index, snapshot, .. }) => {
                     let index_min = if self.is_new { 0 } else { self.last_index + 1 };
                     self.checker.on_subscriber_state(
                         self.id,

@@ -39,14 +39,14 @@ impl<S: Snapshot> Snapshot for IndexedSnapshot<S> {
         self.inner.write(out)
     }
 
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
+    fn read(version: u32, input: &mut dyn Read) -> io::Result<Self> {
         let mut number = || -> io::Result<u64> {
             let mut bytes = [0; 8];
             input.read_exact(&mut bytes)?;
             Ok(u64::from_le_bytes(bytes))
         };
         let (index, digest) = (number()?, number()?);
-        Ok(IndexedSnapshot { index, digest, inner: S::read(input)? })
+        Ok(IndexedSnapshot { index, digest, inner: S::read(version.min(1), input)? })
     }
 }
 
@@ -195,12 +195,16 @@ impl<W: Workload> StateMachine for Wrapper<W> {
         }
     }
 
-    fn snapshot(&self) -> Self::Snapshot {
-        IndexedSnapshot { index: self.index, digest: self.digest, inner: self.machine.snapshot() }
+    fn snapshot(&self, version: u32) -> Self::Snapshot {
+        IndexedSnapshot {
+            index: self.index,
+            digest: self.digest,
+            inner: self.machine.snapshot(version.min(W::Machine::VERSION)),
+        }
     }
 
-    fn restore(&mut self, snapshot: Self::Snapshot) {
-        self.machine.restore(snapshot.inner);
+    fn restore(&mut self, version: u32, snapshot: Self::Snapshot) {
+        self.machine.restore(version.min(W::Machine::VERSION), snapshot.inner);
         (self.index, self.digest) = (snapshot.index, W::digest(&self.machine));
         if !self.is_copy {
             self.checker.on_restore(self.replica, snapshot.index, snapshot.digest, self.digest);

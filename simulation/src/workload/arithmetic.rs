@@ -103,11 +103,11 @@ impl StateMachine for Variables {
         self.value(variable)
     }
 
-    fn snapshot(&self) -> BTreeMap<u64, i64> {
+    fn snapshot(&self, _version: u32) -> BTreeMap<u64, i64> {
         self.0.clone()
     }
 
-    fn restore(&mut self, snapshot: BTreeMap<u64, i64>) {
+    fn restore(&mut self, _version: u32, snapshot: BTreeMap<u64, i64>) {
         self.0 = snapshot;
     }
 }

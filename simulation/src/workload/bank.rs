@@ -58,11 +58,11 @@ impl StateMachine for Accounts {
         self.0.clone()
     }
 
-    fn snapshot(&self) -> Vec<u64> {
+    fn snapshot(&self, _version: u32) -> Vec<u64> {
         self.0.clone()
     }
 
-    fn restore(&mut self, snapshot: Vec<u64>) {
+    fn restore(&mut self, _version: u32, snapshot: Vec<u64>) {
         self.0 = snapshot;
     }
 }

@@ -72,11 +72,11 @@ impl StateMachine for Lease {
         self.0.map(|grant| grant.holder)
     }
 
-    fn snapshot(&self) -> Lease {
+    fn snapshot(&self, _version: u32) -> Lease {
         *self
     }
 
-    fn restore(&mut self, snapshot: Lease) {
+    fn restore(&mut self, _version: u32, snapshot: Lease) {
         *self = snapshot;
     }
 }

@@ -71,7 +71,7 @@ pub trait Workload: Send + Sync + 'static {
     /// large, store a digest in the state and return it here.
     fn digest(machine: &Self::Machine) -> u64 {
         let mut hash = HashWriter::default();
-        match machine.snapshot().write(&mut hash) {
+        match machine.snapshot(Self::Machine::VERSION).write(&mut hash) {
             Ok(()) => hash.0.finish(),
             Err(error) => panic!("a snapshot could not be written to memory: {error}"),
         }

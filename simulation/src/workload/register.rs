@@ -55,11 +55,11 @@ impl StateMachine for Registers {
         self.0[register as usize]
     }
 
-    fn snapshot(&self) -> Self::Snapshot {
+    fn snapshot(&self, _version: u32) -> Self::Snapshot {
         self.0
     }
 
-    fn restore(&mut self, snapshot: Self::Snapshot) {
+    fn restore(&mut self, _version: u32, snapshot: Self::Snapshot) {
         self.0 = snapshot;
     }
 }

@@ -213,7 +213,7 @@ fn cluster_key(log: Option<&GroupView>, snapshot: Option<&SnapshotMeta>) -> Opti
             index <= committed.raft_index && position(index) > index.checked_sub(1).and_then(position)
         };
         let entry = log.entries_of(EntryKind::Version).find(|entry| counts(entry.header.raft_index))?;
-        Some(Bincode::decode::<VersionEntry>(&entry.body).ok()?.cluster_key)
+        Some(VersionEntry::decode(&entry.body).ok()?.cluster_key)
     };
     snapshot.map(|meta| meta.version_entry.cluster_key).filter(|key| *key != 0).or_else(of_log)
 }

@@ -45,11 +45,11 @@ impl StateMachine for RandomMachine {
         self.0.clone()
     }
 
-    fn snapshot(&self) -> DrawHistory {
+    fn snapshot(&self, _version: u32) -> DrawHistory {
         self.0.clone()
     }
 
-    fn restore(&mut self, snapshot: DrawHistory) {
+    fn restore(&mut self, _version: u32, snapshot: DrawHistory) {
         self.0 = snapshot;
     }
 }

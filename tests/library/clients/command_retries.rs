@@ -33,9 +33,9 @@ impl StateMachine for Echo {
 
     fn query(&self, _: &Context, (): ()) {}
 
-    fn snapshot(&self) {}
+    fn snapshot(&self, _version: u32) {}
 
-    fn restore(&mut self, (): ()) {}
+    fn restore(&mut self, _version: u32, (): ()) {}
 }
 
 /// One stream of commands, as the node sees it.

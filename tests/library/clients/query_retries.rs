@@ -34,9 +34,9 @@ impl StateMachine for Echo {
         query
     }
 
-    fn snapshot(&self) {}
+    fn snapshot(&self, _version: u32) {}
 
-    fn restore(&mut self, (): ()) {}
+    fn restore(&mut self, _version: u32, (): ()) {}
 }
 
 /// One stream of queries, as a node sees it.

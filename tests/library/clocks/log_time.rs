@@ -77,7 +77,7 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
             before = record.time;
         }
         let mut now = cluster.client_at("reader", &[id]).subscribe_with_state();
-        let Event::State { index: 60, snapshot } = now.next().await.unwrap() else {
+        let Event::State { index: 60, snapshot, .. } = now.next().await.unwrap() else {
             panic!("expected a state")
         };
         states.push(snapshot);

@@ -54,6 +54,6 @@ async fn a_subscriber_gets_the_state_from_another_snapshot_if_one_is_damaged() {
     until("the log is purged", || (cluster.node(1).status().first > 10).then_some(())).await;
     damage_newest_snapshot(&cluster, 1);
     let event = client.subscribe(1).or_state().next().await.unwrap();
-    assert!(matches!(event, Event::State { index: 10, snapshot: 10 }), "{event:?}");
+    assert!(matches!(event, Event::State { index: 10, snapshot: 10, .. }), "{event:?}");
     cluster.kill_all().await;
 }

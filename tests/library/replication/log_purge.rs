@@ -28,7 +28,7 @@ async fn the_log_is_also_purged_if_snapshots_are_taken_early() {
         }
         let event = client.subscribe_with_state().next().await.unwrap();
         assert!(
-            matches!(event, Event::State { index, snapshot } if index == round * 20 - 1 && snapshot == round * 19)
+            matches!(event, Event::State { index, snapshot, .. } if index == round * 20 - 1 && snapshot == round * 19)
         );
         client.propose(0).await.unwrap();
         cluster.node(1).endpoint().take_snapshot(0).await.unwrap();

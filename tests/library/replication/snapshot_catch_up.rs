@@ -23,7 +23,7 @@ impl Snapshot for SumSnapshot {
         out.write_all(&self.0.to_le_bytes())
     }
 
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
+    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         let mut bytes = [0; 8];
         input.read_exact(&mut bytes)?;
         std::thread::sleep(Duration::from_millis(500));
@@ -47,11 +47,11 @@ impl StateMachine for SlowRestore {
         self.0
     }
 
-    fn snapshot(&self) -> SumSnapshot {
+    fn snapshot(&self, _version: u32) -> SumSnapshot {
         SumSnapshot(self.0)
     }
 
-    fn restore(&mut self, snapshot: SumSnapshot) {
+    fn restore(&mut self, _version: u32, snapshot: SumSnapshot) {
         RESTORES.fetch_add(1, Ordering::SeqCst);
         self.0 = snapshot.0;
     }

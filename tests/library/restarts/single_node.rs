@@ -53,7 +53,7 @@ impl Snapshot for SumSnapshot {
         out.write_all(&self.sum.to_le_bytes())
     }
 
-    fn read(input: &mut dyn Read) -> io::Result<Self> {
+    fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes)?;
         let sum = *bytes.last_chunk::<8>().ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -79,11 +79,11 @@ impl StateMachine for GatedSum {
         self.sum
     }
 
-    fn snapshot(&self) -> SumSnapshot {
+    fn snapshot(&self, _version: u32) -> SumSnapshot {
         SumSnapshot { sum: self.sum, gate: self.snapshots.clone(), padding_bytes: self.padding_bytes }
     }
 
-    fn restore(&mut self, snapshot: SumSnapshot) {
+    fn restore(&mut self, _version: u32, snapshot: SumSnapshot) {
         self.sum = snapshot.sum;
     }
 }

@@ -22,9 +22,9 @@ impl StateMachine for LargeReplies {
 
     fn query(&self, _: &Context, (): ()) {}
 
-    fn snapshot(&self) {}
+    fn snapshot(&self, _version: u32) {}
 
-    fn restore(&mut self, (): ()) {}
+    fn restore(&mut self, _version: u32, (): ()) {}
 }
 
 const MIB: usize = 1 << 20;

@@ -6,5 +6,6 @@ mod panics;
 mod primary_backup;
 mod slow;
 mod state_with_lock;
+mod timers;
 mod undecodable_state;
 mod in_place;

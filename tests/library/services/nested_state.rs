@@ -35,11 +35,11 @@ impl StateMachine for SearchTree {
         depth(&self.0)
     }
 
-    fn snapshot(&self) -> Tree {
+    fn snapshot(&self, _version: u32) -> Tree {
         self.0.clone()
     }
 
-    fn restore(&mut self, tree: Tree) {
+    fn restore(&mut self, _version: u32, tree: Tree) {
         self.0 = tree;
     }
 }

@@ -82,11 +82,11 @@ impl StateMachine for Sum {
         self.value
     }
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.value
     }
 
-    fn restore(&mut self, snapshot: u64) {
+    fn restore(&mut self, _version: u32, snapshot: u64) {
         self.value = snapshot;
     }
 }
@@ -274,11 +274,11 @@ impl StateMachine for LargeOutcomes {
         self.0
     }
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.0
     }
 
-    fn restore(&mut self, snapshot: u64) {
+    fn restore(&mut self, _version: u32, snapshot: u64) {
         self.0 = snapshot;
     }
 }

@@ -64,11 +64,11 @@ impl StateMachine for Names {
         self.0.len()
     }
 
-    fn snapshot(&self) -> Vec<Name> {
+    fn snapshot(&self, _version: u32) -> Vec<Name> {
         self.0.clone()
     }
 
-    fn restore(&mut self, names: Vec<Name>) {
+    fn restore(&mut self, _version: u32, names: Vec<Name>) {
         self.0 = names;
     }
 }

@@ -35,11 +35,11 @@ impl StateMachine for Notes {
         self.0.len() as u64
     }
 
-    fn snapshot(&self) -> Vec<Note> {
+    fn snapshot(&self, _version: u32) -> Vec<Note> {
         self.0.clone()
     }
 
-    fn restore(&mut self, notes: Vec<Note>) {
+    fn restore(&mut self, _version: u32, notes: Vec<Note>) {
         self.0 = notes;
     }
 }
@@ -103,11 +103,11 @@ impl StateMachine for Order {
 
     fn query(&self, _: &Context, (): ()) {}
 
-    fn snapshot(&self) -> Order {
+    fn snapshot(&self, _version: u32) -> Order {
         self.clone()
     }
 
-    fn restore(&mut self, order: Order) {
+    fn restore(&mut self, _version: u32, order: Order) {
         *self = order;
     }
 }

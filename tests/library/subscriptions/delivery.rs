@@ -14,7 +14,8 @@ async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) ->
                 assert_eq!(record.command, 1);
                 indexes.push(record.index);
             }
-            Event::State { index, snapshot } => {
+            Event::Wake { .. } => panic!("the service has no timers"),
+            Event::State { index, snapshot, .. } => {
                 assert_eq!(snapshot, index);
                 indexes.push(index);
             }
@@ -88,7 +89,7 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
     let SubscribeError::Purged { next: 5, first } = error else { panic!("{error:?}") };
     assert!(first > 12);
     let mut late = reader.subscribe(5).or_state();
-    let Event::State { index, snapshot } = late.next().await.unwrap() else { panic!("expected a state") };
+    let Event::State { index, snapshot, .. } = late.next().await.unwrap() else { panic!("expected a state") };
     assert_eq!(snapshot, index);
     increment(&cluster, &ALL, 75 - 50).await;
     // The subscriber gets the state first, and then the records. If the subscriber is so slow that its next records are purged, it gets a
@@ -100,7 +101,8 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
                 sum += record.command;
                 assert_eq!(record.index, sum);
             }
-            Event::State { index, snapshot } => {
+            Event::Wake { .. } => panic!("the service has no timers"),
+            Event::State { index, snapshot, .. } => {
                 assert!(index >= sum && snapshot == index);
                 sum = snapshot;
             }
@@ -109,7 +111,7 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
     cluster.applied(75).await;
     // A subscriber can ask for the state at any time.
     let mut now = reader.subscribe_with_state();
-    let Event::State { index: 75, snapshot: 75 } = now.next().await.unwrap() else {
+    let Event::State { index: 75, snapshot: 75, .. } = now.next().await.unwrap() else {
         panic!("expected a state")
     };
     cluster.kill_all().await;
@@ -145,7 +147,8 @@ async fn a_subscriber_that_does_not_read_blocks_nobody() {
                 assert_eq!(record.index, last + 1);
                 last = record.index;
             }
-            Event::State { index, snapshot } => {
+            Event::Wake { .. } => panic!("the service has no timers"),
+            Event::State { index, snapshot, .. } => {
                 assert!(index > last && snapshot == index);
                 last = index;
             }

@@ -19,7 +19,7 @@ impl Snapshot for Total {
         out.write_all(&self.0.to_le_bytes())
     }
 
-    fn read(input: &mut dyn io::Read) -> io::Result<Self> {
+    fn read(_version: u32, input: &mut dyn io::Read) -> io::Result<Self> {
         let mut bytes = [0; 16];
         input.read_exact(&mut bytes[..READ_BYTES.replace(8)])?;
         Ok(Total(u128::from_le_bytes(bytes) as u64))
@@ -39,11 +39,11 @@ impl StateMachine for Total {
 
     fn query(&self, _: &Context, (): ()) {}
 
-    fn snapshot(&self) -> Total {
+    fn snapshot(&self, _version: u32) -> Total {
         Total(self.0)
     }
 
-    fn restore(&mut self, total: Total) {
+    fn restore(&mut self, _version: u32, total: Total) {
         *self = total;
     }
 }

@@ -9,6 +9,19 @@ macro_rules! query {
     };
 }
 
+/// Defines the ledger's `snapshot` and `restore` with the signatures that this version needs.
+macro_rules! snapshot_methods {
+    () => {
+        fn snapshot(&self, _version: u32) -> Vec<Line> {
+            self.0.clone()
+        }
+
+        fn restore(&mut self, _version: u32, snapshot: Vec<Line>) {
+            self.0 = snapshot;
+        }
+    };
+}
+
 #[path = "fixtures/0.1/ledger.rs"]
 mod ledger;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use lovebird::{
     Change, Client, Context, Node, Operator, Options, ProposeError, Read, Service, Standing, StartError,
@@ -49,9 +49,9 @@ macro_rules! build {
 
             fn query(&self, _: &Context, (): ()) -> u64 { self.0 }
 
-            fn snapshot(&self) -> u64 { self.0 }
+            fn snapshot(&self, _version: u32) -> u64 { self.0 }
 
-            fn restore(&mut self, snapshot: u64) { self.0 = snapshot; }
+            fn restore(&mut self, _version: u32, snapshot: u64) { self.0 = snapshot; }
         }
     };
 }
@@ -295,11 +295,11 @@ impl StateMachine for Trees {
         vec![1; count as usize]
     }
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.0
     }
 
-    fn restore(&mut self, snapshot: u64) {
+    fn restore(&mut self, _version: u32, snapshot: u64) {
         self.0 = snapshot;
     }
 }
@@ -316,4 +316,126 @@ async fn a_command_may_be_large_but_not_deeply_nested() {
     assert!(reason.contains("nested too deeply"), "{reason}");
     let committed = client.propose(Tree::Leaf(vec![1])).await.unwrap();
     assert_eq!((committed.index, committed.reply), (2, MANY + 1));
+}
+
+async fn change(cluster: &MixedCluster, change: Change) -> Result<(), String> {
+    let addresses = (1..=3).map(|id| format!("node-{id}"));
+    let operator = Operator::over(&cluster.network.transport("operator"), addresses);
+    operator.change(change, None, drop).await.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_survives_snapshots_and_restarts_and_keeps_the_way_back_open_until_it_is_released() {
+    let options = Options { snapshot_records: 1, keep_records: 0, ..quick() };
+    let mut cluster = MixedCluster::on(MemoryNetwork::new(), options);
+    let mut older = Vec::new();
+    for id in 1..=3 {
+        older.push(cluster.start(id, Older::default()).await.unwrap());
+    }
+    await_version(&older[0], 1).await;
+    change(&cluster, Change::Hold { version: 1 }).await.unwrap();
+    let client = cluster.client::<Newer>(&[1, 2, 3]);
+    client.propose(NewerCommand::Add(5)).await.unwrap();
+    until("all snapshots have the hold", || {
+        older.iter().all(|node| node.status().snapshot == 1).then_some(())
+    })
+    .await;
+
+    let mut newer = Vec::new();
+    for (id, node) in (1..).zip(older) {
+        cluster.stop(id, node).await;
+        newer.push(cluster.start(id, Newer::default()).await.unwrap());
+    }
+    // Each leader tries to raise the version as soon as it leads.
+    for id in 1..=3 {
+        cluster.make_leader(id).await;
+        assert_eq!(client.propose(NewerCommand::Add(1)).await.unwrap().reply, 5 + id);
+        let status = newer[id as usize - 1].status();
+        assert_eq!((status.hold, status.supported), (Some(1), Some(Versions::supported(2))));
+    }
+    assert!(refused(client.propose(NewerCommand::Set(10)).await).contains("needs version 2"));
+
+    cluster.stop(3, newer.pop().unwrap()).await;
+    let back = cluster.start(3, Older::default()).await.unwrap();
+    assert_eq!(sum(&back).await, 8);
+    cluster.stop(3, back).await;
+    let three = cluster.start(3, Newer::default()).await.unwrap();
+
+    change(&cluster, Change::Release).await.unwrap();
+    await_version(&three, 2).await;
+    assert_eq!(three.status().hold, None);
+    assert_eq!(client.propose(NewerCommand::Add(1)).await.unwrap().reply, 10);
+    let reason = change(&cluster, Change::Hold { version: 1 }).await.unwrap_err();
+    assert!(reason.contains("version 2 is already in force"), "{reason}");
+}
+
+/// A service whose second version has a timer. The timer is due at once, and the wake sets the number to 100.
+#[derive(Default)]
+struct Timed<const SINCE: u32>(u64);
+
+impl<const SINCE: u32> StateMachine for Timed<SINCE> {
+    type Command = OlderCommand;
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+    type Snapshot = u64;
+
+    const VERSION: u32 = 2;
+    const TIMERS_SINCE: u32 = SINCE;
+
+    fn apply(&mut self, context: &Context, command: OlderCommand) -> u64 {
+        self.0 = older(self.0, context.version(), command);
+        self.0
+    }
+
+    fn next_wake(&self) -> Option<SystemTime> {
+        (1..100).contains(&self.0).then_some(SystemTime::UNIX_EPOCH)
+    }
+
+    fn wake(&mut self, _: &Context) {
+        self.0 = 100;
+    }
+
+    fn query(&self, _: &Context, (): ()) -> u64 {
+        self.0
+    }
+
+    fn snapshot(&self, _version: u32) -> u64 {
+        self.0
+    }
+
+    fn restore(&mut self, _version: u32, snapshot: u64) {
+        self.0 = snapshot;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_timers_wait_for_their_version() {
+    let mut cluster = MixedCluster::new();
+    let one = cluster.start(1, Timed::<2>::default()).await.unwrap();
+    let _two = cluster.start(2, Timed::<2>::default()).await.unwrap();
+    let three = cluster.start(3, Older::default()).await.unwrap();
+    await_version(&one, 1).await;
+    cluster.make_leader(1).await;
+    let client = cluster.client::<Older>(&[1, 2]);
+    client.propose(OlderCommand::Add(1)).await.unwrap();
+    assert_eq!(client.propose(OlderCommand::Add(1)).await.unwrap().reply, 2);
+    cluster.stop(3, three).await;
+    let three = cluster.start(3, Timed::<2>::default()).await.unwrap();
+    await_version(&three, 2).await;
+    assert_eq!(client.propose(OlderCommand::Add(1)).await.unwrap().reply, 101);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_build_without_the_timers_of_the_leader_stops_at_a_wake() {
+    let mut cluster = MixedCluster::new();
+    let one = cluster.start(1, Timed::<1>::default()).await.unwrap();
+    let _two = cluster.start(2, Timed::<1>::default()).await.unwrap();
+    let three = cluster.start(3, Older::default()).await.unwrap();
+    await_version(&one, 1).await;
+    cluster.make_leader(1).await;
+    cluster.client::<Older>(&[1, 2]).propose(OlderCommand::Add(1)).await.unwrap();
+    let stopped = stop_reason(&three).await.to_string();
+    assert!(stopped.contains("record 2 is a wake, but no timer is due here"), "{stopped}");
+    assert_eq!(sum(&one).await, 100);
 }

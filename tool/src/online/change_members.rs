@@ -40,6 +40,7 @@ pub(super) fn requested_change(command: Online) -> (Change, Option<MembershipVer
         | Online::Top { .. }
         | Online::Members
         | Online::Transfer { .. }
+        | Online::Versions { .. }
         | Online::Snapshot
         | Online::Export { .. }) => unreachable!("{other:?} changes no members"),
     };
@@ -135,6 +136,7 @@ fn answer(change: &Change, version: MembershipVersion, check: &str) -> Answer {
             let verb = if nodes.len() == 1 { "votes" } else { "vote" };
             format!("Only {} {verb} now", render::nodes(nodes.iter().copied()))
         }
+        Change::Hold { .. } | Change::Release => unreachable!("{change:?} changes no members"),
     };
     put("version", version.to_string().into());
     put("check", check.into());

@@ -138,6 +138,8 @@ pub(super) mod tests {
                 model: Model::StateMachine,
             },
             versions: Versions::default(),
+            supported: None,
+            hold: None,
             clock: Some(ClockReading { wall_ns: 7_000_000, log_time_ns: Some(9_000_000) }),
         }
     }

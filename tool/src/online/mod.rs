@@ -4,6 +4,7 @@ mod status;
 mod members;
 mod change_members;
 mod transfer;
+mod versions;
 mod snapshot;
 mod export;
 mod backups;
@@ -12,7 +13,7 @@ mod live;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
-use lovebird::{Operator, OperatorError, Status, Tls};
+use lovebird::{Change, Operator, OperatorError, Status, Tls};
 use lovebird_transport::{GrpcTransport, Security};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -134,6 +135,10 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Status => status::run(cluster, output).await,
         Online::Members => members::run(cluster).await,
         Online::Transfer { node } => transfer::run(cluster, node).await,
+        Online::Versions { hold, release } => {
+            let change = hold.map(|version| Change::Hold { version }).or(release.then_some(Change::Release));
+            versions::run(cluster, change).await
+        }
         Online::Snapshot => snapshot::run(cluster).await,
         Online::Export { file: Some(file), force, .. } => {
             let if_exists =

@@ -53,6 +53,8 @@ pub async fn every_change_and_its_replies_arrive(fixture: &mut impl Fixture) {
         Change::Replace { old: 2, node: 5, address: address.clone() },
         Change::Move { node: 3, address },
         Change::Voters { nodes: BTreeSet::from([1, 4, u64::MAX]) },
+        Change::Hold { version: 7 },
+        Change::Release,
     ];
     for request in changes.map(finite_change) {
         let mut replies = change(&*proxy, &request).await;

@@ -310,7 +310,8 @@ impl Endpoint for ScriptedNode {
         let behavior = self.receive("subscribe", &request).await?;
         let answers = match behavior {
             Behavior::Large(bytes) => {
-                let piece = SubscribeReply::State { index: 1, bytes: vec![0; bytes].into(), last: false };
+                let piece =
+                    SubscribeReply::State { index: 1, version: 1, bytes: vec![0; bytes].into(), last: false };
                 stream::repeat(piece).boxed()
             }
             _ => subscription_replies(request).boxed(),

@@ -74,7 +74,7 @@ pub(super) fn subscription_replies(
     request: SubscribeRequest,
 ) -> impl Stream<Item = SubscribeReply> + Send + 'static {
     let SubscribeRequest { from, if_purged, .. } = request;
-    let piece = |last| SubscribeReply::State { index: from - 1, bytes: pattern(99), last };
+    let piece = |last| SubscribeReply::State { index: from - 1, version: 3, bytes: pattern(99), last };
     let entries = move |raft_index: u64| {
         let request = append(raft_index, pattern(raft_index as usize));
         SubscribeReply::Entries([request.entries, append(raft_index + 1, Bytes::new()).entries].concat())
@@ -114,6 +114,8 @@ pub(super) fn status(group: GroupId) -> Status {
             model: Model::PrimaryBackup,
         },
         versions: Versions { library: 1, service: u32::MAX },
+        supported: Some(Versions { library: 2, service: 5 }),
+        hold: Some(4),
         clock: Some(ClockReading { wall_ns: 9, log_time_ns: Some(8) }),
     }
 }

@@ -113,6 +113,8 @@ impl Wire for Status {
             version: self.version.map(Wire::into_proto),
             cluster: Some(self.cluster.into_proto()),
             versions: Some(self.versions.into_proto()),
+            supported: self.supported.map(Wire::into_proto),
+            hold: self.hold,
             clock: self
                 .clock
                 .map(|clock| proto::ClockReading { wall_ns: clock.wall_ns, log_time_ns: clock.log_time_ns }),
@@ -145,6 +147,8 @@ impl Wire for Status {
             // upgrade.
             cluster: ClusterInfo::from_proto(proto.cluster.unwrap_or_default())?,
             versions: convert_optional(proto.versions)?.unwrap_or_default(),
+            supported: convert_optional(proto.supported)?,
+            hold: proto.hold,
             clock: proto
                 .clock
                 .map(|clock| ClockReading { wall_ns: clock.wall_ns, log_time_ns: clock.log_time_ns }),

@@ -149,6 +149,8 @@ impl Wire for Change {
             Change::Voters { nodes } => {
                 change::Kind::Voters(proto::SetVoters { nodes: nodes.into_iter().collect() })
             }
+            Change::Hold { version } => change::Kind::Hold(proto::HoldVersion { version }),
+            Change::Release => change::Kind::Release(proto::ReleaseVersion {}),
         };
         proto::Change { kind: Some(kind) }
     }
@@ -167,6 +169,8 @@ impl Wire for Change {
             change::Kind::Voters(proto::SetVoters { nodes }) => {
                 Change::Voters { nodes: nodes.into_iter().collect() }
             }
+            change::Kind::Hold(proto::HoldVersion { version }) => Change::Hold { version },
+            change::Kind::Release(proto::ReleaseVersion {}) => Change::Release,
         })
     }
 }

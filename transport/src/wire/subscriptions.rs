@@ -45,8 +45,8 @@ impl Wire for SubscribeReply {
     fn into_proto(self) -> proto::SubscribeReply {
         let kind = match self {
             SubscribeReply::Entries(entries) => subscribe_reply::Kind::Entries(encode_entries(&entries)),
-            SubscribeReply::State { index, bytes, last } => {
-                subscribe_reply::Kind::State(proto::StatePiece { index, bytes, last })
+            SubscribeReply::State { index, version, bytes, last } => {
+                subscribe_reply::Kind::State(proto::StatePiece { index, version, bytes, last })
             }
             SubscribeReply::Purged { first } => subscribe_reply::Kind::Purged(proto::Purged { first }),
             SubscribeReply::Idle => subscribe_reply::Kind::Idle(proto::Idle {}),
@@ -57,8 +57,8 @@ impl Wire for SubscribeReply {
     fn from_proto(proto: proto::SubscribeReply) -> TransportResult<Self> {
         Ok(match required(proto.kind, "kind")? {
             subscribe_reply::Kind::Entries(bytes) => SubscribeReply::Entries(entries(bytes)?),
-            subscribe_reply::Kind::State(proto::StatePiece { index, bytes, last }) => {
-                SubscribeReply::State { index, bytes, last }
+            subscribe_reply::Kind::State(proto::StatePiece { index, version, bytes, last }) => {
+                SubscribeReply::State { index, version, bytes, last }
             }
             subscribe_reply::Kind::Purged(proto::Purged { first }) => SubscribeReply::Purged { first },
             subscribe_reply::Kind::Idle(proto::Idle {}) => SubscribeReply::Idle,

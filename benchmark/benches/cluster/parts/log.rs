@@ -97,7 +97,7 @@ async fn read_back(client: &Client, records: u64) -> Outcome<f64> {
     for index in 1..=records {
         let logged = match subscription.next().await? {
             Event::Record(logged) => logged,
-            Event::State { index, .. } => {
+            Event::Wake { index, .. } | Event::State { index, .. } => {
                 return Err(format!("the state as of {index} came in place of a record").into());
             }
         };

@@ -248,6 +248,8 @@ pub enum SubscribeReply {
     State {
         /// The log index of the state.
         index: u64,
+        /// The version of the service that was in force at this log index. 0 if the node's build is too old to say.
+        version: u32,
         /// The piece.
         bytes: Bytes,
         /// Whether this is the last piece.
@@ -332,6 +334,10 @@ pub struct Status {
     pub cluster: ClusterInfo,
     /// The versions in force after the last applied record.
     pub versions: Versions,
+    /// The newest versions that this node's build supports. `None` if the build is too old to say.
+    pub supported: Option<Versions>,
+    /// The highest version of the service that an operator allows ([`Change::Hold`](super::Change::Hold)). `None` if there is no hold.
+    pub hold: Option<u32>,
     /// The node's clocks; `None` if the node runs an older release.
     pub clock: Option<ClockReading>,
 }

@@ -87,7 +87,7 @@ pub struct ClusterInfo {
     pub model: Model,
 }
 
-/// A change of the members.
+/// A change of the members, or of the hold on versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Adds the node at an address. The new node is a learner until it has caught up with the log.
@@ -131,6 +131,14 @@ pub enum Change {
         /// The members.
         nodes: BTreeSet<NodeId>,
     },
+    /// Keeps the service's version from rising above `version`, and the library's version from rising at all. So you can go back to the
+    /// old build even after all nodes have run the new one. The hold is in the log: it survives restarts and changes of the members.
+    Hold {
+        /// The highest allowed version of the service. At least the version in force.
+        version: u32,
+    },
+    /// Ends a hold. The newest versions that all members support then come into force.
+    Release,
 }
 
 impl fmt::Display for Change {
@@ -150,6 +158,8 @@ impl fmt::Display for Change {
             }
             Change::Move { node, address } => write!(f, "move node {node} to {address}"),
             Change::Voters { nodes } => write!(f, "let {nodes:?} vote"),
+            Change::Hold { version } => write!(f, "hold the service at version {version}"),
+            Change::Release => f.write_str("release the hold on versions"),
         }
     }
 }

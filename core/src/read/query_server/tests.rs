@@ -35,9 +35,9 @@ impl StateMachine for Twice {
         2 * number
     }
 
-    fn snapshot(&self) {}
+    fn snapshot(&self, _version: u32) {}
 
-    fn restore(&mut self, (): ()) {}
+    fn restore(&mut self, _version: u32, (): ()) {}
 }
 
 fn server() -> QueryServer {

@@ -11,6 +11,8 @@
 //! 4. The proposer drops the working state after a failure, a change of leadership, or a panic of a primary's service. Then the proposer
 //!    starts again with a new token.
 //!
+//! The proposer also writes version entries, and the wakes for the service's timers ([`wakes`]).
+//!
 //! The proposer sends one entry after the other and never cancels a send. So the log has the entries in the order of their positions.
 //!
 //! If consensus refuses an entry before appending it, the entry has no effect. If an entry is committed but not valid, the entry also has
@@ -19,6 +21,8 @@
 //! this reply, it waits until all its earlier entries are applied.
 
 mod begin_leadership;
+mod leader;
+mod wakes;
 
 use std::cell::LazyCell;
 use std::pin::pin;
@@ -27,8 +31,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
 
 use crate::client::queue::Queue;
 use crate::format::fence::Token;
@@ -39,18 +41,17 @@ use crate::members::hand_over::ProposalPause;
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
-use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime;
 use crate::ports::transport::outcome::{joined, not_committed, unknown};
 use crate::ports::transport::{Outcome, Part, ProposeOpen, Role};
-use crate::raft::{Consensus, Leadership, LeadershipWatch, ProposalHandle, ProposeFailure, STOPPED};
+use crate::raft::{Consensus, Leadership, LeadershipWatch, ProposeFailure};
 use crate::replica::AppliedEntry;
 use crate::replica::Replica;
 use crate::session::Kept;
 use crate::write::forwarder::{End, forward_queued};
 use crate::write::leader_state::{Decision, Plan};
 use crate::write::planner::Planner;
-use crate::write::proposal::{Batch, Proposal};
+use crate::write::proposal::Proposal;
 
 /// Interval at which proposals are checked for timeouts.
 const TICK: Duration = Duration::from_millis(20);
@@ -63,13 +64,6 @@ const CLONE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Timeout for opening a stream to the leader.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The first commands of a new log wait for the log's version entry, but at most for this time. The commands wait this long only if a
-/// member does not answer.
-const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum number of entries in flight. When the maximum is reached, new proposals are collected into a larger entry.
-const IN_FLIGHT_MAX: usize = 4;
 
 const REPLIES_TOO_LONG: &str = "the replies are too long for one message";
 
@@ -127,87 +121,6 @@ impl Proposer {
             self.queue.expire();
             if watch.has_ended() || self.consensus.fatal().is_some() {
                 return;
-            }
-        }
-    }
-
-    /// Proposes queued commands as the leader of `term`, until the leadership ends.
-    async fn lead(&self, term: u64, watch: &mut LeadershipWatch) {
-        let Some(mut working) = self.begin(term, watch).await else {
-            return self.replica.cancel_leader_start();
-        };
-        let mut in_flight = FuturesOrdered::new();
-        // A new log begins with a version entry, so that the newest rules apply to all commands in this log. If this node is the only
-        // member, a log of release 0.1 also gets a version entry. In this case, there is no older member that needs the old rules. This
-        // case occurs after a cluster was restored from a backup of release 0.1.
-        let is_alone = self.consensus.membership().members.len() == 1;
-        let needs_version = working.is_new() || (is_alone && working.has_no_version());
-        let mut first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
-        loop {
-            let held = self.pause.is_paused();
-            let may_propose = in_flight.len() < IN_FLIGHT_MAX && !held;
-            first_version = first_version.filter(|until| *until > Instant::now());
-            let free = may_propose && first_version.is_none();
-            tokio::select! {
-                biased;
-                Some((plan, outcome)) = in_flight.next(), if !in_flight.is_empty() => {
-                    if !finish(plan, outcome, &self.replica) && !planted::is(Bug::CountByTerm) {
-                        break;
-                    }
-                }
-                alive = watch.changed() => {
-                    if !alive || !leads(watch.now(), term) {
-                        break;
-                    }
-                }
-                versions = self.upgrade.asked(), if may_propose => {
-                    first_version = None;
-                    let plan = working.upgrade(versions, runtime::random_u64().max(1));
-                    let Some((plan, proposed)) = self.submit(term, plan).await else { break };
-                    in_flight.push_back(outcome_of(plan, proposed));
-                }
-                () = self.queue.wait(), if free => {
-                    self.queue.gather().await;
-                    let Some(batch) = Batch::take(&self.queue) else { continue };
-                    let now = self.consensus.clock().now(term);
-                    // A primary's service may be slow. If the leadership ends, the proposer does not wait for the service.
-                    let planned = self.while_leading(term, watch, self.planner.plan(working, batch, now)).await;
-                    let Some((moved, plan)) = planned.flatten() else {
-                        self.planner.abandon_request();
-                        return finish_in_background(in_flight, self.replica.clone());
-                    };
-                    working = moved;
-                    crate::sometimes!(
-                        plan.entry.is_none() && !in_flight.is_empty(),
-                        "a duplicate waits for entries in flight"
-                    );
-                    let Some((plan, proposed)) = self.submit(term, plan).await else { break };
-                    in_flight.push_back(outcome_of(plan, proposed));
-                    if working.needs_new_copy() {
-                        break;
-                    }
-                }
-                () = self.pause.released(), if held => {}
-                () = runtime::sleep(TICK), if !free => {
-                        self.queue.expire();
-                    }
-            }
-        }
-        finish_in_background(in_flight, self.replica.clone());
-        // Dropping a primary's copy of the state may take a long time, so a separate thread does it.
-        runtime::spawn(async move { runtime::blocking(move || drop(working)).await });
-    }
-
-    /// Hands the plan's entry to consensus. If consensus has stopped, the callers get the outcome "not committed", and this function
-    /// returns `None`.
-    async fn submit(&self, term: u64, mut plan: Plan) -> Option<(Plan, Option<ProposalHandle>)> {
-        let Some(entry) = plan.entry.take() else { return Some((plan, None)) };
-        trace::mark(Point::Proposed, 0);
-        match self.consensus.propose(term, entry).await {
-            Ok(proposed) => Some((plan, Some(proposed))),
-            Err(_) => {
-                plan.batch.finish(not_committed(STOPPED));
-                None
             }
         }
     }
@@ -273,34 +186,6 @@ impl Proposer {
 
 fn leads(now: Leadership, term: u64) -> bool {
     now.role == Role::Leader && now.term == term
-}
-
-/// Waits for the result of the plan's entry. The result is `None` if the plan has no entry.
-async fn outcome_of(
-    plan: Plan,
-    proposed: Option<ProposalHandle>,
-) -> (Plan, Option<Result<AppliedEntry, ProposeFailure>>) {
-    let outcome = match proposed {
-        Some(proposed) => Some(proposed.outcome().await),
-        None => None,
-    };
-    (plan, outcome)
-}
-
-/// Waits in the background for the entries in flight, and tells their callers the outcomes. Called when the leader drops its working state.
-fn finish_in_background<F>(mut in_flight: FuturesOrdered<F>, replica: Arc<Replica>)
-where
-    F: Future<Output = (Plan, Option<Result<AppliedEntry, ProposeFailure>>)> + Send + 'static,
-{
-    if in_flight.is_empty() {
-        return;
-    }
-    crate::sometimes!("a leader drops its working state with commands in flight");
-    runtime::spawn(async move {
-        while let Some((plan, outcome)) = in_flight.next().await {
-            finish(plan, outcome, &replica);
-        }
-    });
 }
 
 /// Returns the outcome of a command that is already in the log. The client has sent this command again.

@@ -31,6 +31,7 @@ pub(crate) fn kind(kind: EntryKind) -> &'static str {
         EntryKind::Outcomes => "outcomes",
         EntryKind::Sessions => "sessions",
         EntryKind::Version => "version",
+        EntryKind::Wake => "wake",
     }
 }
 

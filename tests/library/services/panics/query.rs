@@ -69,11 +69,11 @@ impl StateMachine for PanickingSum {
         }
     }
 
-    fn snapshot(&self) -> u64 {
+    fn snapshot(&self, _version: u32) -> u64 {
         self.0
     }
 
-    fn restore(&mut self, sum: u64) {
+    fn restore(&mut self, _version: u32, sum: u64) {
         self.0 = sum;
     }
 }

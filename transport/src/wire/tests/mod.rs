@@ -59,7 +59,8 @@ fn entry() -> impl Strategy<Value = Entry> {
         Just(EntryKind::Commands),
         Just(EntryKind::Outcomes),
         Just(EntryKind::Sessions),
-        Just(EntryKind::Version)
+        Just(EntryKind::Version),
+        Just(EntryKind::Wake)
     ];
     let fence = any::<(u64, u64, u64, u64)>().prop_map(|(node, incarnation, counter, position)| Fence {
         token: Token { node, incarnation, counter },
@@ -249,10 +250,8 @@ fn subscribe_request() -> impl Strategy<Value = SubscribeRequest> {
 fn subscribe_reply() -> impl Strategy<Value = SubscribeReply> {
     prop_oneof![
         prop::collection::vec(entry(), 0..5).prop_map(SubscribeReply::Entries),
-        (any::<(u64, bool)>(), bytes()).prop_map(|((index, last), bytes)| SubscribeReply::State {
-            index,
-            bytes,
-            last
+        (any::<(u64, u32, bool)>(), bytes()).prop_map(|((index, version, last), bytes)| {
+            SubscribeReply::State { version, index, bytes, last }
         }),
         any::<u64>().prop_map(|first| SubscribeReply::Purged { first }),
         Just(SubscribeReply::Idle),
@@ -283,6 +282,8 @@ fn status() -> impl Strategy<Value = Status> {
                 version,
                 cluster,
                 versions,
+                supported: clock.map(|_| Versions { library: versions.service, service: versions.library }),
+                hold: versions.service.checked_sub(1 << 31),
                 clock,
             }
         },

@@ -58,6 +58,8 @@ fn change() -> impl Strategy<Value = Change> {
         any::<(u64, u64, String)>().prop_map(|(old, node, address)| Change::Replace { old, node, address }),
         any::<(u64, String)>().prop_map(|(node, address)| Change::Move { node, address }),
         any::<BTreeSet<u64>>().prop_map(|nodes| Change::Voters { nodes }),
+        any::<Option<u32>>()
+            .prop_map(|hold| hold.map_or(Change::Release, |version| Change::Hold { version })),
     ]
 }
 

@@ -1,0 +1,234 @@
+//! The proposer's loop while this node leads.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
+
+use super::wakes::WakePace;
+use super::{Proposer, TICK, finish, leads};
+use crate::format::versions::VersionEntry;
+use crate::members::version_upgrade::{VersionChange, VersionRequest};
+use crate::planted::{self, Bug};
+use crate::ports::runtime::trace::{self, Point};
+use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::outcome::not_committed;
+use crate::raft::{LeadershipWatch, ProposeFailure, STOPPED};
+use crate::replica::AppliedEntry;
+use crate::write::leader_state::{LeaderState, Plan};
+use crate::write::planner::ExecutionTimer;
+use crate::write::proposal::Batch;
+
+/// The first commands of a new log wait for the log's version entry, but at most for this time. The commands wait this long only if a
+/// member does not answer.
+const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum number of entries in flight. When the maximum is reached, new proposals are collected into a larger entry.
+const IN_FLIGHT_MAX: usize = 4;
+
+/// A plan, and the result of its entry. The result is `None` if the plan has no entry.
+type Finished = (Plan, Option<Result<AppliedEntry, ProposeFailure>>);
+
+/// The leader must drop its working state. If it still leads, it begins again with a new barrier.
+pub(super) struct Ended;
+
+/// The proposer from one barrier until it drops the working state.
+pub(super) struct Leader<'a> {
+    pub(super) proposer: &'a Proposer,
+    term: u64,
+    watch: &'a mut LeadershipWatch,
+    /// `None` while the planner has the state, and if the planner has not given it back.
+    working: Option<LeaderState>,
+    in_flight: FuturesOrdered<BoxFuture<'static, Finished>>,
+    pub(super) pace: WakePace,
+}
+
+impl Proposer {
+    /// Proposes queued commands as the leader of `term`, until the leadership ends.
+    pub(super) async fn lead(&self, term: u64, watch: &mut LeadershipWatch) {
+        let Some(working) = self.begin(term, watch).await else {
+            return self.replica.cancel_leader_start();
+        };
+        // A new log begins with a version entry, so that the newest rules apply to all commands in this log. If this node is the only
+        // member, a log of release 0.1 also gets a version entry. In this case, there is no older member that needs the old rules. This
+        // case occurs after a cluster was restored from a backup of release 0.1.
+        let is_alone = self.consensus.membership().members.len() == 1;
+        let needs_version = working.is_new() || (is_alone && working.has_no_version());
+        let first_version = needs_version.then(|| Instant::now() + FIRST_VERSION_TIMEOUT);
+        let (working, in_flight, pace) = (Some(working), FuturesOrdered::new(), WakePace::default());
+        let mut leader = Leader { proposer: self, term, watch, working, in_flight, pace };
+        let Err(Ended) = leader.run(first_version).await;
+        leader.end();
+    }
+
+    /// Waits until log time reaches `wake`, the time of the next wake, or until this time may have changed.
+    async fn wait_for_wake(&self, term: u64, wake: Option<u64>, pace: WakePace) {
+        let Some(wake) = wake else { return self.replica.next_wake_changed().await };
+        let left = pace.time_to_wait(Instant::now(), wake, self.consensus.clock().now(term));
+        if !left.is_zero() {
+            let _ = runtime::timeout(left, self.replica.next_wake_changed()).await;
+        }
+    }
+}
+
+impl Leader<'_> {
+    /// Until the time `first_version`, only a version entry may enter the log.
+    async fn run(&mut self, mut first_version: Option<Instant>) -> Result<Infallible, Ended> {
+        let proposer = self.proposer;
+        loop {
+            let held = proposer.pause.is_paused();
+            let may_propose = self.in_flight.len() < IN_FLIGHT_MAX && !held;
+            first_version = first_version.filter(|until| *until > Instant::now());
+            if !self.working()?.has_no_version() {
+                first_version = None;
+            }
+            let free = may_propose && first_version.is_none();
+            let wake = if free { self.next_wake() } else { None };
+            tokio::select! {
+                biased;
+                Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(finished)?,
+                alive = self.watch.changed() => {
+                    if !alive || !leads(self.watch.now(), self.term) {
+                        return Err(Ended);
+                    }
+                }
+                request = proposer.upgrade.asked(self.term), if may_propose => {
+                    self.change_versions(request).await?;
+                }
+                () = proposer.queue.wait(), if free => self.propose_commands().await?,
+                () = proposer.wait_for_wake(self.term, wake, self.pace), if free => {
+                    if self.next_wake().is_some() {
+                        self.wake_until(self.now()?).await?;
+                    }
+                }
+                () = proposer.pause.released(), if held => {}
+                () = runtime::sleep(TICK), if !free => {
+                    proposer.queue.expire();
+                }
+            }
+        }
+    }
+
+    pub(super) fn working(&self) -> Result<&LeaderState, Ended> {
+        self.working.as_ref().ok_or(Ended)
+    }
+
+    /// The log time for the next entry.
+    fn now(&self) -> Result<u64, Ended> {
+        let now = self.proposer.consensus.clock().now(self.term);
+        Ok(if planted::is(Bug::TurnTimeBack) { now } else { now.max(self.working()?.time()) })
+    }
+
+    /// Proposes the queued commands as one entry. Timers that are due come first.
+    async fn propose_commands(&mut self) -> Result<(), Ended> {
+        self.proposer.queue.gather().await;
+        let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
+        let now = self.now()?;
+        if let Err(Ended) = self.wake_until(now).await {
+            batch.finish(not_committed("the node is no longer the leader"));
+            return Err(Ended);
+        }
+        self.propose(move |working, executing| working.plan(batch, now, executing)).await
+    }
+
+    /// Writes a version entry, and answers the request when the entry is applied.
+    async fn change_versions(&mut self, request: VersionRequest) -> Result<(), Ended> {
+        let working = self.working.as_mut().ok_or(Ended)?;
+        let before = working.version_entry();
+        let changed = match request.change {
+            VersionChange::Raise(supported) => {
+                Ok(VersionEntry { versions: before.raised_to(supported), ..before })
+            }
+            VersionChange::Hold(hold) => before.with_hold(hold),
+        };
+        // An entry that changes nothing must not be written: nodes of release 0.1 cannot read any version entry.
+        if let Ok(mut after) = changed
+            && after != before
+        {
+            if after.cluster_key == 0 {
+                after.cluster_key = runtime::random_u64().max(1);
+            }
+            let plan = working.set_versions(after);
+            self.submit(plan).await?;
+        }
+        // Even without a new entry, the answer may depend on an entry that is still in flight.
+        self.drain().await?;
+        request.answer(changed.map(drop));
+        Ok(())
+    }
+
+    /// Makes a plan and proposes its entry. Does not wait for the entry's result.
+    pub(super) async fn propose(
+        &mut self,
+        make: impl FnOnce(&mut LeaderState, &ExecutionTimer) -> Plan + Send + 'static,
+    ) -> Result<(), Ended> {
+        let planning = self.proposer.planner.plan(self.working.take().ok_or(Ended)?, make);
+        // A primary's service may be slow. If the leadership ends, the proposer does not wait for the service.
+        let planned = self.proposer.while_leading(self.term, self.watch, planning).await;
+        let Some((working, plan)) = planned.flatten() else {
+            self.proposer.planner.abandon_request();
+            return Err(Ended);
+        };
+        let needs_new_copy = self.working.insert(working).needs_new_copy();
+        crate::sometimes!(
+            plan.entry.is_none() && !self.in_flight.is_empty(),
+            "a duplicate waits for entries in flight"
+        );
+        self.submit(plan).await?;
+        if needs_new_copy { Err(Ended) } else { Ok(()) }
+    }
+
+    /// Hands the plan's entry to consensus. If consensus has stopped, the callers get the outcome "not committed".
+    async fn submit(&mut self, mut plan: Plan) -> Result<(), Ended> {
+        let mut proposed = None;
+        if let Some(entry) = plan.entry.take() {
+            trace::mark(Point::Proposed, 0);
+            let Ok(handle) = self.proposer.consensus.propose(self.term, entry).await else {
+                plan.batch.finish(not_committed(STOPPED));
+                return Err(Ended);
+            };
+            proposed = Some(handle);
+        }
+        self.in_flight.push_back(Box::pin(async move {
+            match proposed {
+                Some(proposed) => (plan, Some(proposed.outcome().await)),
+                None => (plan, None),
+            }
+        }));
+        Ok(())
+    }
+
+    /// Waits until this node's replica has applied all entries in flight. The replica then has the same state as the leader.
+    pub(super) async fn drain(&mut self) -> Result<(), Ended> {
+        while !self.in_flight.is_empty() {
+            let next = self.proposer.while_leading(self.term, self.watch, self.in_flight.next()).await;
+            self.finish(next.flatten().ok_or(Ended)?)?;
+        }
+        Ok(())
+    }
+
+    fn finish(&self, (plan, outcome): Finished) -> Result<(), Ended> {
+        let is_valid = finish(plan, outcome, &self.proposer.replica);
+        if is_valid || planted::is(Bug::CountByTerm) { Ok(()) } else { Err(Ended) }
+    }
+
+    /// Drops the working state. A background task waits for the entries in flight, and tells their callers the outcomes.
+    fn end(self) {
+        let Leader { proposer, working, mut in_flight, .. } = self;
+        if !in_flight.is_empty() {
+            crate::sometimes!("a leader drops its working state with commands in flight");
+            let replica = proposer.replica.clone();
+            runtime::spawn(async move {
+                while let Some((plan, outcome)) = in_flight.next().await {
+                    finish(plan, outcome, &replica);
+                }
+            });
+        }
+        if let Some(working) = working {
+            // Dropping a primary's copy of the state may take a long time, so a separate thread does it.
+            runtime::spawn(async move { runtime::blocking(move || drop(working)).await });
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The leader's part of timers: it writes a *wake* when log time reaches the time that the service has asked for.
+//!
+//! The replica publishes the service's next wake after each entry. When this time has come, the leader first waits until its entries in
+//! flight are applied, because one of them may cancel the timer. If the timer is still due, the leader writes the wake. The fence
+//! ([`crate::format::fence`]) lets no other entry come between. So these invariants hold:
+//!
+//! - The log holds a wake only where a timer is due. Each replica checks this.
+//! - Commands with log time `t` come after the wakes for all timers up to `t` that the leader's replica knows. So a new leader first
+//!   catches up. There is one exception: if the service stays behind for [`CATCH_UP_MAX`], commands and wakes take turns.
+
+use std::time::Duration;
+
+use super::leader::{Ended, Leader};
+use crate::ports::runtime::Instant;
+
+/// Longest time for which commands wait while each wake leaves another timer due.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// After [`CATCH_UP_MAX`], a wake that does not move the next wake is followed by this pause. So a mistake in `wake` cannot flood the log.
+const STUCK_PAUSE: Duration = Duration::from_millis(10);
+
+/// The leader reads log time again at least at this interval, because log time may run 0.1 % faster than the node's own clock.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// Decides how fast wakes may follow each other while the service is behind its timers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WakePace {
+    /// Since this moment, each wake has left another timer due.
+    behind_since: Option<Instant>,
+    paused_until: Option<Instant>,
+}
+
+impl WakePace {
+    /// How long the leader may sleep at the moment `at`, if log time is `now` and the next wake is at log time `wake`.
+    pub(super) fn time_to_wait(&self, at: Instant, wake: u64, now: u64) -> Duration {
+        Duration::from_nanos(wake.saturating_sub(now)).min(SLEEP_MAX).max(self.pause_left(at))
+    }
+
+    fn pause_left(&self, at: Instant) -> Duration {
+        self.paused_until.map_or(Duration::ZERO, |until| at.until(until))
+    }
+
+    /// Called when a wake has left another timer due. The timer before the wake had the log time `before`, and the next one has `next`.
+    /// Returns whether commands may wait for another wake.
+    fn is_catching_up(&mut self, at: Instant, before: u64, next: u64) -> bool {
+        let is_catching_up = self.behind_since.get_or_insert(at).until(at) < CATCH_UP_MAX;
+        self.paused_until = (!is_catching_up && next <= before).then(|| at + STUCK_PAUSE);
+        is_catching_up
+    }
+}
+
+impl Leader<'_> {
+    /// The log time of the service's next wake, as far as this node has applied the log.
+    pub(super) fn next_wake(&self) -> Option<u64> {
+        let wake = self.proposer.replica.next_wake()?;
+        if !self.working().ok()?.version_entry().versions.allow_wakes() {
+            crate::throttled!(
+                warn,
+                "the service has set a timer, but timers start only when every member has answered with a build that knows them: \
+                 see `lovebird versions`"
+            );
+            return None;
+        }
+        Some(wake)
+    }
+
+    /// Writes the wakes for all timers up to log time `now`, and waits until they are applied.
+    pub(super) async fn wake_until(&mut self, now: u64) -> Result<(), Ended> {
+        let due = |leader: &Self| leader.next_wake().filter(|wake| *wake <= now);
+        if due(self).is_some() {
+            if !self.pace.pause_left(Instant::now()).is_zero() {
+                return Ok(());
+            }
+            self.drain().await?;
+            crate::sometimes!(due(self).is_none(), "a command in flight cancels a timer that is due");
+        }
+        while let Some(before) = due(self) {
+            self.propose(move |working, executing| working.wake(now, executing)).await?;
+            self.drain().await?;
+            if due(self).is_some_and(|next| !self.pace.is_catching_up(Instant::now(), before, next)) {
+                crate::throttled!(
+                    warn,
+                    "the service stays behind its timers, so commands no longer wait for them: `wake` should handle all that is due"
+                );
+                return Ok(());
+            }
+        }
+        self.pace = WakePace::default();
+        Ok(())
+    }
+}
