@@ -69,6 +69,7 @@
 //! | to do this | see |
 //! |---|---|
 //! | write a service | [`StateMachine`], [`Context`]; [`PrimaryBackup`] if a command needs a clock, random numbers or other services |
+//! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
 //! | follow the log | [`Client::subscribe`] |

@@ -34,7 +34,8 @@
 //! same state, as long as `apply` follows some rules.
 //!
 //! `query` reads the state. `snapshot` copies it, so that Lovebird can store it and delete old commands. `restore` loads such a copy. While
-//! one of these three methods runs, the node cannot apply commands. So the methods must be fast.
+//! one of these three methods runs, the node cannot apply commands. So the methods must be fast. You need their `version` only when you
+//! [upgrade the service](super::upgrades).
 //!
 //! # What `apply` may do
 //!
@@ -43,6 +44,7 @@
 //! | you need | do not use | use instead |
 //! |---|---|---|
 //! | the time | `SystemTime::now()` | [`Context::time`](crate::Context::time) |
+//! | to act at a later time | a thread, or `sleep` | [a timer](super::timers) |
 //! | a random number | the crate `rand` | [`Context::random`](crate::Context::random) |
 //! | a unique id | a UUID | [`Context::index`](crate::Context::index) |
 //! | to visit all items of a map | `HashMap`: its order differs on each node | `BTreeMap` |

@@ -14,6 +14,7 @@
 //! | 7. [Limits](limits) | what happens when a limit is exceeded |
 //! | 8. [Security](crate::security) | to encrypt connections, and to decide who may do what |
 //! | 9. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
+//! | 10. [Timers](timers) | to let the service act at a time, for example when a lease ends |
 //!
 //! # The words
 //!
@@ -24,7 +25,7 @@
 //! | command | a change that a client proposes |
 //! | query | a question about the state. It changes nothing |
 //! | log | all commands in one order, the same on every node |
-//! | record | a command in the log |
+//! | record | a command in the log, or a wake for a timer |
 //! | log index | the number of a command in the log: 1, 2, 3, … |
 //! | member | a node that belongs to the cluster. A *voter* counts for the majority. A *learner* only receives the log |
 //! | majority | more than half of the nodes that vote: 2 of 3, 3 of 5 |
@@ -43,3 +44,4 @@ pub mod members;
 pub mod upgrades;
 pub mod limits;
 pub mod monitoring;
+pub mod timers;

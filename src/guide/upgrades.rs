@@ -4,10 +4,11 @@
 //! same result from each command. Also, a new program applies old commands again when it starts. So a service has a *version*:
 //!
 //! - [`StateMachine::VERSION`](crate::StateMachine::VERSION) is the newest version that a program knows. Begin with 1. Increase the version
-//!   by 1 when you add a command, or when you change what a command does.
+//!   by 1 when you add a command or a timer, when you change what a command does, and when you change the layout of the snapshot.
 //! - A running cluster uses version 1 until every node knows version 2. Then the cluster switches to version 2, at the same log index on
 //!   every node.
-//! - [`Context::version`](crate::Context::version) tells `apply` which version is active for this command.
+//! - [`Context::version`](crate::Context::version) tells `apply` which version is in force for this command. `snapshot` and `restore` get
+//!   the version, too.
 //!
 //! # Version 2 of a service
 //!
@@ -27,7 +28,6 @@
 //! struct Account {
 //!     balance: u64,
 //!     withdrawals: u64, // New.
-//!     version: u32,
 //! }
 //!
 //! #[derive(Serialize, Deserialize)]
@@ -45,7 +45,7 @@
 //!
 //!     const VERSION: u32 = 2;
 //!
-//!     /// The cluster refuses a withdrawal until version 2 is active.
+//!     /// The cluster refuses a withdrawal until version 2 is in force.
 //!     fn version_needed(command: &Command) -> u32 {
 //!         match command {
 //!             Command::Deposit(_) => 1,
@@ -54,9 +54,8 @@
 //!     }
 //!
 //!     fn apply(&mut self, context: &Context, command: Command) -> Result<u64, String> {
-//!         self.version = context.version();
 //!         match command {
-//!             Command::Deposit(0) if self.version >= 2 => return Err("nothing to deposit".to_owned()),
+//!             Command::Deposit(0) if context.version() >= 2 => return Err("nothing to deposit".to_owned()),
 //!             Command::Deposit(amount) => {
 //!                 self.balance = self.balance.checked_add(amount).ok_or("too much money")?;
 //!             }
@@ -68,16 +67,16 @@
 //!         Ok(self.balance)
 //!     }
 //!
-//!     /// Old programs must be able to read the snapshot while version 1 is active.
-//!     fn snapshot(&self, _version: u32) -> Saved {
-//!         let Account { balance, withdrawals, version } = *self;
+//!     /// Old programs must be able to read the snapshot while version 1 is in force.
+//!     fn snapshot(&self, version: u32) -> Saved {
+//!         let Account { balance, withdrawals } = *self;
 //!         if version < 2 { Saved::V1 { balance } } else { Saved::V2 { balance, withdrawals } }
 //!     }
 //!
 //!     fn restore(&mut self, _version: u32, saved: Saved) {
 //!         *self = match saved {
-//!             Saved::V1 { balance } => Account { balance, withdrawals: 0, version: 1 },
-//!             Saved::V2 { balance, withdrawals } => Account { balance, withdrawals, version: 2 },
+//!             Saved::V1 { balance } => Account { balance, withdrawals: 0 },
+//!             Saved::V2 { balance, withdrawals } => Account { balance, withdrawals },
 //!         };
 //!     }
 //! #
@@ -100,18 +99,77 @@
 //! - Add new variants at the end of an enum. Only variants with `#[serde(skip)]` must stay after them.
 //! - Never add, remove or reorder fields of a type that is in use, and never remove or reorder variants.
 //! - Make the snapshot an enum in the first version of your service. Later versions can then add variants.
+//! - Change a new part of the state only if `context.version()` is new enough. The old layout has no room for it, and old programs do not
+//!   have it.
+//! - If a version adds the first [timers](super::timers), set [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) to this version.
+//!
+//! # If the first snapshot was no enum
+//!
+//! Each snapshot file records the version that was in force. So you can choose the layout by this version. Implement
+//! [`Snapshot`](crate::Snapshot) yourself, for a type that does not derive `Serialize`. Here, version 1 has stored a plain number:
+//!
+//! ```
+//! use std::io;
+//!
+//! use lovebird::Snapshot;
+//!
+//! #[derive(Debug, PartialEq)]
+//! enum Saved {
+//!     V1(u64),
+//!     V2((u64, u64)),
+//! }
+//!
+//! impl Snapshot for Saved {
+//!     fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
+//!         match self {
+//!             Saved::V1(balance) => balance.write(out),
+//!             Saved::V2(account) => account.write(out),
+//!         }
+//!     }
+//!
+//!     fn read(version: u32, input: &mut dyn io::Read) -> io::Result<Saved> {
+//!         match version {
+//!             1 => Snapshot::read(version, input).map(Saved::V1),
+//!             _ => Snapshot::read(version, input).map(Saved::V2),
+//!         }
+//!     }
+//! }
+//!
+//! let mut old_file = Vec::new();
+//! 42_u64.write(&mut old_file)?;
+//! assert_eq!(Saved::read(1, &mut &old_file[..])?, Saved::V1(42));
+//! # io::Result::Ok(())
+//! ```
 //!
 //! # Upgrade the cluster
 //!
-//! 1. On one node after the other, end the old program with [`Node::shutdown`](crate::Node::shutdown), and start the new one. Before you go
+//! The commands need [the tool `lovebird`](super::members), and the address of any node.
+//!
+//! 1. Hold the present version, so that you can go back: `lovebird versions --hold 1 --node 127.0.0.1:7001`.
+//! 2. On one node after the other, end the old program with [`Node::shutdown`](crate::Node::shutdown), and start the new one. Before you go
 //!    on to the next node, wait until `lovebird members` shows that the restarted node has caught up.
-//! 2. The cluster switches to the new version by itself, a moment after the last node has started. If a member does not answer, the switch
-//!    is delayed. [`Node::status`](crate::Node::status) shows the version.
-//! 3. Upgrade the clients last. Old clients cannot decode new variants of the reply. So return new variants only for new commands.
+//! 3. Watch the new program for as long as you like. It still follows the rules of version 1. `lovebird versions` shows:
+//!
+//!    ```text
+//!    versions         service  library
+//!    in force         1        2
+//!    node 1 supports  2        2
+//!    node 2 supports  2        2
+//!    node 3 supports  2        2
+//!    ```
+//!
+//! 4. Run `lovebird versions --release`. A moment later, the cluster switches to version 2. If a member does not answer, the switch waits
+//!    for it.
+//! 5. Upgrade the clients last. Old clients cannot decode new variants of the reply. So return new variants only for new commands.
+//!    Subscribers are different: they decode all commands, so upgrade them before step 4.
+//!
+//! Without a hold, the cluster switches as soon as the last node runs the new program.
+//!
+//! A newer Lovebird may bring new rules and formats of its own. They come into force in the same step, and a hold stops them, too.
 //!
 //! # Go back
 //!
-//! Until the switch, you can start the old program again on any node. After the switch, the old program stops, and its error says "upgrade
-//! this node". If you may want to go back later, leave one node on the old program. The cluster then does not switch.
+//! Until the switch, you can start the old program again on one node after the other. After the switch, there is no way back: the old
+//! program stops, and its error says "upgrade this node".
 //!
 //! Next: [the limits](super::limits).
