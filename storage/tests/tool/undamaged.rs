@@ -99,8 +99,8 @@ fn list_has_a_line_for_each_segment_and_each_snapshot() {
         printed.lines()[end + 2..].iter().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(words[0][..3], ["0", "20", "1:20"]);
     assert_eq!(words[0][4..6], ["2", "finished"]);
-    assert_eq!(words[1][4..6], ["newest", "finished"]);
-    assert_eq!(words[2], ["0", "-", "-", "7", "-", "unfinished", "00000007.partial"]);
+    assert_eq!(words[1][4..7], ["newest", "finished", "1"]);
+    assert_eq!(words[2], ["0", "-", "-", "7", "-", "unfinished", "-", "00000007.partial"]);
 
     let printed = tool(&["list", "--json"], node.path()).json();
     let listed = printed["log"]["segments"].as_array().unwrap();

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use lovebird_core::format::entry::{EntryId, Header};
+use lovebird_core::format::entry::{EntryId, EntryKind, Header};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::record::Number;
 use lovebird_storage::Disk;
@@ -156,11 +156,13 @@ impl Printer<'_> {
             return Ok(());
         }
         let (record, payload) = (&view.record, render_payload(self.payload, &view.record.payload));
+        let is_wake = header.kind == EntryKind::Wake;
         let text = || {
             let index = render::or_dash(view.log_index);
             let (term, raft_index, time) = (header.term, header.raft_index, time::render(header.time));
             let (Number { session, sequence, .. }, bytes) = (record.number, record.payload.len());
-            let payload = payload.as_deref().map_or(String::new(), |payload| format!(" {payload}"));
+            let payload = if is_wake { Some("(wake)") } else { payload.as_deref() };
+            let payload = payload.map_or(String::new(), |payload| format!(" {payload}"));
             format!("{index} {term} {raft_index} {time} {session} {sequence} {bytes}{payload}")
         };
         let fields = || {
@@ -174,6 +176,7 @@ impl Printer<'_> {
                 "window": record.number.window,
                 "bytes": record.payload.len(),
                 "payload": payload,
+                "wake": is_wake,
                 "cut_off": status == EntryStatus::Truncated,
             })
         };

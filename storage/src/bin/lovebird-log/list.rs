@@ -188,7 +188,9 @@ fn text(
     let rows: Vec<Vec<String>> = snapshots.iter().zip(orders(snapshots)).map(snapshot_row).collect();
     match rows.is_empty() {
         true => out.line("no snapshots"),
-        false => out.table(&["group", "log index", "entry", "bytes", "order", "state", "file"], &rows),
+        false => {
+            out.table(&["group", "log index", "entry", "bytes", "order", "state", "version", "file"], &rows)
+        }
     }
 }
 
@@ -208,6 +210,7 @@ fn snapshot_row((view, order): (&SnapshotView, Option<usize>)) -> Vec<String> {
         view.bytes.to_string(),
         order,
         render::snapshot_state(&view.state).to_owned(),
+        render::or_dash(meta.map(|meta| meta.service_version())),
         view.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
     ]
 }

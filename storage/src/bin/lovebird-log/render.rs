@@ -131,6 +131,7 @@ pub(crate) fn snapshot(view: &SnapshotView, order: Option<usize>) -> Value {
         State::Finished { meta, id } => {
             value["log_index"] = json!(meta.numbering.last_index);
             value["entry"] = entry(meta.last_entry());
+            value["version"] = json!(meta.service_version());
             value["checksum"] = json!(format!("{:08x}", id.checksum));
             value["order"] = json!(order);
         }
