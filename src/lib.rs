@@ -109,7 +109,7 @@ pub use limits::Limits;
 pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
 pub use lovebird_core::client::subscription::{Event, Logged, Subscription};
 pub use lovebird_core::client::{Answered, Attempt, Client, ClientOptions, Committed, KEYS_KEPT, Key};
-pub use lovebird_core::error::{ProposeError, QueryError, StartError, Stopped, SubscribeError};
+pub use lovebird_core::error::{Cause, ProposeError, QueryError, StartError, Stopped, SubscribeError};
 pub use lovebird_core::format::codec::Data;
 pub use lovebird_core::format::identity::NodeId;
 pub use lovebird_core::format::versions::Versions;

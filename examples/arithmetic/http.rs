@@ -9,7 +9,8 @@
 //! | 410 | `error`, `first` | the log no longer holds the record (`log.rs`) |
 //! | 422 | `index`, `error` | the command is in the log, but the service refused it |
 //! | 500 | `error`, sometimes `index` | the client and the nodes use different types, or the service panicked during the query |
-//! | 503 | `error`; `outcome`: `not-committed` (the command never takes effect) or `unknown`; if the request was a read, also `index` | no majority answered in time |
+//! | 503 | `error`; `outcome`: `not-committed`; if the request was a read, also `index` | no majority answered in time. The command never takes effect |
+//! | 504 | `error`; `outcome`: `unknown` | no majority answered in time. The command may take effect, so repeat it only with its `Idempotency-Key` |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -211,24 +212,17 @@ async fn propose<S: Calculator>(client: Client<S>, key: Option<Key>, command: Co
                 reply(StatusCode::UNPROCESSABLE_ENTITY, json!({ "index": committed.index, "error": refusal }))
             }
         },
-        Err(error @ ProposeError::NotCommitted { .. }) => unavailable(&error.to_string(), "not-committed"),
-        Err(error @ ProposeError::Unknown { .. }) => unavailable(&error.to_string(), "unknown"),
-        Err(error @ ProposeError::Expired { .. }) => {
-            reply(StatusCode::GONE, json!({ "error": error.to_string(), "outcome": "expired" }))
-        }
-        Err(error @ ProposeError::KeyTooOld) => reply(
-            StatusCode::GONE,
-            json!({ "index": null, "error": error.to_string(), "outcome": "settled" }),
-        ),
-        Err(ref error @ ProposeError::ReplyGone { index }) => {
-            let body = json!({ "index": index, "error": error.to_string(), "outcome": "settled" });
-            reply(StatusCode::GONE, body)
-        }
-        Err(ref error @ ProposeError::Codec { index: Some(index), .. }) => {
-            reply(StatusCode::INTERNAL_SERVER_ERROR, json!({ "index": index, "error": error.to_string() }))
-        }
-        Err(error @ ProposeError::Codec { index: None, .. }) => {
-            failure(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
+        Err(error) => {
+            let mut body = match error {
+                ProposeError::NotCommitted { .. } => json!({ "outcome": "not-committed" }),
+                ProposeError::Unknown { .. } => json!({ "outcome": "unknown" }),
+                ProposeError::Expired { .. } => json!({ "outcome": "expired" }),
+                ProposeError::KeyTooOld => json!({ "index": null, "outcome": "settled" }),
+                ProposeError::ReplyGone { index } => json!({ "index": index, "outcome": "settled" }),
+                ProposeError::Codec { index, .. } => json!({ "index": index }),
+            };
+            body["error"] = json!(error.to_string());
+            reply(status_code(error.http_status()), body)
         }
     }
 }
@@ -239,11 +233,9 @@ async fn query<S: Calculator>(client: Client<S>, name: String, read: Read) -> Re
         // A read writes nothing to the log. So if a read fails, the outcome is always `not-committed`.
         Err(ref error @ QueryError::Unavailable { applied, .. }) => {
             let body = json!({ "error": error.to_string(), "outcome": "not-committed", "index": applied });
-            reply(StatusCode::SERVICE_UNAVAILABLE, body)
+            reply(status_code(error.http_status()), body)
         }
-        Err(error @ (QueryError::Codec { .. } | QueryError::Panicked { .. })) => {
-            failure(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
-        }
+        Err(error) => failure(status_code(error.http_status()), &error.to_string()),
     }
 }
 
@@ -290,8 +282,9 @@ fn malformed(error: &ParseError, what: &str) -> Response {
     reply(StatusCode::BAD_REQUEST, body)
 }
 
-fn unavailable(error: &str, outcome: &str) -> Response {
-    reply(StatusCode::SERVICE_UNAVAILABLE, json!({ "error": error, "outcome": outcome }))
+/// Converts the `http_status` of one of Lovebird's errors.
+pub fn status_code(status: u16) -> StatusCode {
+    StatusCode::from_u16(status).expect("Lovebird's errors have valid statuses")
 }
 
 pub fn failure(status: StatusCode, error: &str) -> Response {

@@ -22,7 +22,7 @@ use lovebird::{Event, Logged, Node, SubscribeError, Subscription};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::http::{Calculator, default_timeout_ms, failure, reply, timeout};
+use crate::http::{Calculator, default_timeout_ms, failure, reply, status_code, timeout};
 use crate::service::Command;
 
 /// Maximum number of records in one reply.
@@ -161,13 +161,12 @@ fn json(record: &Logged<Command>) -> Value {
 }
 
 fn refused(error: &SubscribeError) -> Response {
+    let status = status_code(error.http_status());
     match error {
         SubscribeError::Purged { first, .. } => {
             let text = format!("{error} (GET /snapshot, then GET /log from the next index on)");
-            reply(StatusCode::GONE, json!({ "error": text, "first": first, "snapshot": "/snapshot" }))
+            reply(status, json!({ "error": text, "first": first, "snapshot": "/snapshot" }))
         }
-        SubscribeError::OtherCluster { .. } => failure(StatusCode::GONE, &error.to_string()),
-        SubscribeError::Ended { .. } => failure(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
-        SubscribeError::Codec { .. } => failure(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        _ => failure(status, &error.to_string()),
     }
 }

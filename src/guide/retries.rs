@@ -15,7 +15,7 @@
 //!
 //! | error | the command | what to do |
 //! |---|---|---|
-//! | [`NotCommitted`](crate::ProposeError::NotCommitted) | was not carried out, and never will be | propose it again, or give up |
+//! | [`NotCommitted`](crate::ProposeError::NotCommitted) | was not carried out, and never will be | propose it again if the error [is retryable](crate::ProposeError::is_retryable) |
 //! | [`Unknown`](crate::ProposeError::Unknown) | may have been carried out, or may still be carried out later | retry with the same attempt or the same key, as described below |
 //! | [`Expired`](crate::ProposeError::Expired) | may have been carried out before this error, but cannot be carried out any more | read the state to find out |
 //! | [`KeyTooOld`](crate::ProposeError::KeyTooOld) | may have been carried out, but never will be from now on | read the state to find out |
@@ -23,6 +23,33 @@
 //! | [`Codec`](crate::ProposeError::Codec) | is in the log, but its reply could not be encoded or decoded | use the same types in the client and in the nodes |
 //!
 //! A refusal by your service, such as `Reply::NoSuchJob`, is not an error. It is a reply.
+//!
+//! # Errors in your own service
+//!
+//! The errors of commands, queries, subscriptions and operators have the same three methods:
+//!
+//! - [`is_retryable`](crate::ProposeError::is_retryable) says whether to make the same call again. It is `false` if the command could then
+//!   run twice. It is also `false` if the call would only fail again, for example because the command is too large.
+//! - [`http_status`](crate::ProposeError::http_status) and [`grpc_code`](crate::ProposeError::grpc_code) are the status for your own
+//!   callers. A command gets 503 and `UNAVAILABLE` only if it has no effect. An unknown outcome gets 504 and `DEADLINE_EXCEEDED`. Do not
+//!   let a proxy repeat those requests, unless they have a key.
+//!
+//! ```
+//! use axum::http::StatusCode;
+//! use lovebird::{Client, Service};
+//!
+//! async fn handle<S: Service<Proposal = u64>>(client: &Client<S>, command: u64) -> Result<S::Reply, (StatusCode, String)> {
+//!     let mut retries = 3;
+//!     loop {
+//!         match client.propose(command).await {
+//!             Ok(committed) => return Ok(committed.reply),
+//!             Err(error) if error.is_retryable() && retries > 0 => retries -= 1,
+//!             Err(error) => return Err((StatusCode::from_u16(error.http_status()).unwrap(), error.to_string())),
+//!         }
+//!         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+//!     }
+//! }
+//! ```
 //!
 //! # Wait longer for the same command
 //!
@@ -38,7 +65,8 @@
 //!     let mut attempt = client.attempt(Command::Add { task: task.to_owned() })?;
 //!     for _ in 1..12 {
 //!         match attempt.outcome().await {
-//!             Err(ProposeError::NotCommitted { .. } | ProposeError::Unknown { .. }) => {}
+//!             Err(ProposeError::Unknown { .. }) => {}
+//!             Err(error) if error.is_retryable() => {}
 //!             outcome => return outcome,
 //!         }
 //!     }

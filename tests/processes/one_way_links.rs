@@ -32,7 +32,7 @@ fn assert_replaced(cluster: &Cluster, deposed: u64, candidates: &[u64]) {
         cluster.propose_with_retries(*id, "x+=0");
     }
     let reply = cluster.http(deposed).statement_within("x+=100", Duration::from_secs(1)).unwrap();
-    assert_eq!(reply.status, 503, "node {deposed} has no majority, but answered {reply:?}");
+    assert!(matches!(reply.status, 503 | 504), "node {deposed} has no majority, but answered {reply:?}");
 }
 
 #[test]

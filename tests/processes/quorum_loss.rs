@@ -69,14 +69,16 @@ fn two_of_three_down(survivor: Survivor) {
     cluster.agree(&["x".to_owned()]);
 }
 
-/// Sends a request. The node must reply in time, with status 503 and with the outcome of the request.
+/// Sends a request. The node must reply in time, with the outcome of the request and the matching status.
 #[track_caller]
 fn unavailable(request: impl FnOnce() -> Result<Reply, NoReply>) -> Reply {
     let started_at = Instant::now();
     let reply = request().unwrap();
     let taken = started_at.elapsed();
-    assert_eq!(reply.status, 503, "expected status 503 without a majority, got {reply:?}");
-    assert!(["not-committed", "unknown"].contains(&reply.text("outcome")), "{reply:?}");
+    assert!(
+        matches!((reply.status, reply.text("outcome")), (503, "not-committed") | (504, "unknown")),
+        "{reply:?}"
+    );
     assert!(!reply.text("error").is_empty());
     assert!(taken <= TIMEOUT + SLACK, "the answer to a request of {TIMEOUT:?} took {taken:?}");
     reply

@@ -67,10 +67,11 @@ impl<S: Service> Attempt<S> {
             self.client.send(ProposalKind::Commands, self.numbering, self.payload.clone(), deadline)
         });
         let outcome = pending.outcome(deadline).await;
-        if matches!(outcome, Outcome::NotCommitted { .. }) {
+        let result = self.client.read_outcome(outcome, pending);
+        if matches!(result, Err(ProposeError::NotCommitted { .. })) {
             self.pending = None;
         }
-        self.client.read_outcome(outcome)
+        result
     }
 }
 

@@ -1,7 +1,7 @@
 //! Proposes many commands at once, to write a log fast.
 
 use super::command::{Content, Numbering};
-use super::{Client, Committed};
+use super::{Client, Committed, refused};
 use crate::error::ProposeError;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{PAYLOAD_BYTES_MAX, push_plain_record};
@@ -43,7 +43,7 @@ impl<S: Service> Client<S> {
         let content = Content::Batch(batch, count);
         let mut pending = self.send_content(ProposalKind::Commands, Numbering::None, content, deadline);
         let mut pieces = Pieces::new(pending.outcome(deadline).await, count);
-        Ok(proposals.iter().map(|_| self.read_outcome(pieces.take(1))).collect())
+        Ok(proposals.iter().map(|_| self.read_outcome(pieces.take(1), &pending)).collect())
     }
 
     async fn propose_each(
@@ -56,7 +56,7 @@ impl<S: Service> Client<S> {
         let mut pending: Vec<_> = payloads.into_iter().map(send).collect();
         let mut outcomes = Vec::with_capacity(pending.len());
         for command in &mut pending {
-            outcomes.push(self.read_outcome(command.outcome(deadline).await));
+            outcomes.push(self.read_outcome(command.outcome(deadline).await, command));
         }
         Ok(outcomes)
     }
@@ -67,7 +67,6 @@ type Outcomes<S> = Vec<Result<Committed<<S as Service>::Reply>, ProposeError>>;
 
 /// Encodes the commands as a batch of records without sequence numbers. Returns the batch and the count of its records.
 fn encode_batch<S: Service>(proposals: &[S::Proposal]) -> Result<(Vec<u8>, u32), ProposeError> {
-    let refused = |reason| ProposeError::NotCommitted { reason };
     let count = proposals.len();
     let too_many =
         || refused(format!("{count} commands are too many: propose at most {REQUEST_RECORDS_MAX} at once"));

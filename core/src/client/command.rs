@@ -125,6 +125,11 @@ impl Queued for Command {
         self.finish(not_committed(reason));
     }
 
+    fn deny(self, reason: &str) {
+        self.done.deny();
+        self.refuse(reason);
+    }
+
     fn expire(self) {
         let outcome = match &self.failure {
             Some(reason) => not_committed(format!("no node took the command before its deadline: {reason}")),

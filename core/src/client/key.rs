@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::command::Numbering;
-use super::{Client, Committed, encode, millis, read_opened};
+use super::{Client, Committed, encode, millis, read_opened, refused};
 use crate::error::ProposeError;
 use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::runtime::Instant;
@@ -62,7 +62,7 @@ impl<S: Service> Client<S> {
     /// # Errors
     /// - [`ProposeError::NotCommitted`] only if the key is invalid, or the command cannot be encoded or is too large.
     /// - [`ProposeError::Unknown`] for most other failures, because an earlier attempt under the same key may be in flight. It is safe to
-    ///   retry.
+    ///   retry. [`ProposeError::is_retryable`] says whether a retry can help.
     /// - [`ProposeError::Expired`] if the name has expired.
     /// - [`ProposeError::ReplyGone`] if the command was applied, but the cluster no longer keeps the reply.
     /// - [`ProposeError::KeyTooOld`] if the name has used much higher numbers.
@@ -77,7 +77,7 @@ impl<S: Service> Client<S> {
             let reason = format!(
                 "invalid key {name:?}, {number}: expected a name, and a number from 1 to {SEQUENCE_MAX}"
             );
-            return Err(ProposeError::NotCommitted { reason });
+            return Err(refused(reason));
         }
         let _calling = self.core.calling();
         let payload = encode(&proposal)?;
@@ -86,19 +86,23 @@ impl<S: Service> Client<S> {
         let window = u16::try_from(number - 1).unwrap_or(u16::MAX).min(KEYS_KEPT);
         let numbering = Numbering::Given(Number { session, sequence: *number, window });
         let mut pending = self.send(ProposalKind::Commands, numbering, payload, deadline);
-        let outcome = match pending.outcome(deadline).await {
-            // This attempt certainly failed. But this caller or another caller may have proposed the same key earlier. So the outcome is
-            // unknown.
-            Outcome::NotCommitted { reason, .. } => Outcome::Unknown { reason },
+        let outcome = pending.outcome(deadline).await;
+        match &outcome {
+            // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
+            // is unknown.
+            Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason } => {
+                let cause = self.cause(&outcome, &pending);
+                return Err(ProposeError::Unknown { reason: reason.clone(), cause, has_key: true });
+            }
             // The cluster knows the log index of each number that it remembers. It treats all older numbers alike, applied or not.
             Outcome::ReplyGone { index: 0 } => return Err(ProposeError::KeyTooOld),
-            outcome => outcome,
-        };
-        if outcome == Outcome::Expired {
-            crate::sometimes!("the session of a key has expired");
-            self.names().remove(name);
+            Outcome::Expired => {
+                crate::sometimes!("the session of a key has expired");
+                self.names().remove(name);
+            }
+            _ => {}
         }
-        self.read_outcome(outcome)
+        self.read_outcome(outcome, &pending)
     }
 
     /// Returns the session of a name. Opens a session if the name has none.
@@ -111,9 +115,11 @@ impl<S: Service> Client<S> {
             expiry_ms: millis(self.core.shared.options.key_expiry),
             order: Order::Unordered,
         };
-        opening.check().map_err(|reason| ProposeError::NotCommitted { reason })?;
+        opening.check().map_err(refused)?;
         let mut pending = self.send(ProposalKind::Openings, Numbering::None, encode(&opening)?, deadline);
-        let reason = match pending.outcome(deadline).await {
+        let outcome = pending.outcome(deadline).await;
+        let cause = self.cause(&outcome, &pending);
+        let reason = match outcome {
             Outcome::Committed { replies, .. } => match read_opened(replies) {
                 Some(Opened::Session(session)) => {
                     let mut names = self.names();
@@ -141,7 +147,11 @@ impl<S: Service> Client<S> {
         };
         // This call has not sent the command yet. But this caller or another caller may have proposed the same key earlier. So the outcome
         // is unknown.
-        Err(ProposeError::Unknown { reason: format!("cannot open the session {name:?}: {reason}") })
+        Err(ProposeError::Unknown {
+            reason: format!("cannot open the session {name:?}: {reason}"),
+            cause,
+            has_key: true,
+        })
     }
 
     fn names(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u64>> {

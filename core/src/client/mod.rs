@@ -23,7 +23,7 @@
 //!
 //! | [`ProposeError`] | the command | what you can do |
 //! |---|---|---|
-//! | `NotCommitted` | has not taken effect, and never will | propose it again, unless the reason says that it is invalid |
+//! | `NotCommitted` | has not taken effect, and never will | propose it again if [`ProposeError::is_retryable`] says so |
 //! | `Unknown` | may have taken effect, or may take effect later | wait for the same command with an [`Attempt`], or propose it again under the same [`Key`] |
 //! | `Expired` | may have taken effect before its session expired. It cannot take effect any more | query the state to find out |
 //! | `KeyTooOld` | may have taken effect before. It cannot take effect any more | query the state to find out |
@@ -56,13 +56,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::client::subscription::Subscription;
-use crate::error::ProposeError;
+use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{Reply, replies};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
+use crate::ports::transport::outcome::SESSIONS_FULL;
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::session::Opened;
@@ -94,7 +95,8 @@ const GRACE: Duration = Duration::from_millis(50);
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
 /// match client.propose(5).await {
 ///     Ok(committed) => println!("record {}: the sum is {}", committed.index, committed.reply),
-///     Err(ProposeError::NotCommitted { reason }) => println!("no effect, safe to propose again: {reason}"),
+///     Err(error) if error.is_retryable() => println!("no effect, propose it again later: {error}"),
+///     Err(error @ ProposeError::NotCommitted { .. }) => println!("no effect: {error}"),
 ///     Err(error) => println!("may have taken effect: {error}"),
 /// }
 /// println!("the sum is {}", client.query((), Read::Linearizable).await?.answer);
@@ -245,7 +247,7 @@ impl<S: Service> Client<S> {
         let deadline = Instant::now() + self.timeout;
         let payload = encode(&proposal)?;
         let mut pending = self.send(ProposalKind::Commands, self.numbering, payload, deadline);
-        self.read_outcome(pending.outcome(deadline).await)
+        self.read_outcome(pending.outcome(deadline).await, &pending)
     }
 
     /// Prepares a command without sending it. The first call of [`Attempt::outcome`] sends the command. After a timeout, call `outcome`
@@ -296,14 +298,32 @@ impl<S: Service> Client<S> {
         PendingCommand { ticket }
     }
 
-    fn read_outcome(&self, outcome: Outcome) -> Result<Committed<S::Reply>, ProposeError> {
+    /// The cause of a command's failure.
+    fn cause(&self, outcome: &Outcome, pending: &PendingCommand) -> Cause {
+        match outcome {
+            _ if pending.ticket.is_denied() => Cause::Denied,
+            Outcome::NotCommitted { reason, retry: false } if reason != SESSIONS_FULL => Cause::Refused,
+            _ => self.core.temporary_or_closed(),
+        }
+    }
+
+    fn read_outcome(
+        &self,
+        outcome: Outcome,
+        pending: &PendingCommand,
+    ) -> Result<Committed<S::Reply>, ProposeError> {
+        let unknown =
+            |reason: &str, cause| ProposeError::Unknown { reason: reason.to_owned(), cause, has_key: false };
         match outcome {
             Outcome::Committed { first_index, replies } => {
                 self.observe(first_index);
                 decode_reply::<S>(first_index, replies)
             }
-            Outcome::NotCommitted { reason, .. } => Err(ProposeError::NotCommitted { reason }),
-            Outcome::Unknown { reason } => Err(ProposeError::Unknown { reason }),
+            Outcome::NotCommitted { ref reason, .. } => Err(ProposeError::NotCommitted {
+                reason: reason.clone(),
+                cause: self.cause(&outcome, pending),
+            }),
+            Outcome::Unknown { ref reason } => Err(unknown(reason, self.cause(&outcome, pending))),
             Outcome::Expired => Err(ProposeError::Expired {
                 reason: "the command may have taken effect before that, but never will from now on"
                     .to_owned(),
@@ -312,9 +332,9 @@ impl<S: Service> Client<S> {
                 self.observe(index);
                 Err(ProposeError::ReplyGone { index: (index > 0).then_some(index) })
             }
-            Outcome::Parts(_) => Err(ProposeError::Unknown {
-                reason: "the node sent several outcomes for one command".to_owned(),
-            }),
+            Outcome::Parts(_) => {
+                Err(unknown("the node sent several outcomes for one command", Cause::Temporary))
+            }
         }
     }
 
@@ -340,8 +360,12 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// The error for a command that the client itself refuses to send.
+fn refused(reason: String) -> ProposeError {
+    ProposeError::NotCommitted { reason, cause: Cause::Refused }
+}
+
 fn encode<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, ProposeError> {
-    let refused = |reason| ProposeError::NotCommitted { reason };
     let payload =
         Bincode::encode(value).map_err(|e| refused(format!("the command cannot be encoded: {e}")))?;
     if payload.len() > PAYLOAD_BYTES_MAX {

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use thiserror::Error;
 
+use crate::error::Codes;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
@@ -65,6 +66,27 @@ pub enum OperatorError {
     /// No node confirmed the request in time. The cluster may have carried out the request. You can safely repeat it.
     #[error("{0}; timed out; safe to retry")]
     Unavailable(String),
+}
+
+impl OperatorError {
+    /// Whether the same request may succeed if you repeat it, after a pause. True only for `Unavailable`.
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, OperatorError::Unavailable(_))
+    }
+
+    /// The matching HTTP status: 409 for `Refused`, and 503 for `Unavailable`.
+    pub fn http_status(&self) -> u16 {
+        self.codes().http
+    }
+
+    /// The number of the matching gRPC code: `FAILED_PRECONDITION` for `Refused`, and `UNAVAILABLE` for `Unavailable`.
+    pub fn grpc_code(&self) -> i32 {
+        self.codes().grpc
+    }
+
+    fn codes(&self) -> Codes {
+        if self.is_retryable() { Codes::UNAVAILABLE } else { Codes::CONFLICT }
+    }
 }
 
 /// Shows the members of a cluster, and changes them. Cheap to clone.

@@ -57,6 +57,14 @@ pub(crate) trait Queued {
     /// Called when the queue refuses the item because it is full or closed. Tells the item's caller the reason.
     fn refuse(self, reason: &str);
 
+    /// Called instead of [`Queued::refuse`] if the nodes deny access.
+    fn deny(self, reason: &str)
+    where
+        Self: Sized,
+    {
+        self.refuse(reason);
+    }
+
     /// Called when the item's deadline passes while the item is in the queue. Tells the item's caller.
     fn expire(self);
 }
@@ -227,18 +235,19 @@ impl<T: Queued> Queue<T> {
     /// Refuses all items in the queue, and all items that arrive later. If this is called twice, the queue keeps the first reason.
     pub(crate) fn close(&self, reason: &str) {
         self.state().closed.get_or_insert_with(|| reason.to_owned());
-        self.refuse_all(reason);
+        self.drain().into_iter().for_each(|item| item.refuse(reason));
         self.changed.notify_one();
     }
 
-    /// Refuses all items that are in the queue now.
-    pub(crate) fn refuse_all(&self, reason: &str) {
-        let waiting = {
-            let mut state = self.state();
-            state.weight = 0;
-            std::mem::take(&mut state.items)
-        };
-        waiting.into_iter().for_each(|item| item.refuse(reason));
+    /// Refuses all items that are in the queue now, because the nodes deny access.
+    pub(crate) fn deny_all(&self, reason: &str) {
+        self.drain().into_iter().for_each(|item| item.deny(reason));
+    }
+
+    fn drain(&self) -> VecDeque<T> {
+        let mut state = self.state();
+        state.weight = 0;
+        std::mem::take(&mut state.items)
     }
 
     /// Sums a value over all items.

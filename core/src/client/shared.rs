@@ -12,6 +12,7 @@ use super::options::ClientOptions;
 use super::query::PendingQuery;
 use super::query::sender::QuerySender;
 use super::queue::{Queue, Queued};
+use crate::error::Cause;
 use crate::ports::runtime::{self, Task};
 
 /// The part of a client that does not depend on the service's types.
@@ -84,8 +85,8 @@ impl<T: Queued> Drop for CloseOnDrop<T> {
     fn drop(&mut self) {
         if !self.waiting.is_closed() {
             let reason = "the runtime that this client was made in has ended: create a new client";
-            self.waiting.close(reason);
             self.nodes.end(reason);
+            self.waiting.close(reason);
         }
     }
 }
@@ -105,14 +106,20 @@ impl Core {
 
     /// Refuses queued and new requests, and stops waiting for requests in flight.
     pub(crate) fn close(&self, reason: &str) {
+        // This comes first, so that the refused callers see that the client has ended.
+        self.shared.nodes.end(reason);
         self.shared.commands.waiting.close(reason);
         self.shared.plain_commands.waiting.close(reason);
         self.shared.queries.waiting.close(reason);
-        self.shared.nodes.end(reason);
     }
 
     pub(crate) fn nodes(&self) -> &Arc<Nodes> {
         &self.shared.nodes
+    }
+
+    /// The cause of a failure that is temporary unless this client has ended.
+    pub(super) fn temporary_or_closed(&self) -> Cause {
+        if self.nodes().ended().is_some() { Cause::Closed } else { Cause::Temporary }
     }
 
     pub(super) fn calling(&self) -> CallGuard<'_> {

@@ -19,7 +19,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 
 use crate::client::{Denials, Nodes};
-use crate::error::SubscribeError;
+use crate::error::{Cause, SubscribeError};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::ClusterId;
@@ -203,7 +203,7 @@ impl<S: Service> Subscription<S> {
             }
             let Some(stream) = &mut self.stream else {
                 if let Some(reason) = self.nodes.ended() {
-                    return Err(SubscribeError::Ended { reason: reason.to_owned() });
+                    return Err(SubscribeError::Ended { reason: reason.to_owned(), cause: Cause::Closed });
                 }
                 self.open().await?;
                 continue;
@@ -292,7 +292,7 @@ impl<S: Service> Subscription<S> {
                 tracing::debug!(%error, "a subscription goes on at another node");
                 self.try_next_node().await;
                 if self.denials.are_final(&self.nodes, &endpoint, &error) {
-                    return Err(SubscribeError::Ended { reason: error.to_string() });
+                    return Err(SubscribeError::Ended { reason: error.to_string(), cause: Cause::Denied });
                 }
             }
             Err(_) => self.try_next_node().await,

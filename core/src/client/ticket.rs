@@ -13,6 +13,8 @@ struct State {
     /// The outcome, until the caller takes it.
     outcome: Option<Outcome>,
     is_finished: bool,
+    /// Whether the command has failed because the nodes deny access.
+    is_denied: bool,
     caller: Option<Waker>,
 }
 
@@ -60,6 +62,11 @@ impl Ticket {
         Poll::Pending
     }
 
+    /// Whether the command has failed because the nodes deny access.
+    pub(crate) fn is_denied(&self) -> bool {
+        lock(&self.0).is_denied
+    }
+
     /// Called when the caller gives up. Returns `true` if the command was still in the queue. In this case, the command is never committed.
     pub(crate) fn abandon(&self) -> bool {
         step(&self.0, Stage::Waiting, Stage::Abandoned)
@@ -93,6 +100,11 @@ impl Responder {
     pub(crate) fn wake(&self) {
         let caller = lock(&self.state).caller.take();
         caller.into_iter().for_each(Waker::wake);
+    }
+
+    /// Called before [`Responder::finish`] if the nodes deny access.
+    pub(crate) fn deny(&self) {
+        lock(&self.state).is_denied = true;
     }
 
     pub(crate) fn finish(mut self, outcome: Outcome) {

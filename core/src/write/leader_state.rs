@@ -22,7 +22,7 @@ use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::not_committed;
+use crate::ports::transport::outcome::{SESSIONS_FULL, not_committed};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
 use crate::service::Model;
@@ -295,10 +295,7 @@ impl LeaderState {
             }
             Admission::Full => {
                 crate::sometimes!("a command is refused since there is no memory for its reply");
-                Decision::Refused(final_refusal(
-                    "the memory for sessions is full; try again when clients have received earlier replies, \
-                     or when sessions have expired",
-                ))
+                Decision::Refused(final_refusal(SESSIONS_FULL))
             }
             Admission::Expired => {
                 crate::sometimes!("a command comes in a session that is not known any more");

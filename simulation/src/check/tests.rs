@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use lovebird_core::error::ProposeError;
+use lovebird_core::error::{Cause, ProposeError};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
@@ -54,11 +54,11 @@ fn full_wait() -> Wait {
 }
 
 fn unknown() -> ProposeResult {
-    Err(ProposeError::Unknown { reason: String::new() })
+    Err(ProposeError::Unknown { reason: String::new(), cause: Cause::Temporary, has_key: false })
 }
 
 fn not_committed() -> ProposeResult {
-    Err(ProposeError::NotCommitted { reason: String::new() })
+    Err(ProposeError::NotCommitted { reason: String::new(), cause: Cause::Temporary })
 }
 
 fn expired() -> ProposeResult {

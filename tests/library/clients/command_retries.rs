@@ -326,14 +326,15 @@ async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
     answer_full(&mut stream).await;
     let refused = attempt.outcome().await.unwrap_err();
     assert!(
-        matches!(&refused, ProposeError::NotCommitted { reason } if reason.contains("clients have a session")),
+        matches!(&refused, ProposeError::NotCommitted { reason, .. } if reason.contains("clients have a session")),
         "{refused}"
     );
+    assert!(refused.is_retryable(), "a session may expire");
     // Another client may have sent a command with the same key, so the outcome is unknown.
     let (refused, ()) = tokio::join!(client.propose_as(&key, 20), answer_full(&mut stream));
     let refused = refused.unwrap_err();
     assert!(
-        matches!(&refused, ProposeError::Unknown { reason } if reason.contains("memory for keys is full")),
+        matches!(&refused, ProposeError::Unknown { reason, .. } if reason.contains("memory for keys is full")),
         "{refused}"
     );
     // The same client can continue as soon as the cluster has room for another session.
@@ -342,4 +343,16 @@ async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
     assert_eq!(numbers(&records), [(1, 30)]);
     stream.answer(message, committed(7, &30_u64));
     assert_eq!(attempt.outcome().await.unwrap().index, 7);
+}
+
+#[tokio::test]
+async fn a_refusal_for_lack_of_memory_is_retryable() {
+    let (client, mut streams) = client();
+    let mut attempt = enqueue(&client, 10);
+    let mut stream = streams.recv().await.unwrap();
+    let (message, _) = stream.next().await;
+    let reason = "the memory for sessions is full; try again when clients have received earlier replies, or when sessions \
+                  have expired";
+    stream.answer(message, Outcome::NotCommitted { reason: reason.to_owned(), retry: false });
+    assert!(attempt.outcome().await.unwrap_err().is_retryable());
 }

@@ -3,6 +3,7 @@
 mod batching;
 mod command_retries;
 mod discovery;
+mod error_statuses;
 mod failover_and_limits;
 mod permissions;
 mod propose_all;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use lovebird::security::{Action, Caller, CallerRole, Denied, default_rules};
 use lovebird::{
-    Client, ClientOptions, NodeBuilder, OperatorError, ProposeError, Read, SubscribeError, TransportError,
+    Cause, Client, ClientOptions, NodeBuilder, OperatorError, ProposeError, Read, SubscribeError,
+    TransportError,
 };
 use lovebird_core::ports::access::Authorizer;
 use lovebird_core::ports::transport::{Hello, Transport};
@@ -40,11 +41,14 @@ async fn own_rules_decide_for_clients_but_not_for_nodes() {
     let reports = cluster.client_at("reports", &ALL);
     assert_eq!(
         reports.propose(1).await.unwrap_err(),
-        ProposeError::NotCommitted { reason: "access denied: not today".to_owned() }
+        ProposeError::NotCommitted { reason: "access denied: not today".to_owned(), cause: Cause::Denied }
     );
     assert_eq!(reports.query((), Read::Linearizable).await.unwrap().answer, 3);
     let ended = tokio::time::timeout(LONG, reports.subscribe(1).next()).await.unwrap().unwrap_err();
-    assert!(matches!(&ended, SubscribeError::Ended { reason } if !reason.contains("secret")), "{ended}");
+    assert!(
+        matches!(&ended, SubscribeError::Ended { reason, cause: Cause::Denied } if !reason.contains("secret")),
+        "{ended}"
+    );
     let refused = operator(&cluster, &ALL).hand_over(None).await.unwrap_err();
     assert!(
         matches!(&refused, OperatorError::Refused(text) if text.contains("needs an operator")),

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use futures_util::future::{join_all, join3};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
-use lovebird::{Answered, Client, ClientOptions, Context, QueryError, Read, StateMachine};
+use lovebird::{Answered, Cause, Client, ClientOptions, Context, QueryError, Read, StateMachine};
 use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::query_batch::take_query;
 use lovebird_core::format::reply::push_reply;
@@ -217,7 +217,14 @@ async fn query_fails_at_once_if_the_only_node_cannot_answer() {
     let (request, _) = stream.next().await;
     stream.fail(request.id, 0, 1, false);
     let error = fails.await.unwrap().unwrap_err();
-    assert_eq!(error, QueryError::Unavailable { reason: "the test says so".to_owned(), applied: Some(3) });
+    assert_eq!(
+        error,
+        QueryError::Unavailable {
+            reason: "the test says so".to_owned(),
+            cause: Cause::Temporary,
+            applied: Some(3)
+        }
+    );
 }
 
 #[tokio::test]
@@ -262,7 +269,7 @@ async fn a_query_is_refused_at_once_if_too_many_bytes_are_waiting() {
     let mut waiting: Vec<_> = (0..63).map(|_| Box::pin(client.query(large.clone(), Read::Stale))).collect();
     assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
     let refused = client.query(large.clone(), Read::Stale).now_or_never().unwrap().unwrap_err();
-    let QueryError::Unavailable { reason, applied: None } = refused else { panic!("{refused:?}") };
+    let QueryError::Unavailable { reason, applied: None, .. } = refused else { panic!("{refused:?}") };
     assert_eq!(reason, "this client has more queries waiting than it accepts; try again later");
     let error = client.query("x".repeat(17 << 20), Read::Stale).await.unwrap_err();
     assert!(matches!(error, QueryError::Codec { .. }), "{error}");
@@ -280,7 +287,10 @@ async fn query_times_out_in_time_if_nobody_answers() {
         .expect("the caller must learn of its timeout")
         .unwrap();
     let reason = "the node does not answer".to_owned();
-    assert_eq!(outcome.unwrap_err(), QueryError::Unavailable { reason, applied: None });
+    assert_eq!(
+        outcome.unwrap_err(),
+        QueryError::Unavailable { reason, cause: Cause::Temporary, applied: None }
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,11 +1,13 @@
 //! A start that fails or is cancelled leaves nothing behind.
 
+use std::error::Error;
 use std::fs;
 use std::net::TcpListener;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use lovebird::{Node, StartError};
+use lovebird::{Node, NodeBuilder, StartError};
 
 use super::single_node::{GatedSum, NodeSetup, add};
 use lovebird_tests::in_memory::LONG;
@@ -72,4 +74,36 @@ async fn start_when_free<F: Future<Output = Result<Node<GatedSum>, StartError>>>
         }
     };
     node.shutdown().await;
+}
+
+/// Rust prints the error of a test function in the same way as the error of `main`. So the next two tests stand in for two programs.
+#[test]
+fn a_program_that_returns_a_start_error_prints_its_sentence() {
+    for program in ["program_with_a_start_error", "program_with_a_boxed_error"] {
+        let mut test = Command::new(std::env::current_exe().unwrap());
+        let output = test.args([program, "--nocapture"]).env(FAIL, "1").output().unwrap();
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success());
+        assert!(printed.lines().any(|line| line == "Error: the cluster has no name: set one"), "{printed}");
+    }
+}
+
+/// The two programs do nothing unless this environment variable is set.
+const FAIL: &str = "LOVEBIRD_FAIL_TO_START";
+
+async fn start_without_settings() -> Result<(), StartError> {
+    if std::env::var_os(FAIL).is_some() {
+        NodeBuilder::new(GatedSum::default).start().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn program_with_a_start_error() -> Result<(), StartError> {
+    start_without_settings().await
+}
+
+#[tokio::test]
+async fn program_with_a_boxed_error() -> Result<(), Box<dyn Error>> {
+    Ok(start_without_settings().await?)
 }

@@ -36,7 +36,7 @@ async fn handles_of_an_ended_node_return_errors_and_hold_no_resources() {
 
     let refused = client.propose(1).await.unwrap_err();
     assert!(
-        matches!(&refused, ProposeError::NotCommitted { reason } if reason.contains("shut down")),
+        matches!(&refused, ProposeError::NotCommitted { reason, .. } if reason.contains("shut down")),
         "{refused}"
     );
     let refused = client.query((), Read::Stale).await.unwrap_err();

@@ -134,7 +134,7 @@ impl MixedCluster {
 
 fn refused<T: Debug>(outcome: Result<T, ProposeError>) -> String {
     match outcome {
-        Err(ProposeError::NotCommitted { reason }) => reason,
+        Err(ProposeError::NotCommitted { reason, .. }) => reason,
         other => panic!("{other:?}"),
     }
 }

@@ -62,7 +62,7 @@ fn definite(reply: Result<Reply, NoReply>) -> Option<(u64, i64)> {
     match reply {
         Ok(reply) if reply.status == 200 => Some(reply.ok()),
         Ok(reply) => {
-            assert_eq!(reply.status, 503, "{reply:?}");
+            assert!(matches!(reply.status, 503 | 504), "{reply:?}");
             None
         }
         Err(_) => None,

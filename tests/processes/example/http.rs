@@ -193,7 +193,11 @@ fn a_deadline_is_kept_and_its_default_is_five_seconds() {
         let (started_at, deadline) = (Instant::now(), Duration::from_millis(deadline));
         let reply = http.post(path, "x+=1").unwrap();
         let taken = started_at.elapsed();
-        assert_error(&reply, 503, &["error", "outcome"]);
+        assert_error(
+            &reply,
+            if reply.text("outcome") == "unknown" { 504 } else { 503 },
+            &["error", "outcome"],
+        );
         assert!(taken < deadline + Duration::from_secs(3), "{path} took {taken:?}");
     }
 }
@@ -220,7 +224,11 @@ fn sigterm_stops_a_busy_node_within_seconds() {
     assert_terminates_cleanly(&mut cluster, 1);
     // The node must not acknowledge the request. It must reply with an error or close the connection.
     if let Ok(reply) = waiting.join().unwrap() {
-        assert_error(&reply, 503, &["error", "outcome"]);
+        assert_error(
+            &reply,
+            if reply.text("outcome") == "unknown" { 504 } else { 503 },
+            &["error", "outcome"],
+        );
     }
     drop(idle);
 }

@@ -195,7 +195,7 @@ impl Cluster {
     pub fn propose_with_retries(&self, id: u64, statement: &str) -> (u64, i64) {
         until(&format!("node {id} carries out {statement}"), || {
             let reply = self.http(id).statement_within(statement, Duration::from_secs(2)).ok()?;
-            (reply.status != 503).then(|| reply.ok())
+            (!matches!(reply.status, 503 | 504)).then(|| reply.ok())
         })
     }
 

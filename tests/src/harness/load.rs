@@ -246,7 +246,7 @@ fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) ->
                 last_success = Instant::now();
                 continue;
             }
-            Ok(reply) if reply.status == 503 => {
+            Ok(reply) if matches!(reply.status, 503 | 504) => {
                 history.failed += 1;
                 match reply.text("outcome") {
                     "not-committed" => history.not_committed += 1,

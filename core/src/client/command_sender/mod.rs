@@ -32,7 +32,7 @@ use crate::client::queue::{Queue, Queued};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::outcome::{Pieces, unknown};
+use crate::ports::transport::outcome::{Pieces, not_committed, unknown};
 use crate::ports::transport::request_stream::RequestStream;
 use crate::ports::transport::{
     Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, TransportResult,
@@ -178,7 +178,7 @@ impl CommandSender {
                     let failure: Arc<str> = error.to_string().into();
                     self.waiting.update_all(|command| command.failure = Some(failure.clone()));
                     if self.denials.are_final(&nodes, endpoint, &error) {
-                        self.waiting.refuse_all(&failure);
+                        self.waiting.deny_all(&failure);
                         self.drop_abandoned();
                     }
                     return Err(());
@@ -309,7 +309,8 @@ impl CommandSender {
         }
         if message.opens {
             if let Outcome::NotCommitted { reason, retry: false } = &reply.outcome {
-                return self.refuse_waiting(&format!("cannot open a session: {reason}"));
+                let reason = format!("cannot open a session: {reason}");
+                return self.refuse_waiting(&Outcome::NotCommitted { reason, retry: false });
             }
             match opened(reply.outcome) {
                 Some(Opened::Session(session)) => {
@@ -317,10 +318,10 @@ impl CommandSender {
                     // back in the queue.
                     (self.session, self.in_flight, self.used_up) = (Some(session), InFlight::before(1), 0);
                 }
-                Some(Opened::Full) => self.refuse_waiting(&format!(
+                Some(Opened::Full) => self.refuse_waiting(&not_committed(format!(
                     "{CLIENTS_MAX} clients have a session, and no more can open one: use one client per process, or a shorter \
                      `session_expiry`"
-                )),
+                ))),
                 Some(Opened::Gone) | None => stream.failed = true,
             }
             return;
@@ -336,13 +337,13 @@ impl CommandSender {
     }
 
     /// Refuses all queued commands that need a session, because the cluster opens none. These commands were never sent.
-    fn refuse_waiting(&mut self, reason: &str) {
+    fn refuse_waiting(&mut self, refusal: &Outcome) {
         let waiting = self.waiting.take(usize::MAX, usize::MAX);
         let (refused, others): (Vec<_>, Vec<_>) =
             waiting.into_iter().partition(|command| command.numbering == Numbering::Own);
         self.waiting.put_back(others);
         for command in refused {
-            command.finish(Outcome::NotCommitted { reason: reason.to_owned(), retry: false });
+            command.finish(refusal.clone());
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::{Answered, Client};
 use crate::client::queue::Queued;
-use crate::error::QueryError;
+use crate::error::{Cause, QueryError};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::query_batch::{QUERY_BYTES_MAX, QUERY_HEADER_BYTES};
 use crate::format::reply::Reply;
@@ -28,7 +28,8 @@ impl<S: Service> Client<S> {
     ///
     /// # Errors
     /// - [`QueryError::Unavailable`]: no node gave a fresh enough answer before the timeout, or this client's queue of queries is full. Ask
-    ///   again. Without a majority of the members, only [`Read::Stale`] and [`Read::AtLeast`] can succeed.
+    ///   again if [`QueryError::is_retryable`] says so. Without a majority of the members, only [`Read::Stale`] and [`Read::AtLeast`] can
+    ///   succeed.
     /// - [`QueryError::Codec`]: client and replica use different types, or the query or the answer has more than 16 MiB. Asking again does
     ///   not help.
     /// - [`QueryError::Panicked`]: the state machine panicked on this query. The same query fails again until you correct the state
@@ -58,10 +59,14 @@ impl<S: Service> Client<S> {
             failure: None,
             done,
         });
-        let (index, answer) = outcome.await.unwrap_or_else(|_| {
+        let mut outcome = outcome.await.unwrap_or_else(|_| {
             let reason = "the node or the client's runtime ended while the query was in flight";
-            Err(QueryError::Unavailable { reason: reason.to_owned(), applied: None })
-        })?;
+            Err(QueryError::Unavailable { reason: reason.to_owned(), cause: Cause::Temporary, applied: None })
+        });
+        if let Err(QueryError::Unavailable { cause: cause @ Cause::Temporary, .. }) = &mut outcome {
+            *cause = self.core.temporary_or_closed();
+        }
+        let (index, answer) = outcome?;
         self.observe(index);
         let answer = Bincode::decode(&answer).map_err(|e| disagree(e.to_string()))?;
         Ok(Answered { index, answer })
@@ -115,6 +120,11 @@ impl PendingQuery {
         self.finish(Err(QueryError::Panicked { index }));
     }
 
+    fn fail(self, reason: &str, cause: Cause) {
+        let applied = self.failure.as_ref().and_then(|failure| failure.applied);
+        self.finish(Err(QueryError::Unavailable { reason: reason.to_owned(), cause, applied }));
+    }
+
     fn finish(self, outcome: Result<(u64, Bytes), QueryError>) {
         // An error means that the caller has stopped waiting.
         let _ = self.done.send(outcome);
@@ -141,14 +151,15 @@ impl Queued for PendingQuery {
     }
 
     fn refuse(self, reason: &str) {
-        let applied = self.failure.as_ref().and_then(|failure| failure.applied);
-        self.finish(Err(QueryError::Unavailable { reason: reason.to_owned(), applied }));
+        self.fail(reason, Cause::Temporary);
     }
 
-    fn expire(mut self) {
-        let failure = self.failure.take();
-        let Failure { reason, applied, .. } =
-            failure.unwrap_or_else(|| Failure::without_answer("no node can be reached"));
-        self.finish(Err(QueryError::Unavailable { reason: reason.to_string(), applied }));
+    fn deny(self, reason: &str) {
+        self.fail(reason, Cause::Denied);
+    }
+
+    fn expire(self) {
+        let reason = self.failure.as_ref().map(|failure| failure.reason.clone());
+        self.fail(reason.as_deref().unwrap_or("no node can be reached"), Cause::Temporary);
     }
 }

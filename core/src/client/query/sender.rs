@@ -102,7 +102,7 @@ impl QuerySender {
                     let failure = Failure::without_answer(&error.to_string());
                     self.waiting.update_all(|pending| pending.failure = Some(failure.clone()));
                     if denials.are_final(&self.nodes, &endpoint, &error) {
-                        self.waiting.refuse_all(&failure.reason);
+                        self.waiting.deny_all(&failure.reason);
                     }
                     self.nodes.try_next(turn);
                     true

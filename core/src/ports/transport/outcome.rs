@@ -5,6 +5,11 @@ use std::collections::VecDeque;
 use crate::format::reply::split_replies;
 use crate::ports::transport::{Outcome, Part};
 
+/// The leader's reason if the memory for sessions is full. The leader sends it without `retry`, so that the caller learns of the overload
+/// at once. But a later call may succeed, so clients recognize this text.
+pub(crate) const SESSIONS_FULL: &str = "the memory for sessions is full; try again when clients have received earlier replies, or when \
+                                        sessions have expired";
+
 pub(crate) fn not_committed(reason: impl Into<String>) -> Outcome {
     Outcome::NotCommitted { reason: reason.into(), retry: true }
 }

@@ -5,6 +5,11 @@
 //!   whether the command may be in the log.
 //! - A *broken replica* stops itself. `Node::stopped` returns the reason, a [`Stopped`]. If a node cannot even start, it returns a
 //!   [`StartError`].
+//!
+//! The error of a call also says whether to repeat the call (`is_retryable`), and which status to give to the callers of your service
+//! (`http_status` and `grpc_code`).
+
+mod status;
 
 use std::{fmt, io};
 
@@ -12,15 +17,35 @@ use thiserror::Error;
 
 use crate::format::identity::{ClusterId, NodeId};
 use crate::format::model::Model;
+pub(crate) use status::Codes;
+
+/// The reason why a call did not succeed. It decides whether a retry can help.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The cluster had no leader, could not be reached, or was overloaded. A later call may succeed.
+    Temporary,
+    /// The client or the leader refuses this request. For example, the command is too large, or needs a version that is not in force. The
+    /// same request fails again until somebody changes the request, the settings or the cluster.
+    Refused,
+    /// Most nodes deny access to this client.
+    Denied,
+    /// The client has ended, because its node or its async runtime has stopped. Every later call of this client fails at once. Another
+    /// client may succeed.
+    Closed,
+}
 
 /// A proposal failed, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// The command is certainly not in the log and never will be. It is safe to propose it again.
+    /// The command is certainly not in the log and never will be. It is safe to propose it again, but that helps only if the cause is
+    /// temporary.
     #[error("not committed: {reason}")]
     NotCommitted {
         /// The reason, as a sentence.
         reason: String,
+        /// The kind of the reason.
+        cause: Cause,
     },
     /// The command may already be in the log, or may enter the log later. A retry with the same [`crate::client::Attempt`] or the same
     /// [`crate::client::Key`] is safe. A new proposal may apply the command twice.
@@ -28,6 +53,10 @@ pub enum ProposeError {
     Unknown {
         /// The reason, as a sentence.
         reason: String,
+        /// The kind of the reason.
+        cause: Cause,
+        /// Whether the command was proposed under a key.
+        has_key: bool,
     },
     /// The session has expired. The command may have been applied before the session expired. The command cannot be applied later.
     #[error("the session has expired: {reason}")]
@@ -69,6 +98,8 @@ pub enum QueryError {
     Unavailable {
         /// The reason, as a sentence.
         reason: String,
+        /// The kind of the reason.
+        cause: Cause,
         /// The last log index that the replica had applied; `None` if no replica replied.
         applied: Option<u64>,
     },
@@ -109,6 +140,8 @@ pub enum SubscribeError {
     Ended {
         /// The reason, as a sentence.
         reason: String,
+        /// The kind of the reason: [`Cause::Closed`] or [`Cause::Denied`].
+        cause: Cause,
     },
     /// The cluster was created again during the subscription: from a backup, from one node's disk, or without data. The log of the new
     /// cluster may differ from the old log. So the record at log index `next` may come from a different log than the records that the
