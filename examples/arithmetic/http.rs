@@ -12,7 +12,6 @@
 //! | 503 | `error`; `outcome`: `not-committed`; if the request was a read, also `index` | no majority answered in time. The command never takes effect |
 //! | 504 | `error`; `outcome`: `unknown` | no majority answered in time. The command may take effect, so repeat it only with its `Idempotency-Key` |
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -22,6 +21,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use imbl::OrdMap;
 use lovebird::{
     Client, Key, Member, NAME_BYTES_MAX, Node, Primary, ProposeError, QueryError, Read, Service, Standing,
 };
@@ -51,7 +51,7 @@ pub trait Calculator:
         Reply = Result<i64, String>,
         Query = String,
         Answer = i64,
-        Snapshot = BTreeMap<String, i64>,
+        Snapshot = OrdMap<String, i64>,
     >
 {
 }

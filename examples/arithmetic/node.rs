@@ -81,6 +81,9 @@ pub struct Options {
     /// Take a snapshot when the log has grown by this number of bytes. --snapshot-records may cause an earlier snapshot.
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     pub snapshot_bytes: u64,
+    /// While this node leads, fetch snapshots from the followers. Each follower has this many milliseconds to deliver one.
+    #[arg(long, value_name = "MS")]
+    pub fetch_snapshots_ms: Option<u64>,
     /// Number of old records that the log keeps after a snapshot, for slow followers.
     #[arg(long, value_name = "RECORDS", default_value_t = 10_000)]
     pub keep_records: u64,
@@ -187,6 +190,9 @@ async fn start<S: Calculator>(
         builder = builder.member(peer.id, &peer.address);
     }
     builder = builder.join(&options.join);
+    if let Some(timeout_ms) = options.fetch_snapshots_ms {
+        builder = builder.leave_snapshots_to_followers(Duration::from_millis(timeout_ms));
+    }
     if options.replace {
         builder = builder.replace();
     }

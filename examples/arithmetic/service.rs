@@ -1,7 +1,7 @@
 //! The service: a table of variables, and the commands that change it. Replication needs no other code from you.
+use imbl::OrdMap;
 use lovebird::{Context, StateMachine};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// A command in the log, such as `x+=5`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,16 +16,16 @@ pub struct Command {
 #[rustfmt::skip]
 pub enum Operator { Add, Subtract, Multiply, Divide, Set }
 
-/// All variables that were ever set. The variables are sorted, so that equal states have equal snapshots.
+/// All variables that were ever set. The map is sorted, so equal states have equal snapshots. Its clones share their data.
 #[derive(Clone, Default)]
-pub struct Arithmetic(BTreeMap<String, i64>);
+pub struct Arithmetic(OrdMap<String, i64>);
 
 impl StateMachine for Arithmetic {
     type Command = Command;
     type Reply = Result<i64, String>; // the new value, or the reason for a refusal
     type Query = String;
     type Answer = i64;
-    type Snapshot = BTreeMap<String, i64>;
+    type Snapshot = OrdMap<String, i64>;
 
     fn apply(&mut self, _: &Context, command: Command) -> Self::Reply {
         let new = self.value_after(&command)?;

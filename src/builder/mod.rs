@@ -195,11 +195,19 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Takes a snapshot when the log has grown by this many records, or by this many bytes. The default is 100,000 records or 64 MiB.
     ///
-    /// Each snapshot may come up to a third earlier, so that the nodes do not all take theirs at once. While the node applies commands, it
-    /// slows the snapshot down. The snapshot then takes up to eight times as long.
+    /// Followers take their snapshots up to a third earlier, and so before the leader. While the node applies commands, it slows
+    /// the snapshot down. The snapshot then takes up to eight times as long.
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
         self.settings.options.snapshot_records = records;
         self.settings.options.snapshot_bytes = bytes;
+        self
+    }
+
+    /// While this node leads, it fetches finished snapshots from its followers, and does not call `snapshot` itself. Each follower has
+    /// `timeout` to take a snapshot and send it. If no follower delivers, the leader takes its own snapshot. This is off by default. See
+    /// [large states](crate::guide::large_states#leave-the-snapshots-to-the-followers).
+    pub fn leave_snapshots_to_followers(mut self, timeout: Duration) -> Self {
+        self.settings.options.snapshot_fetch_timeout = Some(timeout);
         self
     }
 

@@ -37,7 +37,7 @@
 //!
 //! # Disk
 //!
-//! A node takes a snapshot after 100,000 commands, or after 64 MiB of commands, or up to a third earlier. Then the node
+//! A node takes a snapshot after 100,000 commands, or after 64 MiB of commands; a follower up to a third earlier. Then the node
 //! deletes all but the last 10,000 commands from its log. You can change these numbers with the methods of
 //! [`NodeBuilder`](crate::NodeBuilder).
 //!

@@ -15,6 +15,7 @@
 //! | 8. [Security](crate::security) | to encrypt connections, and to decide who may do what |
 //! | 9. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
 //! | 10. [Timers](timers) | to let the service act at a time, for example when a lease ends |
+//! | 11. [Large states](large_states) | to take snapshots of gigabytes without stopping the writes |
 //!
 //! # The words
 //!
@@ -45,3 +46,4 @@ pub mod upgrades;
 pub mod limits;
 pub mod monitoring;
 pub mod timers;
+pub mod large_states;

@@ -119,3 +119,5 @@
 //! - If a command carries a duration, limit it. Adding a huge duration to a time panics.
 //!
 //! To add timers to a service that already runs, see [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) and [page 6](super::upgrades).
+//!
+//! Next: [large states](super::large_states).

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::{Change, Health, Node, NodeState, NodeWatch, Report, Service, Standing};
+use lovebird::{Change, Health, Node, NodeState, NodeWatch, Primary, Report, Service, Standing};
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_tests::in_memory::{
     Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, steady, three_nodes, until,
@@ -83,4 +83,23 @@ async fn a_wrong_clock_a_slow_disk_and_a_full_disk_are_reported() {
     cluster.disk(3).on_call(|_| {});
     let (_, report) = operator(&cluster, &[3]).reports().await.remove(0);
     assert_eq!(report.unwrap().measurements.free_disk_bytes, Some(5 << 20));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_copies_of_the_state_are_reported_with_advice() {
+    for (slow, name) in
+        [(ServiceCall::Snapshot, "`snapshot` stopped"), (ServiceCall::Clone, "`clone` stopped")]
+    {
+        let make = HookedSum::factory(move |_, call| {
+            if call == slow {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+        });
+        let cluster = Cluster::start_with(1, steady(), move |node| Primary(make(node))).await;
+        cluster.client().propose(1).await.unwrap();
+        cluster.node(1).endpoint().take_snapshot(0).await.unwrap();
+        let events = cluster.node(1).endpoint().report(0).await.unwrap().events;
+        let warning = events.iter().find(|event| event.is_warning && event.text.contains(name));
+        assert!(warning.is_some_and(|event| event.text.contains("persistent")), "{events:?}");
+    }
 }

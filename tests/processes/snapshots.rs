@@ -1,5 +1,9 @@
 //! Nodes take snapshots, and then purge the older part of the log. A follower that needs purged entries gets a snapshot.
 
+use std::collections::BTreeMap;
+
+use crate::service::Arithmetic;
+use lovebird::{Snapshot, StateMachine};
 use lovebird_tests::harness::{Cluster, Load, until};
 
 #[test]
@@ -103,4 +107,41 @@ fn nodes_are_killed_while_they_take_snapshots() {
     cluster.start_all();
     load.run(40);
     load.check(&cluster);
+}
+
+#[test]
+fn a_leader_fetches_its_snapshots_and_starts_from_them() {
+    let flags = [
+        "--snapshot-records",
+        "10",
+        "--keep-records",
+        "0",
+        "--fetch-snapshots-ms",
+        "60000",
+        "--election-ms",
+        "2000",
+    ];
+    let mut cluster = Cluster::start_shared(2, &flags);
+    let leader = cluster.leader();
+    (0..10).for_each(|_| _ = cluster.propose(leader, "x+=1"));
+    cluster.node(leader).wait_for_metric("snapshot_fetches_total", "", 1.0);
+    until("the log is purged", || cluster.node(leader).status().filter(|status| status.first > 10));
+    cluster.node(leader).kill();
+    cluster.node(leader).start();
+    assert_eq!(cluster.agree(&["x".to_owned()]), (10, vec![10]));
+}
+
+#[test]
+fn the_state_has_the_same_bytes_as_a_map_of_the_standard_library() {
+    let items = (0..1000).map(|value| (format!("x{value}"), value * 7919 - 500));
+    let before: BTreeMap<String, i64> = items.clone().collect();
+    let now: <Arithmetic as StateMachine>::Snapshot = items.collect();
+    let (mut old_bytes, mut new_bytes) = (Vec::new(), Vec::new());
+    before.write(&mut old_bytes).unwrap();
+    now.write(&mut new_bytes).unwrap();
+    assert_eq!(old_bytes, new_bytes);
+    let mut service = Arithmetic::default();
+    service.restore(1, Snapshot::read(1, &mut &old_bytes[..]).unwrap());
+    assert_eq!(service.snapshot(1), now);
+    assert!(service.snapshot(1).ptr_eq(&service.snapshot(1)), "snapshots must share their data");
 }

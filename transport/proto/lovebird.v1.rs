@@ -224,6 +224,32 @@ pub mod snapshot_reply {
         Done(super::Vote),
     }
 }
+/// A leader asks a follower for a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchSnapshotRequest {
+    /// Sender and receiver.
+    #[prost(message, optional, tag = "1")]
+    pub route: ::core::option::Option<Route>,
+    /// An entry that the snapshot must cover.
+    #[prost(message, optional, tag = "2")]
+    pub last: ::core::option::Option<EntryId>,
+}
+/// A piece of the snapshot file that a leader fetches.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotPiece {
+    /// The last entry that the snapshot covers; the same in every piece.
+    #[prost(message, optional, tag = "1")]
+    pub last: ::core::option::Option<EntryId>,
+    /// File length in bytes; the same in every piece.
+    #[prost(uint64, tag = "2")]
+    pub length: u64,
+    /// Checksum of the whole file, from its footer; the same in every piece.
+    #[prost(fixed32, tag = "3")]
+    pub checksum: u32,
+    /// The next bytes of the file.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub bytes: ::prost::bytes::Bytes,
+}
 /// A leader hands over leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferRequest {
@@ -1641,6 +1667,31 @@ pub mod peers_client {
                 .insert(GrpcMethod::new("lovebird.v1.Peers", "Snapshot"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Sends a snapshot file to the calling leader, from start to end. If necessary, the node first takes a snapshot.
+        pub async fn fetch_snapshot(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchSnapshotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SnapshotPiece>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/lovebird.v1.Peers/FetchSnapshot",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("lovebird.v1.Peers", "FetchSnapshot"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Asks a node to become the leader.
         pub async fn transfer(
             &mut self,
@@ -1779,6 +1830,20 @@ pub mod peers_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotMessage>>,
         ) -> std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>;
+        /// Server streaming response type for the FetchSnapshot method.
+        type FetchSnapshotStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SnapshotPiece, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends a snapshot file to the calling leader, from start to end. If necessary, the node first takes a snapshot.
+        async fn fetch_snapshot(
+            &self,
+            request: tonic::Request<super::FetchSnapshotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::FetchSnapshotStream>,
+            tonic::Status,
+        >;
         /// Asks a node to become the leader.
         async fn transfer(
             &self,
@@ -2059,6 +2124,52 @@ pub mod peers_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/lovebird.v1.Peers/FetchSnapshot" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchSnapshotSvc<T: Peers>(pub Arc<T>);
+                    impl<
+                        T: Peers,
+                    > tonic::server::ServerStreamingService<super::FetchSnapshotRequest>
+                    for FetchSnapshotSvc<T> {
+                        type Response = super::SnapshotPiece;
+                        type ResponseStream = T::FetchSnapshotStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchSnapshotRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peers>::fetch_snapshot(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchSnapshotSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -40,6 +40,12 @@ pub(crate) const SNAPSHOT_SECONDS: Metric =
 pub(crate) const SNAPSHOT_BYTES: Metric = Metric("lovebird_snapshot_bytes", "Size of the newest snapshot");
 pub(crate) const SNAPSHOT_FAILURES: Metric =
     Metric("lovebird_snapshot_failures_total", "Snapshots that could not be written");
+pub(crate) const SLOW_COPIES: Metric =
+    Metric("lovebird_slow_copies_total", "Copies of the state that stopped commands for 100 ms or more");
+pub(crate) const SNAPSHOT_FETCHES: Metric =
+    Metric("lovebird_snapshot_fetches_total", "Snapshots that this leader has fetched from followers");
+pub(crate) const SNAPSHOT_FETCH_FAILURES: Metric =
+    Metric("lovebird_snapshot_fetch_failures_total", "Times that a follower did not deliver a snapshot");
 pub(crate) const LOG_BYTES: Metric =
     Metric("lovebird_log_bytes", "Size of the entries in the files of the log");
 pub(crate) const DISK_FREE_BYTES: Metric =

@@ -19,5 +19,5 @@ pub(crate) mod journal;
 mod watch;
 pub(crate) mod spans;
 
-pub(crate) use telemetry::{InFlightCommands, Summary, Telemetry};
+pub(crate) use telemetry::{InFlightCommands, StateCopy, Summary, Telemetry};
 pub use watch::{NodeState, NodeWatch};

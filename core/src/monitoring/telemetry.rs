@@ -18,6 +18,18 @@ use crate::ports::transport::{Measurements, NodeEvent, ProposeRequest, Timings};
 /// Number of events that a node keeps for dashboards.
 const EVENTS_MAX: usize = 64;
 
+/// A copy of the state is slow if it stops commands for this long.
+const SLOW_COPY: Duration = Duration::from_millis(100);
+
+/// A call in which the service copies its state. Commands and queries wait meanwhile.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum StateCopy {
+    /// `snapshot`.
+    Snapshot,
+    /// `clone`, on a new primary.
+    Clone,
+}
+
 /// The measurements and events of one node. All parts of the node share them.
 #[derive(Debug)]
 pub(crate) struct Telemetry {
@@ -33,6 +45,8 @@ pub(crate) struct Telemetry {
     pub(crate) snapshot_fails: AtomicBool,
     pub(crate) free_disk_bytes: Mutex<Option<u64>>,
     rejections: BTreeMap<Rejection, (Counter, Throttle)>,
+    slow_copy_warnings: Throttle,
+    fetch_warnings: Throttle,
     events: Mutex<VecDeque<(Instant, NodeEvent)>>,
     /// The monitor's latest results.
     pub(crate) summary: Mutex<Summary>,
@@ -51,7 +65,14 @@ impl Telemetry {
             (reason, (labels.and("reason", label).counter(metrics::REJECTIONS), Throttle::new()))
         });
         // An alert on a counter's increase works only if the counter was exported as 0 before.
-        for metric in [metrics::ELECTIONS, metrics::SNAPSHOT_FAILURES, metrics::PAUSES] {
+        for metric in [
+            metrics::ELECTIONS,
+            metrics::SNAPSHOT_FAILURES,
+            metrics::PAUSES,
+            metrics::SLOW_COPIES,
+            metrics::SNAPSHOT_FETCHES,
+            metrics::SNAPSHOT_FETCH_FAILURES,
+        ] {
             labels.counter(metric).increment(0);
         }
         drop(labels.histogram(metrics::SNAPSHOT_SECONDS));
@@ -66,6 +87,8 @@ impl Telemetry {
             snapshot_fails: AtomicBool::new(false),
             free_disk_bytes: Mutex::default(),
             rejections: rejections.into(),
+            slow_copy_warnings: Throttle::new(),
+            fetch_warnings: Throttle::new(),
             events: Mutex::default(),
             summary: Mutex::default(),
         }
@@ -99,6 +122,45 @@ impl Telemetry {
         );
     }
 
+    /// Counts a slow copy of the state, and warns of it.
+    pub(crate) fn state_copied(&self, copy: StateCopy, took: Duration) {
+        if took < SLOW_COPY {
+            return;
+        }
+        self.labels.counter(metrics::SLOW_COPIES).increment(1);
+        let call = match copy {
+            StateCopy::Snapshot => "snapshot",
+            StateCopy::Clone => "clone",
+        };
+        let text = format!(
+            "the service's `{call}` stopped all commands and queries of this node for {took:.1?}: keep the state in persistent \
+             collections or behind an `Arc`, so that a copy takes no time. See `lovebird::guide::large_states`"
+        );
+        self.warn(&self.slow_copy_warnings, text);
+    }
+
+    pub(crate) fn snapshot_fetched(&self, index: u64, bytes: u64, from: NodeId) {
+        self.snapshot_fails.store(false, Ordering::Relaxed);
+        self.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        self.labels.counter(metrics::SNAPSHOT_FETCHES).increment(1);
+        self.announce(
+            Severity::Info,
+            format!("fetched a snapshot at log index {index} from node {from}: {bytes} bytes"),
+        );
+    }
+
+    /// The cause may name files or contain user data, so it goes only to the log, and not to dashboards.
+    pub(crate) fn fetch_failed(&self, from: NodeId, cause: &str) {
+        self.labels.counter(metrics::SNAPSHOT_FETCH_FAILURES).increment(1);
+        let text = format!("could not fetch a snapshot from node {from}");
+        if self.fetch_warnings.allows() {
+            self.log(Severity::Warning, &format!("{text}: {cause}"));
+            self.keep(Severity::Warning, text);
+        } else {
+            tracing::debug!(target: "lovebird", node = self.node, "{text}: {cause}");
+        }
+    }
+
     pub(crate) fn snapshot_restored(&self, index: u64, bytes: u64) {
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.announce(Severity::Info, format!("restored the state from a snapshot at log index {index}"));
@@ -113,10 +175,15 @@ impl Telemetry {
     pub(crate) fn reject(&self, reason: Rejection, count: u64, text: &str) {
         let (counter, throttle) = &self.rejections[&reason];
         counter.increment(count);
+        self.warn(throttle, format!("refused a caller: {text}"));
+    }
+
+    /// Announces a warning if the throttle allows it. Otherwise logs the text at the level `debug`.
+    fn warn(&self, throttle: &Throttle, text: String) {
         if throttle.allows() {
-            self.announce(Severity::Warning, format!("refused a caller: {text}"));
+            self.announce(Severity::Warning, text);
         } else {
-            tracing::debug!(target: "lovebird", node = self.node, "refused a caller: {text}");
+            tracing::debug!(target: "lovebird", node = self.node, "{text}");
         }
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::client::queue::Queue;
 use crate::error::Stopped;
-use crate::format::entry::Entry;
+use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterName, GroupId, Identity};
 use crate::format::versions::VersionEntry;
 use crate::members::changer::Changer;
@@ -27,8 +27,9 @@ use crate::ports::transport::{
     Acknowledged, AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm,
     Endpoint, ExportPiece, HandOverReply, HandOverRequest, Health, Hello, HelloReply, Member, ProposeOpen,
     ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
-    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, Status, SubscribeReply,
-    SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply, VoteRequest,
+    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status,
+    SubscribeReply, SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply,
+    VoteRequest,
 };
 use crate::raft::snapshots::{self, SnapshotInstaller};
 use crate::raft::{Consensus, check_candidate, check_entries, check_leader};
@@ -256,6 +257,15 @@ impl Endpoint for Handler {
         check_leader(&route, offer.vote)?;
         self.check_takes_part()?;
         Ok(self.receiving.receive(self.consensus.clone(), offer, chunks))
+    }
+
+    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        self.admit(&route)?;
+        tokio::select! {
+            biased;
+            reason = self.stop.wait() => Err(TransportError::Refused(reason.summary().to_owned())),
+            pieces = self.source.snapshots.send_to_leader(route, last, &self.account) => pieces,
+        }
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {

@@ -63,10 +63,13 @@ pub struct Parts {
 /// The settings of a node. They may differ between nodes and between starts, except for [`Options::election`].
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The node takes a snapshot after this many records, or up to a third earlier.
+    /// The node takes a snapshot after this many records. A follower takes it up to a third earlier.
     pub snapshot_records: u64,
-    /// The node also takes a snapshot after this many bytes of entries, or up to a third earlier.
+    /// The node also takes a snapshot after this many bytes of entries. A follower takes it up to a third earlier.
     pub snapshot_bytes: u64,
+    /// If this is set, a leader fetches its snapshots from its followers, and gives each follower this much time. See
+    /// `lovebird::NodeBuilder::leave_snapshots_to_followers`. By default, each node takes its own snapshots.
+    pub snapshot_fetch_timeout: Option<Duration>,
     /// Number of records that the log keeps although a snapshot covers them. So a follower that was away briefly needs no snapshot.
     pub keep_records: u64,
     /// Maximum size in bytes of the records that the log keeps although a snapshot covers them. [`Options::keep_records`] also limits these
@@ -105,6 +108,7 @@ impl Default for Options {
         Options {
             snapshot_records: 100_000,
             snapshot_bytes: 64 << 20,
+            snapshot_fetch_timeout: None,
             keep_records: 10_000,
             keep_bytes: 256 << 20,
             heartbeat: Duration::from_millis(100),

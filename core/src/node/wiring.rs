@@ -1,5 +1,6 @@
 //! Connects the parts of a node.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicU64;
@@ -31,7 +32,7 @@ use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::Confirm;
 use crate::raft::Consensus;
-use crate::raft::snapshots::{SnapshotInstaller, SnapshotManager};
+use crate::raft::snapshots::{SnapshotFetcher, SnapshotInstaller, SnapshotManager};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
 use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
@@ -176,6 +177,15 @@ impl Wiring {
 
     /// Creates the snapshot manager, and the source from which the node serves subscribers.
     fn source(&self, reads: Arc<ReadRounds>) -> (SnapshotManager, Arc<Source>) {
+        let fetcher = self.options.snapshot_fetch_timeout.map(|timeout| SnapshotFetcher {
+            consensus: self.consensus.clone(),
+            replica: self.replica.clone(),
+            log: self.log.clone(),
+            snapshots: self.snapshots.clone(),
+            peers: self.peers.clone(),
+            timeout,
+            failed: BTreeSet::new(),
+        });
         let (snapshot_manager, handle) = SnapshotManager::new(
             self.consensus.clone(),
             self.replica.clone(),
@@ -183,6 +193,7 @@ impl Wiring {
             self.snapshots.clone(),
             self.peers.clone(),
             self.options.keep_records,
+            fetcher,
         );
         let others =
             OtherLogs { group: self.group, consensus: self.consensus.clone(), peers: self.peers.clone() };

@@ -190,6 +190,13 @@ pub trait SnapshotReceiver: Send {
     /// Appends bytes at [`SnapshotReceiver::offset`].
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
 
+    /// Verifies the whole file, and opens it without making it visible. So the caller can check the content before it calls
+    /// [`SnapshotReceiver::finish`].
+    ///
+    /// # Errors
+    /// The same as for [`SnapshotReceiver::finish`].
+    fn read_back(&mut self) -> io::Result<Arc<dyn SnapshotFile>>;
+
     /// Verifies the whole file, then makes it durable and visible.
     ///
     /// # Errors

@@ -279,8 +279,8 @@ impl Consensus {
         self.machine.write_snapshot().await
     }
 
-    /// Tells consensus about a snapshot that this node has written. Returns the snapshot's last entry, or `None` if consensus has
-    /// stopped.
+    /// Tells consensus about a snapshot that this node has written or fetched. Returns the snapshot's last entry, or `None` if consensus
+    /// has stopped.
     pub(crate) async fn register_snapshot(&self, file: SnapshotHandle) -> Option<EntryId> {
         let last = file.meta().last_entry();
         let mut metrics = self.raft.metrics();

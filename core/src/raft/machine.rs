@@ -32,7 +32,7 @@ pub(crate) struct MachineAdapter {
     /// Locked while a snapshot is checked. So if several callers report the same damaged snapshot, the node replaces this snapshot only
     /// once.
     checking: Arc<tokio::sync::Mutex<()>>,
-    /// A snapshot that this node has written, but has not reported to openraft yet.
+    /// A snapshot that this node has written or fetched, but has not reported to openraft yet.
     written: Arc<Mutex<Option<SnapshotHandle>>>,
 }
 
@@ -90,8 +90,8 @@ impl MachineAdapter {
         Ok(file)
     }
 
-    /// The snapshot that openraft gets the next time it asks for a new snapshot. It must be a snapshot that this replica has written
-    /// itself. The newest snapshot file may be a different one: a leader may have sent it, and the replica may not have restored it yet.
+    /// The snapshot that openraft gets the next time it asks for a new snapshot. This replica must have applied all its entries.
+    /// The newest snapshot file may be a different one: a leader may have sent it, and the replica may not have restored it yet.
     pub(super) fn written(&self) -> MutexGuard<'_, Option<SnapshotHandle>> {
         lock(&self.written)
     }

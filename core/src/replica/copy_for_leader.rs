@@ -6,6 +6,8 @@ use std::sync::atomic::Ordering;
 use super::{AppliedState, lock};
 use crate::format::fence::{FenceState, Token};
 use crate::format::versions::VersionEntry;
+use crate::monitoring::StateCopy;
+use crate::ports::runtime::Instant;
 use crate::service::machine::{Machine, WorkingCopy};
 use crate::service::panics::contain;
 use crate::session::Sessions;
@@ -74,7 +76,11 @@ pub(super) fn begin(
     }
     let sessions = lock(&applying.sessions).sessions().clone();
     applying.is_cloning.store(true, Ordering::SeqCst);
+    let began = Instant::now();
     let copy = contain(|| machine.working_copy());
+    if let Ok(Some(_)) = copy {
+        applying.telemetry.state_copied(StateCopy::Clone, began.until(Instant::now()));
+    }
     applying.is_cloning.store(false, Ordering::SeqCst);
     match copy {
         Ok(copy) => applying.awaited.keep(LeaderStart { token, numbering, version_entry, sessions, copy }),

@@ -52,7 +52,7 @@ use crate::replica::progress::Progress;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::context::Context;
-use crate::service::machine::{Machine, Validator};
+use crate::service::machine::{Machine, StateCheck, Validator};
 use crate::session::{Kept, SessionTable};
 pub(crate) use apply::AppliedEntry;
 use apply::Backlog;
@@ -64,7 +64,7 @@ use timer::NextWake;
 
 pub(crate) use apply::CommittedEntry;
 pub(crate) use copy_for_leader::LeaderStart;
-pub(crate) use snapshot_policy::SnapshotPolicy;
+pub(crate) use snapshot_policy::{SnapshotPolicy, Turn};
 
 /// A replica's position in the log.
 #[derive(Clone, Debug, Default)]
@@ -139,6 +139,7 @@ pub(crate) struct Replica {
     group: GroupId,
     model: Model,
     validator: Validator,
+    state_check: StateCheck,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -166,6 +167,7 @@ impl Replica {
             group,
             model,
             validator,
+            state_check: machine.state_check(),
             worker: Mutex::new(Some(Worker::start("lovebird-apply"))),
             applying: Arc::new(AppliedState {
                 origin: identity.origin(),
@@ -322,9 +324,14 @@ impl Replica {
         self.growth.last_outdated()
     }
 
-    /// Whether the replica has applied so much since the last snapshot that a new snapshot is due.
-    pub(crate) fn is_snapshot_due(&self) -> bool {
-        self.growth.is_due()
+    /// Whether the replica has applied so much since the last snapshot that a new snapshot is due at this turn.
+    pub(crate) fn is_snapshot_due(&self, turn: Turn) -> bool {
+        self.growth.is_due_at(turn)
+    }
+
+    /// The number of records and bytes that were applied since the start of the node.
+    pub(crate) fn applied_amount(&self) -> Amount {
+        self.growth.applied()
     }
 
     /// Waits for the queued jobs, drops the state machine and the sessions, and ends the replica's thread. All of this happens even if the

@@ -17,13 +17,36 @@ pub(crate) struct SnapshotPolicy {
     pub(crate) keep_bytes: u64,
 }
 
+/// Says when a node acts on its next snapshot. All replicas apply the same records, so with equal limits they would all take their
+/// snapshots at the same moment. For small limits, all turns are equal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Turn {
+    /// A third below the limits. A leader that fetches its snapshots asks then, so that the follower does not take two in a row.
+    First,
+    /// At a random point from the first turn on, and before the last turn. Followers take their snapshots then.
+    Random,
+    /// At the limits. A leader takes its own snapshot then.
+    Last,
+}
+
 impl SnapshotPolicy {
-    /// Chooses random limits for the next snapshot, up to a third below the configured limits. All replicas apply the same records, so
-    /// with exact limits they would all take their snapshots at the same moment. Small limits stay exact.
-    fn draw(&self) -> Amount {
-        let lower = |limit: u64, step: u64| limit - runtime::random_u64() % (limit / 3 / step + 1) * step;
-        Amount { records: lower(self.records, 1000), bytes: lower(self.bytes, 1 << 20) }
+    /// The growth after which a snapshot is due. `luck` has two random numbers that stay the same until the next snapshot.
+    fn limit(&self, turn: Turn, luck: [u64; 2]) -> Amount {
+        let lower = |limit: u64, step: u64, luck: u64| {
+            let steps = limit / 3 / step;
+            let early = match turn {
+                Turn::First => steps,
+                Turn::Random => luck.checked_rem(steps).map_or(0, |early| early + 1),
+                Turn::Last => 0,
+            };
+            limit - early * step
+        };
+        Amount { records: lower(self.records, 1000, luck[0]), bytes: lower(self.bytes, 1 << 20, luck[1]) }
     }
+}
+
+fn draw_luck() -> [u64; 2] {
+    [runtime::random_u64(), runtime::random_u64()]
 }
 
 /// After a follower has received a snapshot, the leader's log keeps the later entries for this follower, up to this total size in bytes.
@@ -49,6 +72,7 @@ struct State {
     covered: Amount,
     /// The growth after which the next snapshot is due.
     limit: Amount,
+    luck: [u64; 2],
     recent: RecentEntries,
     /// The recent entries that a follower may need to catch up after a snapshot, up to [`CATCH_UP_BYTES`].
     needed: RecentEntries,
@@ -61,7 +85,8 @@ impl Growth {
         let state = State {
             applied: Amount::default(),
             covered: Amount::default(),
-            limit: policy.draw(),
+            limit: policy.limit(Turn::First, [0; 2]),
+            luck: draw_luck(),
             recent,
             needed,
         };
@@ -88,7 +113,16 @@ impl Growth {
         self.due.clone()
     }
 
-    pub(super) fn is_due(&self) -> bool {
+    /// Whether a snapshot is due for a node with this turn. If not, the next notification comes at this turn.
+    pub(super) fn is_due_at(&self, turn: Turn) -> bool {
+        {
+            let mut state = lock(&self.state);
+            state.limit = self.policy.limit(turn, state.luck);
+        }
+        self.is_due()
+    }
+
+    fn is_due(&self) -> bool {
         let State { applied, covered, limit, .. } = &*lock(&self.state);
         applied.records - covered.records >= limit.records || applied.bytes - covered.bytes >= limit.bytes
     }
@@ -100,8 +134,9 @@ impl Growth {
 
     /// Called when a new snapshot is durable. `amount` is the number of records and bytes that the snapshot covers.
     pub(super) fn cover(&self, amount: Amount) {
-        let State { covered, limit, .. } = &mut *lock(&self.state);
-        *limit = self.policy.draw();
+        let State { covered, limit, luck, .. } = &mut *lock(&self.state);
+        // The node's role may change until then, so the node chooses its turn only after the first notification.
+        (*limit, *luck) = (self.policy.limit(Turn::First, [0; 2]), draw_luck());
         covered.records = covered.records.max(amount.records);
         covered.bytes = covered.bytes.max(amount.bytes);
     }
@@ -124,16 +159,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_take_their_snapshots_at_different_records_but_never_late() {
-        let due_at = |_| {
+    fn followers_take_their_snapshots_at_different_records_and_before_the_leader() {
+        let due_at = |turn| {
             let growth =
                 Growth::new(SnapshotPolicy { records: 100_000, bytes: u64::MAX, keep_bytes: 1 << 20 });
             (1..=100).find(|thousands| {
                 growth.grow(1000, 1, *thousands);
-                growth.is_due()
+                growth.is_due() && growth.is_due_at(turn)
             })
         };
-        let moments: BTreeSet<Option<u64>> = (0..100).map(due_at).collect();
-        assert!(moments.len() > 10 && moments.first() >= Some(&Some(67)), "{moments:?}");
+        let moments: BTreeSet<Option<u64>> = (0..100).map(|_| due_at(Turn::Random)).collect();
+        assert!(
+            moments.len() > 10 && moments.first() >= Some(&Some(67)) && moments.last() < Some(&Some(100)),
+            "{moments:?}"
+        );
+        assert_eq!((due_at(Turn::First), due_at(Turn::Last)), (Some(67), Some(100)));
     }
 }

@@ -9,7 +9,9 @@ use super::{JobSize, Position, Replica, give_up, halt, lock};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::format::versions::unsupported_reason;
+use crate::monitoring::StateCopy;
 use crate::planted::{self, Bug};
+use crate::ports::runtime::{Instant, Worker};
 use crate::ports::snapshot_store::{
     SnapshotFile, SnapshotMeta, SnapshotStore, encode_sessions, read_sessions,
 };
@@ -42,7 +44,9 @@ impl CapturedState {
         let mut writer = snapshots.create(&self.meta)?;
         writer.write_all(&sessions)?;
         let fingerprint = (self.state)(&mut Paced::new(&mut writer, reached))?;
-        if check(self.check, &self.meta, Paced::new(writer.read_back()?, reached))? != fingerprint {
+        if check(self.check, &self.meta, Paced::new(writer.read_back()?, reached), "it has just written")?
+            != fingerprint
+        {
             return Err(io::Error::other(
                 "the state has other enum variants after it is read back: put variants with `#[serde(skip)]` last",
             ));
@@ -56,14 +60,14 @@ impl CapturedState {
 /// Some types can be written, but not read back. For some types, this happens only with certain values. If the written state cannot be
 /// read, the log is the only usable copy of the state. The user's `read` must not run at the same time as `write`, because both may take
 /// the same lock.
-fn check(read: StateCheck, meta: &SnapshotMeta, mut written: impl Read) -> io::Result<u64> {
+fn check(read: StateCheck, meta: &SnapshotMeta, mut written: impl Read, writer: &str) -> io::Result<u64> {
     io::copy(&mut written.by_ref().take(meta.sessions_bytes), &mut io::sink())?;
     let outcome = contain(|| read(meta.service_version(), &mut written))
         .unwrap_or_else(|panic| Err(io::Error::other(panic)));
     outcome.map_err(|error| {
         io::Error::new(
             error.kind(),
-            format!("the state machine cannot read the snapshot that it has just written: {error}"),
+            format!("the state machine cannot read the snapshot that {writer}: {error}"),
         )
     })
 }
@@ -85,6 +89,7 @@ impl Replica {
             if applying.reached() != position.numbering.last_index {
                 return Err(io::Error::other("the node stopped in the middle of an entry"));
             }
+            let began = Instant::now();
             let state = machine.capture(position.version_entry.versions.service).map_err(|panic| {
                 io::Error::other(format!("the state machine panicked in `snapshot`: {panic}"))
             })?;
@@ -99,9 +104,26 @@ impl Replica {
                 version_entry: position.version_entry,
             };
             let sessions = lock(&applying.sessions).clone();
+            applying.telemetry.state_copied(StateCopy::Snapshot, began.until(Instant::now()));
             Ok(CapturedState { meta, sessions, state, check: machine.state_check(), applied })
         });
         captured.await.map_err(io::Error::other)?
+    }
+
+    /// Checks that this build can read a snapshot that another node has written. That node may run another build. Commands continue
+    /// meanwhile.
+    pub(crate) async fn check_readable(self: &Arc<Self>, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
+        let (read, replica) = (self.state_check, Arc::downgrade(self));
+        let reading = move || {
+            let reached = || replica.upgrade().map_or(0, |replica| replica.reached());
+            read_sessions(file.meta(), &mut *file.open()?)?;
+            check(read, file.meta(), Paced::new(file.open()?, &reached), "another node has written").map(drop)
+        };
+        // Reading a deeply nested state needs the large stack of a worker thread.
+        let (done, checked) = tokio::sync::oneshot::channel();
+        let reader = Worker::try_start("lovebird-snapshot")?;
+        reader.submit(move || drop(done.send(reading())));
+        checked.await.map_err(io::Error::other)?
     }
 
     /// Replaces the replica's state, sessions and position with those of a snapshot.

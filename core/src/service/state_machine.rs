@@ -261,7 +261,7 @@ pub trait StateMachine: Send + 'static {
     /// - **Called** by each replica when it has applied enough records or bytes since its own last snapshot. Also called when an operator
     ///   or a subscriber asks for the state.
     /// - **Thread**: the replica's own thread. All commands and queries of this node wait until `snapshot` returns. So return quickly: for
-    ///   example, only `clone` the state.
+    ///   example, only `clone` a state that shares its data (`lovebird::guide::large_states`). The node warns after 100 ms.
     /// - **Panic**: the node continues without this snapshot. It keeps its log, and tries again after a second or more.
     /// - **Do not** let the snapshot share data that `apply` changes in place, for example behind an `Arc<Mutex<_>>`. `apply` continues
     ///   while the snapshot is written.

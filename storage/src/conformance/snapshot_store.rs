@@ -174,7 +174,9 @@ pub(super) fn snapshot_is_transferred_between_stores(
     for part in bytes[third..].chunks(77_777) {
         receiver.write(part).expect("write");
     }
-    assert!(to.latest().expect("latest").is_none(), "nothing is visible before it has verified");
+    let unfinished = receiver.read_back().expect("read back");
+    assert!(unfinished.meta() == sent.meta() && read(&*unfinished) == content(3_000_000));
+    assert!(to.latest().expect("latest").is_none(), "nothing is visible before it is finished");
     let received = receiver.finish().expect("finish");
     assert_eq!((received.id(), received.meta()), (sent.id(), sent.meta()));
     assert!(raw(&*received) == bytes && read(&*received) == content(3_000_000));
@@ -200,6 +202,11 @@ fn damaged_transfer_is_dropped(to: &dyn SnapshotStore, sent: &dyn SnapshotFile) 
     let mut receiver = to.receive(sent.id()).expect("receive");
     receiver.write(&bytes[..bytes.len() - 1]).expect("write");
     let error = receiver.finish().err().expect("a byte is missing");
+    assert_eq!(error.kind(), ErrorKind::InvalidData);
+    let mut receiver = to.receive(sent.id()).expect("receive");
+    receiver.write(&vec![0; bytes.len()]).expect("write");
+    let error = receiver.read_back().err().expect("all bytes are wrong");
+    drop(receiver);
     assert_eq!(error.kind(), ErrorKind::InvalidData);
     assert_eq!(to.latest().expect("latest").expect("the one before").meta().last.1, 7);
 

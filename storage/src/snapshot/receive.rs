@@ -37,6 +37,30 @@ impl FileReceiver {
         };
         Ok(FileReceiver { files, transfer: Some(transfer) })
     }
+
+    /// Takes the transfer out of this receiver, and verifies its file. After an error, the received bytes are dropped.
+    fn take_verified(&mut self) -> io::Result<(PartialTransfer, OpenSnapshot)> {
+        let Some(PartialTransfer { id, partial }) = self.transfer.take() else {
+            return Err(io::Error::other("this transfer has failed; begin it again"));
+        };
+        if partial.bytes() != id.length {
+            return Err(invalid(format!(
+                "received {} bytes of a snapshot that should have {}",
+                partial.bytes(),
+                id.length
+            )));
+        }
+        let received = OpenSnapshot::open(partial.path(), partial.file().clone())?;
+        let (theirs, ours) = (received.meta().group, self.files.group);
+        if theirs != ours {
+            return Err(invalid(format!("a snapshot of group {theirs} was sent to group {ours}")));
+        }
+        received.verify()?;
+        if received.id() != id {
+            return Err(invalid(format!("received the snapshot {:?}, expected {id:?}", received.id())));
+        }
+        Ok((PartialTransfer { id, partial }, received))
+    }
 }
 
 impl SnapshotReceiver for FileReceiver {
@@ -62,26 +86,14 @@ impl SnapshotReceiver for FileReceiver {
         written
     }
 
+    fn read_back(&mut self) -> io::Result<Arc<dyn SnapshotFile>> {
+        let (transfer, received) = self.take_verified()?;
+        self.transfer = Some(transfer);
+        Ok(Arc::new(received))
+    }
+
     fn finish(mut self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
-        let Some(PartialTransfer { id, mut partial }) = self.transfer.take() else {
-            return Err(io::Error::other("this transfer has failed; begin it again"));
-        };
-        if partial.bytes() != id.length {
-            return Err(invalid(format!(
-                "received {} bytes of a snapshot that should have {}",
-                partial.bytes(),
-                id.length
-            )));
-        }
-        let received = OpenSnapshot::open(partial.path(), partial.file().clone())?;
-        let (theirs, ours) = (received.meta().group, self.files.group);
-        if theirs != ours {
-            return Err(invalid(format!("a snapshot of group {theirs} was sent to group {ours}")));
-        }
-        received.verify()?;
-        if received.id() != id {
-            return Err(invalid(format!("received the snapshot {:?}, expected {id:?}", received.id())));
-        }
+        let (PartialTransfer { id, mut partial }, _) = self.take_verified()?;
         self.files.publish(&mut partial, &file_name(id.last))
     }
 }

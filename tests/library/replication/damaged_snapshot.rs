@@ -8,7 +8,7 @@ use lovebird_storage::Disk;
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 
 /// Flips a bit near the end of a node's newest snapshot. A reader notices this damage only if it reads the whole file.
-fn damage_newest_snapshot(cluster: &Cluster<Sum>, id: u64) {
+pub fn damage_newest_snapshot(cluster: &Cluster<Sum>, id: u64) {
     let (disk, dir) = (cluster.disk(id), Path::new("snapshots/group-0"));
     let name = disk.list(dir).unwrap().pop().unwrap();
     let file = disk.open(&dir.join(&name)).unwrap();

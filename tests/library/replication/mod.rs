@@ -3,6 +3,7 @@
 mod crash_during_install;
 mod damaged_snapshot;
 mod durability;
+mod fetched_snapshots;
 mod log_purge;
 mod lost_stream_end;
 mod snapshot_catch_up;

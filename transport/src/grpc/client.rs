@@ -7,13 +7,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt};
+use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
     QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
-    SnapshotReply, Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport,
-    TransportError, TransportResult, VoteReply, VoteRequest,
+    SnapshotPiece, SnapshotReply, Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest,
+    Transport, TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use prost::Message;
 use tonic::transport::Channel;
@@ -293,6 +294,13 @@ impl Endpoint for Proxy {
             Box::pin(async move { peers(channel).snapshot(frames).await })
         };
         self.open((route, offer), chunks, send).await
+    }
+
+    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        let send = |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { peers(channel).fetch_snapshot(request).await })
+        };
+        self.server_stream((route, last), send).await
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {

@@ -13,11 +13,11 @@ use crate::proto::clients_server::Clients;
 use crate::proto::operators_server::Operators;
 use crate::proto::peers_server::Peers;
 use crate::proto::{
-    AppendMessage, AppendReply, ChangeReply, ChangeRequest, ExportPiece, ExportRequest, HandOverReply,
-    HandOverRequest, HelloReply, HelloRequest, ProposeMessage, ProposeReply, QueryMessage, QueryReply,
-    ReadIndexReply, ReadIndexRequest, ReportReply, RoundMessage, RoundReply, SnapshotMessage, SnapshotReply,
-    StatusReply, StatusRequest, SubscribeReply, SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest,
-    TransferReply, TransferRequest, VoteReply, VoteRequest,
+    AppendMessage, AppendReply, ChangeReply, ChangeRequest, ExportPiece, ExportRequest, FetchSnapshotRequest,
+    HandOverReply, HandOverRequest, HelloReply, HelloRequest, ProposeMessage, ProposeReply, QueryMessage,
+    QueryReply, ReadIndexReply, ReadIndexRequest, ReportReply, RoundMessage, RoundReply, SnapshotMessage,
+    SnapshotPiece, SnapshotReply, StatusReply, StatusRequest, SubscribeReply, SubscribeRequest,
+    TakeSnapshotReply, TakeSnapshotRequest, TransferReply, TransferRequest, VoteReply, VoteRequest,
 };
 use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming};
 use crate::wire::{self, Frame, Wire};
@@ -114,6 +114,7 @@ fn check_and_convert<R: Wire>(reply: R) -> Result<R::Proto, Status> {
 #[tonic::async_trait]
 impl Peers for Handler {
     type AppendStream = ReplyStream<AppendReply>;
+    type FetchSnapshotStream = ReplyStream<SnapshotPiece>;
     type ReadRoundsStream = ReplyStream<RoundReply>;
     type SnapshotStream = ReplyStream<SnapshotReply>;
 
@@ -134,6 +135,13 @@ impl Peers for Handler {
         requests: Request<Streaming<SnapshotMessage>>,
     ) -> GrpcResult<Self::SnapshotStream> {
         serve(requests, |(route, offer), chunks| self.0.snapshot(route, offer, chunks)).await
+    }
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<FetchSnapshotRequest>,
+    ) -> GrpcResult<Self::FetchSnapshotStream> {
+        server_stream(request, |(route, last)| self.0.fetch_snapshot(route, last)).await
     }
 
     async fn transfer(&self, request: Request<TransferRequest>) -> GrpcResult<TransferReply> {

@@ -74,6 +74,15 @@ pub(super) const SNAPSHOT: StreamKind = StreamKind {
     reply: "snapshot reply",
     repeatable: false,
 };
+pub(super) const FETCH_SNAPSHOT: StreamKind = StreamKind {
+    action: Action::Replicate,
+    opening: "fetch snapshot",
+    request: "fetch snapshot",
+    accepted: "fetch snapshot taken",
+    reply: "snapshot piece",
+    // The network would discard the replies to a second delivery.
+    repeatable: false,
+};
 pub(super) const PROPOSE: StreamKind = StreamKind {
     action: Action::Propose,
     opening: "propose opening",

@@ -8,22 +8,23 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, AbortRegistration, BoxFuture};
 use futures_util::stream::{BoxStream, StreamExt};
+use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::access::Action;
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
     QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
-    SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportResult, VoteReply,
-    VoteRequest,
+    SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportResult,
+    VoteReply, VoteRequest,
 };
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::message_kinds::{
-    APPEND, CHANGE, CallKind, EXPORT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX, READ_ROUNDS,
-    REPORT, SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
+    APPEND, CHANGE, CallKind, EXPORT, FETCH_SNAPSHOT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX,
+    READ_ROUNDS, REPORT, SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
 use super::{Delivery, Link, MemoryNetwork, NodeHandle};
@@ -329,6 +330,13 @@ impl Endpoint for Proxy {
             Box::pin(async move { node.snapshot(route, offer, chunks).await })
         };
         self.open(SNAPSHOT, (route, offer), chunks, handle).await
+    }
+
+    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        self.server_stream(FETCH_SNAPSHOT, (route, last), |node, (route, last)| {
+            Box::pin(async move { node.fetch_snapshot(route, last).await })
+        })
+        .await
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {

@@ -1,13 +1,13 @@
 //! Messages between nodes.
 
-use lovebird_core::format::entry::encode_entries;
+use lovebird_core::format::entry::{EntryId, encode_entries};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::metadata_store::Run;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::{
     Acknowledged, AppendReply, AppendRequest, Confirm, Hello, HelloReply, ReadIndex, RoundReply,
-    RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, TransferRequest, TransportResult,
-    VoteReply, VoteRequest,
+    RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, TransferRequest,
+    TransportResult, VoteReply, VoteRequest,
 };
 
 use super::common::{read_model, write_model};
@@ -166,6 +166,33 @@ impl Wire for (Route, SnapshotOffer) {
             convert_required(proto.route, "route")?,
             SnapshotOffer { vote: convert_required(proto.vote, "leader's vote")?, id },
         ))
+    }
+}
+
+impl Wire for (Route, EntryId) {
+    type Proto = proto::FetchSnapshotRequest;
+
+    fn into_proto(self) -> proto::FetchSnapshotRequest {
+        proto::FetchSnapshotRequest { route: Some(self.0.into_proto()), last: Some(self.1.into_proto()) }
+    }
+
+    fn from_proto(proto: proto::FetchSnapshotRequest) -> TransportResult<Self> {
+        Ok((convert_required(proto.route, "route")?, convert_required(proto.last, "last entry")?))
+    }
+}
+
+impl Wire for SnapshotPiece {
+    type Proto = proto::SnapshotPiece;
+
+    fn into_proto(self) -> proto::SnapshotPiece {
+        let SnapshotPiece { id: SnapshotId { last, length, checksum }, bytes } = self;
+        proto::SnapshotPiece { last: Some(last.into_proto()), length, checksum, bytes }
+    }
+
+    fn from_proto(proto: proto::SnapshotPiece) -> TransportResult<Self> {
+        let proto::SnapshotPiece { last, length, checksum, bytes } = proto;
+        let last = convert_required(last, "snapshot's last entry")?;
+        Ok(SnapshotPiece { id: SnapshotId { last, length, checksum }, bytes })
     }
 }
 

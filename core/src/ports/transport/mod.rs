@@ -163,6 +163,15 @@ pub enum SnapshotReply {
     Done(Vote),
 }
 
+/// A piece of the snapshot file that a leader fetches from a follower. The pieces come in order, from the first byte of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotPiece {
+    /// Identifies the snapshot file. The same in every piece.
+    pub id: SnapshotId,
+    /// The next bytes of the file.
+    pub bytes: Bytes,
+}
+
 /// Introduces a node to another one. Nodes send this message before the cluster is formed, and at every start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hello {
@@ -365,6 +374,12 @@ pub trait Endpoint: Send + Sync + 'static {
         offer: SnapshotOffer,
         chunks: BoxStream<'static, SnapshotChunk>,
     ) -> TransportResult<Replies<SnapshotReply>>;
+
+    /// Sends the calling leader a snapshot that covers the entry `last`. If necessary, the node first takes one. If this call fails for
+    /// all followers, the leader takes its own snapshot.
+    async fn fetch_snapshot(&self, _route: Route, _last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        Err(TransportError::Refused("this node sends no snapshots to its leader".to_owned()))
+    }
 
     /// Asks a node to become the leader.
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()>;

@@ -1,4 +1,4 @@
-//! Streams a snapshot to an operator.
+//! Streams a snapshot to an operator, or to the leader.
 
 use std::sync::Arc;
 

@@ -8,23 +8,28 @@
 //! After a follower has restored a snapshot, it still needs the later entries of the leader's log. So the leader keeps those entries, up to
 //! 4 GiB, until the follower has caught up. Otherwise the follower would need another snapshot as soon as it has restored the first.
 //!
+//! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
+//!
 //! If the manager cannot take a snapshot, the node continues and keeps its log. The manager tries again later.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
+use super::{EXPORT_BYTES, SnapshotFetcher, export};
 use crate::format::entry::EntryId;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::budget::Account;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
-use crate::ports::transport::{TransportError, TransportResult};
+use crate::ports::transport::{Replies, Role, Route, SnapshotPiece, TransportError, TransportResult};
 use crate::raft::{Consensus, Replication, STOPPED};
-use crate::replica::Replica;
+use crate::replica::{Replica, Turn};
 
 /// Pause after a failure. The pause doubles with each further failure, up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -41,6 +46,8 @@ pub(crate) struct SnapshotManager {
     log: Arc<dyn LogStore>,
     peers: Arc<Peers>,
     keep_records: u64,
+    /// `None` if this node takes its own snapshots even while it leads.
+    fetcher: Option<SnapshotFetcher>,
     requests: mpsc::UnboundedReceiver<Request>,
 }
 
@@ -68,6 +75,7 @@ impl SnapshotManager {
         snapshots: Arc<dyn SnapshotStore>,
         peers: Arc<Peers>,
         keep_records: u64,
+        fetcher: Option<SnapshotFetcher>,
     ) -> (SnapshotManager, SnapshotManagerHandle) {
         let (sender, requests) = mpsc::unbounded_channel();
         let handle = SnapshotManagerHandle {
@@ -76,7 +84,7 @@ impl SnapshotManager {
             snapshots,
             requests: sender,
         };
-        (SnapshotManager { consensus, replica, log, peers, keep_records, requests }, handle)
+        (SnapshotManager { consensus, replica, log, peers, keep_records, fetcher, requests }, handle)
     }
 
     /// Runs until consensus has stopped.
@@ -101,7 +109,7 @@ impl SnapshotManager {
             }
             let covered = self.consensus.snapshot();
             let is_wanted = requests.iter().any(|request| Some(request.last) > covered);
-            let outcome = match is_wanted || self.replica.is_snapshot_due() {
+            let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
                 true => self.take().await,
                 false => Ok(()),
             };
@@ -137,9 +145,26 @@ impl SnapshotManager {
         }
     }
 
-    /// Takes a snapshot of the current state, and then purges the log.
-    async fn take(&self) -> Result<(), Failure> {
-        let file = match self.consensus.write_snapshot().await {
+    fn turn(&self) -> Turn {
+        match (self.consensus.leadership().role, &self.fetcher) {
+            (Role::Leader, Some(_)) => Turn::First,
+            (Role::Leader, None) => Turn::Last,
+            _ => Turn::Random,
+        }
+    }
+
+    async fn fetch_or_write(&mut self) -> io::Result<Arc<dyn SnapshotFile>> {
+        if let Some(fetcher) = &mut self.fetcher
+            && let Some(file) = fetcher.fetch().await
+        {
+            return Ok(file);
+        }
+        self.consensus.write_snapshot().await
+    }
+
+    /// Takes or fetches a snapshot of the current state, and then purges the log.
+    async fn take(&mut self) -> Result<(), Failure> {
+        let file = match self.fetch_or_write().await {
             Ok(file) => file,
             Err(_) if self.replica.has_stopped() => return Err(Failure::Stopped),
             Err(error) => return Err(Failure::NotWritten(error)),
@@ -207,9 +232,12 @@ impl SnapshotManagerHandle {
     /// Takes a snapshot of the current state, unless the newest snapshot already covers it. Returns the last log index that the snapshot
     /// covers.
     pub(crate) async fn take_now(&self) -> TransportResult<u64> {
-        let refused = |reason: &str| TransportError::Refused(reason.to_owned());
         let nothing = || refused("there is nothing to snapshot yet: no entry has been applied");
-        let last = self.replica.position().last.ok_or_else(nothing)?;
+        self.cover(self.replica.position().last.ok_or_else(nothing)?).await
+    }
+
+    /// Takes a snapshot, unless the newest snapshot already covers the applied entry `last`.
+    async fn cover(&self, last: EntryId) -> TransportResult<u64> {
         if self.consensus.snapshot() >= Some(last) {
             return Ok(self.replica.snapshot_index());
         }
@@ -224,6 +252,29 @@ impl SnapshotManagerHandle {
         if index == 0 || self.replica.snapshot_index() < index {
             self.take_now().await?;
         }
+        self.newest().await
+    }
+
+    /// Streams a snapshot that covers the entry `last` to this node's leader.
+    pub(crate) async fn send_to_leader(
+        &self,
+        route: Route,
+        last: EntryId,
+        account: &Account,
+    ) -> TransportResult<Replies<SnapshotPiece>> {
+        // Otherwise, two nodes that both believe to lead could wait for each other.
+        if self.consensus.leadership().leader != Some(route.from) {
+            return Err(refused("this node follows another leader"));
+        }
+        self.replica.wait_applied(last.raft_index).await;
+        self.cover(last).await?;
+        let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
+        let file = self.newest().await?;
+        let id = file.id();
+        Ok(export(file, held).map_ok(move |piece| SnapshotPiece { id, bytes: piece.bytes }).boxed())
+    }
+
+    async fn newest(&self) -> TransportResult<Arc<dyn SnapshotFile>> {
         let snapshots = self.snapshots.clone();
         let newest = runtime::blocking(move || snapshots.latest()).await;
         newest
@@ -236,4 +287,8 @@ impl SnapshotManagerHandle {
     pub(crate) async fn replace_damaged_snapshot(&self) {
         self.consensus.replace_damaged_snapshot().await;
     }
+}
+
+fn refused(reason: &str) -> TransportError {
+    TransportError::Refused(reason.to_owned())
 }

@@ -1,9 +1,11 @@
-//! Takes, exports and receives snapshots.
+//! Takes, fetches, exports and receives snapshots.
 
 mod manager;
+mod fetch;
 mod export;
 mod receive;
 
 pub(crate) use export::{EXPORT_BYTES, export};
+pub(crate) use fetch::SnapshotFetcher;
 pub(crate) use manager::{SnapshotManager, SnapshotManagerHandle};
 pub(crate) use receive::SnapshotInstaller;
