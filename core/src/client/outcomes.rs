@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::error::ProposeError;
-use crate::format::codec::{Bincode, Codec};
+use crate::format::codec::Bincode;
 use crate::format::reply::{Reply, replies};
 use crate::service::Service;
 
@@ -32,7 +32,7 @@ pub(super) fn decode_reply<S: Service>(
 ) -> Result<Committed<S::Reply>, ProposeError> {
     let disagree = |reason: String| ProposeError::Codec { index: Some(index), reason };
     match replies(batch).next() {
-        Some(Reply::Reply(bytes)) => match Bincode::decode(&bytes) {
+        Some(Reply::Reply(bytes)) => match Bincode::decode_response(&bytes) {
             Ok(reply) => Ok(Committed { index, reply }),
             Err(error) => Err(disagree(format!("the reply cannot be decoded: {error}"))),
         },

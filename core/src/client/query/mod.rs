@@ -68,7 +68,7 @@ impl<S: Service> Client<S> {
         }
         let (index, answer) = outcome?;
         self.observe(index);
-        let answer = Bincode::decode(&answer).map_err(|e| disagree(e.to_string()))?;
+        let answer = Bincode::decode_response(&answer).map_err(|e| disagree(e.to_string()))?;
         Ok(Answered { index, answer })
     }
 }

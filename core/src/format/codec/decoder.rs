@@ -44,11 +44,13 @@ pub(super) struct Input<'de> {
     empty_elements: usize,
     /// Bytes of memory that structs, tuples, enums and optional values may still take.
     memory: usize,
+    /// Sum of the numbers of all enum variants so far.
+    pub(super) variant_sum: u64,
 }
 
 impl<'de> Input<'de> {
     pub(super) fn new(bytes: &'de [u8], memory: usize) -> Self {
-        Input { rest: bytes, length: bytes.len(), empty_elements: 0, memory }
+        Input { rest: bytes, length: bytes.len(), empty_elements: 0, memory, variant_sum: 0 }
     }
 
     /// Number of remaining bytes.
@@ -383,6 +385,7 @@ impl<'de> de::EnumAccess<'de> for Decoder<'_, 'de> {
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
         // The integer has at most four bytes, so it fits into a `u32`.
         let variant = self.input.integer(4)? as u32;
+        self.input.variant_sum = self.input.variant_sum.wrapping_add(variant.into());
         Ok((seed.deserialize(IntoDeserializer::<Error>::into_deserializer(variant))?, self))
     }
 }

@@ -35,8 +35,8 @@ pub const MEMORY_MAX: usize = 256 << 20;
 /// Types that can be a command, a reply, a query or an answer: all serde types that own their data.
 ///
 /// Enum variants with `#[serde(skip)]` must come last. serde counts them when it writes, but not when it reads. So each later variant would
-/// be read as the wrong one. A node refuses to take a snapshot of such a state. It does not detect this mistake in commands, replies,
-/// queries or answers.
+/// be read as the wrong one. A node refuses a command, a request or a query with such a variant, and takes no snapshot of such a state. A
+/// client returns an error instead of such a reply or answer.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}
@@ -60,8 +60,9 @@ pub trait Codec {
     /// Decodes a value. Fails if bytes remain after the value.
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>;
 
-    /// Decodes a value that is not in the log yet. It may have at most [`DEPTH_MAX`] levels, and take at most [`MEMORY_MAX`] bytes.
-    fn decode_new<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>;
+    /// Decodes a value that is not in the log yet. It may have at most [`DEPTH_MAX`] levels, and take at most [`MEMORY_MAX`] bytes. Fails
+    /// if serde would read a wrong variant ([`Data`]).
+    fn decode_new<T: Data>(bytes: &[u8]) -> Result<T, CodecError>;
 }
 
 /// bincode 2, `config::standard()`.
@@ -69,13 +70,23 @@ pub trait Codec {
 pub struct Bincode;
 
 impl Bincode {
-    fn decode_within<T: DeserializeOwned>(bytes: &[u8], depth: u32, memory: usize) -> Result<T, CodecError> {
+    /// Returns the value, and the sum of the variant numbers in `bytes`.
+    fn decode_within<T: DeserializeOwned>(
+        bytes: &[u8],
+        depth: u32,
+        memory: usize,
+    ) -> Result<(T, u64), CodecError> {
         let mut input = Input::new(bytes, memory);
         let value = T::deserialize(input.decoder(depth)).map_err(|error| CodecError(error.0))?;
         match input.left() {
-            0 => Ok(value),
+            0 => Ok((value, input.variant_sum)),
             left => Err(left_over(left)),
         }
+    }
+
+    /// Decodes a reply or an answer. Fails if serde would read a wrong variant ([`Data`]).
+    pub(crate) fn decode_response<T: Data>(bytes: &[u8]) -> Result<T, CodecError> {
+        Self::decode_within(bytes, DEPTH_DECODED_MAX, usize::MAX).and_then(check_variants)
     }
 
     /// Decodes a command in the same way as release 0.1: with bincode's own decoder, without a nesting limit. If a replica of release 0.1
@@ -89,6 +100,27 @@ impl Bincode {
             0 => Ok(value),
             left => Err(left_over(left)),
         }
+    }
+}
+
+/// Fails if a variant with `#[serde(skip)]` has shifted a variant of this decoded value. `read` is the sum of the variant numbers in the
+/// input. A shifted variant has a higher number when it is written again.
+fn check_variants<T: Data>((value, read): (T, u64)) -> Result<T, CodecError> {
+    let sum = |value: &T| {
+        let mut encoder = Encoder::new(io::sink());
+        value.serialize(&mut encoder).ok().map(|()| encoder.variant_sum)
+    };
+    if read == 0 {
+        return Ok(value);
+    }
+    let Some(written) = sum(&value).filter(|written| *written > read) else { return Ok(value) };
+    // A type may turn an old variant into a newer one on purpose. Such a value stays the same in a second round.
+    match Bincode::decode::<T>(&Bincode::encode(&value)?) {
+        Ok(again) if sum(&again) == Some(written) => Ok(value),
+        _ => Err(CodecError(
+            "an enum variant would be read as another one: put variants with `#[serde(skip)]` last"
+                .to_owned(),
+        )),
     }
 }
 
@@ -111,11 +143,11 @@ impl Codec for Bincode {
     }
 
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-        Self::decode_within(bytes, DEPTH_DECODED_MAX, usize::MAX)
+        Self::decode_within(bytes, DEPTH_DECODED_MAX, usize::MAX).map(|(value, _)| value)
     }
 
-    fn decode_new<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-        Self::decode_within(bytes, DEPTH_MAX, MEMORY_MAX)
+    fn decode_new<T: Data>(bytes: &[u8]) -> Result<T, CodecError> {
+        Self::decode_within(bytes, DEPTH_MAX, MEMORY_MAX).and_then(check_variants)
     }
 }
 

@@ -143,3 +143,64 @@ fn a_wrong_length_reserves_no_memory() {
     assert!(error.contains("elements without bytes"), "{error}");
     assert_eq!(Bincode::decode::<Vec<()>>(&Bincode::encode(&vec![(); 1000]).unwrap()).unwrap().len(), 1000);
 }
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Gapped {
+    First,
+    Second,
+    #[serde(skip)]
+    #[expect(dead_code, reason = "only its position matters")]
+    Skipped,
+    Third,
+    Fourth,
+    Fifth,
+}
+
+#[test]
+fn only_variants_after_a_skipped_one_are_refused() {
+    let read = |variant| {
+        Bincode::decode_new::<Vec<Gapped>>(&Bincode::encode(&vec![Gapped::First, variant]).unwrap())
+    };
+    assert_eq!(read(Gapped::Second).unwrap(), [Gapped::First, Gapped::Second]);
+    for variant in [Gapped::Third, Gapped::Fourth, Gapped::Fifth] {
+        read(variant).unwrap_err();
+    }
+    assert_eq!(
+        Bincode::decode::<Gapped>(&[3]),
+        Ok(Gapped::Fourth),
+        "a replay must give the same state as before"
+    );
+}
+
+#[derive(Serialize, Deserialize)]
+enum Formats {
+    Oldest,
+    Old(u8),
+    New(u64),
+}
+
+/// Reads all formats, and writes the newest.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Formats", into = "Formats")]
+struct Amount(u64);
+
+impl From<Formats> for Amount {
+    fn from(format: Formats) -> Self {
+        match format {
+            Formats::Oldest => Amount(1),
+            Formats::Old(amount) => Amount(amount.into()),
+            Formats::New(amount) => Amount(amount),
+        }
+    }
+}
+
+impl From<Amount> for Formats {
+    fn from(amount: Amount) -> Self {
+        Formats::New(amount.0)
+    }
+}
+
+#[test]
+fn a_type_may_turn_an_old_variant_into_a_newer_one() {
+    assert_eq!(Bincode::decode_new(&Bincode::encode(&Formats::Old(7)).unwrap()), Ok(Amount(7)));
+}
