@@ -5,6 +5,7 @@
 pub(super) mod sender;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -57,6 +58,7 @@ impl<S: Service> Client<S> {
             query,
             deadline: Instant::now() + self.timeout,
             failure: None,
+            silence_max: sender::SILENCE_MAX,
             done,
         });
         let mut outcome = outcome.await.unwrap_or_else(|_| {
@@ -82,6 +84,8 @@ pub(crate) struct PendingQuery {
     pub(super) deadline: Instant,
     /// The failure of the last attempt.
     pub(super) failure: Option<Failure>,
+    /// The client asks again if the node is silent for this time. Doubles after each silence, because this query may be slow.
+    pub(super) silence_max: Duration,
     pub(super) done: oneshot::Sender<Result<(u64, Bytes), QueryError>>,
 }
 

@@ -37,8 +37,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const TICK: Duration = Duration::from_millis(20);
 
 /// Maximum time without a reply to a message. After this time, the client asks another node. A node that is still working on a message
-/// sends a heartbeat every [`crate::read::query_server::HEARTBEAT_INTERVAL`], which is less than this time.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// sends a heartbeat every [`crate::read::query_server::HEARTBEAT_INTERVAL`], but not while new messages keep arriving. So a busy client
+/// leaves a node whose service is blocked. The cause may be one of its own queries, so each retry gets twice the time.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum number of recent messages that wait for their first answer. When this limit is reached, new queries stay in the queue. The next
 /// message is then larger.
@@ -165,6 +166,8 @@ struct Message {
     sent: Instant,
     /// Time of the node's last reply about this message.
     last_reply: Instant,
+    /// The longest [`PendingQuery::silence_max`] of the message's queries.
+    silence_max: Duration,
     /// Whether the node has answered a part of the message.
     is_begun: bool,
     /// The earliest deadline of the message's queries. The query with this deadline may already have its answer.
@@ -237,8 +240,18 @@ impl Stream {
             push_query(&mut batch, &pending.query);
         }
         let (bytes, parts) = (batch.len(), parts(&queries, now));
+        let silence_max = queries.iter().map(|pending| pending.silence_max).fold(SILENCE_MAX, Duration::max);
         let (left, queries) = (queries.len(), queries.into_iter().map(Some).collect());
-        let message = Message { queries, left, bytes, sent: now, last_reply: now, is_begun: false, deadline };
+        let message = Message {
+            queries,
+            left,
+            bytes,
+            sent: now,
+            last_reply: now,
+            silence_max,
+            is_begun: false,
+            deadline,
+        };
         self.bytes += bytes;
         self.messages.send(message, |id, _| QueryRequest { id, parts, batch: batch.freeze() });
     }
@@ -284,8 +297,15 @@ impl Stream {
             *bytes -= if stays { 0 } else { message.bytes };
             stays
         });
-        if self.messages.in_flight.values().any(|message| message.last_reply.until(now) > SILENCE_MAX) {
+        // A slow query also delays the later messages, so the longest limit applies to all of them.
+        let messages = &mut self.messages.in_flight;
+        let silence_max =
+            messages.values().map(|message| message.silence_max).fold(SILENCE_MAX, Duration::max);
+        if messages.values().any(|message| message.last_reply.until(now) > silence_max) {
             crate::sometimes!("a client retries the queries of a silent node");
+            for pending in messages.values_mut().flat_map(|message| &mut message.queries).flatten() {
+                pending.silence_max = pending.silence_max.saturating_mul(2);
+            }
             late.into_iter().for_each(PendingQuery::expire);
             return Err(self.give_up("the node does not answer"));
         }

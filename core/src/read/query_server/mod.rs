@@ -13,7 +13,7 @@
 //! if there are many queries.
 //!
 //! While a message waits, the node sends the client a heartbeat at the interval [`HEARTBEAT_INTERVAL`]. So the client knows that the node
-//! is still alive.
+//! is still alive. The interval begins again with each new message.
 //!
 //! Waiting queries and unread answers use memory of the client's [`Account`]. If the account has too little memory left, the node refuses
 //! new queries, and the client sends them again later.

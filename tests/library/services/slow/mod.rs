@@ -3,3 +3,4 @@
 mod apply;
 mod blocked_leader;
 mod primary;
+mod query;
