@@ -20,7 +20,10 @@ pub(crate) struct Progress {
 struct State {
     /// The highest number that was reached, plus one. The value 0 means that no number was reached yet.
     reached: u64,
-    waiters: BTreeMap<u64, Vec<oneshot::Sender<()>>>,
+    /// Number of tasks that have begun to wait so far.
+    arrivals: u64,
+    /// The key is the target, and then the order of arrival.
+    waiters: BTreeMap<(u64, u64), oneshot::Sender<()>>,
 }
 
 impl Progress {
@@ -33,10 +36,10 @@ impl Progress {
             if state.waiters.is_empty() {
                 return;
             }
-            let later = state.waiters.split_off(&reached);
+            let later = state.waiters.split_off(&(reached, 0));
             std::mem::replace(&mut state.waiters, later)
         };
-        for waiter in woken.into_values().flatten() {
+        for waiter in woken.into_values() {
             // An error means that the task no longer waits.
             let _ = waiter.send(());
         }
@@ -44,17 +47,16 @@ impl Progress {
 
     /// Waits until `index` is reached. To stop waiting, drop the future.
     pub(crate) async fn wait(&self, index: u64) {
-        // The receiver is declared after this guard, so the receiver is dropped first. When the guard then calls `forget`, the channel is
-        // already closed.
-        let _forget = ForgetOnDrop { progress: self, index };
-        let reached = {
+        let (reached, _forget) = {
             let mut state = lock(&self.state);
             if state.reached > index {
                 return;
             }
             let (waiter, reached) = oneshot::channel();
-            state.waiters.entry(index).or_default().push(waiter);
-            reached
+            state.arrivals += 1;
+            let key = (index, state.arrivals);
+            state.waiters.insert(key, waiter);
+            (reached, ForgetOnDrop { progress: self, key })
         };
         self.awaited.notify_one();
         if reached.await.is_err() {
@@ -69,36 +71,28 @@ impl Progress {
             self.awaited.notified().await;
         }
     }
-
-    /// Removes the waiters for `index` whose tasks have stopped waiting. If `index` is never reached, these waiters would otherwise stay
-    /// in memory.
-    fn forget(&self, index: u64) {
-        let mut state = lock(&self.state);
-        if let Some(waiters) = state.waiters.get_mut(&index) {
-            waiters.retain(|waiter| !waiter.is_closed());
-            if waiters.is_empty() {
-                state.waiters.remove(&index);
-            }
-        }
-    }
 }
 
-/// Removes a waiter when its future ends or is dropped.
+/// Removes a waiter when its future ends or is dropped. If its target is never reached, the waiter would otherwise stay in memory.
 struct ForgetOnDrop<'a> {
     progress: &'a Progress,
-    index: u64,
+    key: (u64, u64),
 }
 
 impl Drop for ForgetOnDrop<'_> {
     fn drop(&mut self) {
-        self.progress.forget(self.index);
+        lock(&self.progress.state).waiters.remove(&self.key);
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests {
-    use super::*;
+    use std::time::Duration;
+
     use futures_util::FutureExt;
+
+    use super::*;
+    use crate::ports::runtime::Instant;
 
     #[test]
     fn a_waiter_is_woken_when_its_number_is_reached() {
@@ -122,8 +116,21 @@ mod tests {
         let mut other = Box::pin(progress.wait(u64::MAX));
         assert!((&mut never).now_or_never().is_none() && (&mut other).now_or_never().is_none());
         drop(never);
-        assert_eq!(progress.state.lock().unwrap().waiters[&u64::MAX].len(), 1);
+        assert_eq!(progress.state.lock().unwrap().waiters.len(), 1);
         drop(other);
         assert!(progress.state.lock().unwrap().waiters.is_empty());
+    }
+
+    /// A client can make this many queries wait for one index, and then disconnect. With quadratic work, this test takes minutes.
+    #[test]
+    fn many_waits_for_one_number_are_dropped_quickly() {
+        let progress = Progress::default();
+        let mut waits: Vec<_> = (0..50_000).map(|_| Box::pin(progress.wait(5))).collect();
+        assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
+        let begun = Instant::now();
+        for wait in waits {
+            drop(wait);
+            assert!(begun.until(Instant::now()) < Duration::from_secs(20));
+        }
     }
 }
