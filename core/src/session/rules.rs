@@ -91,12 +91,12 @@ impl Session {
         }
     }
 
-    /// The value that [`Session::held`] will have after this command has entered the log.
-    fn held_with(&self, number: Number) -> usize {
+    /// Whether [`Session::held`] grows if this command enters the log.
+    fn grows_with(&self, number: Number) -> bool {
         let lowest = self.lowest.max(number.lowest());
         match self.order {
-            Order::Ordered => (self.last.max(number.sequence) + 1 - lowest) as usize,
-            Order::Unordered => self.entered.range(lowest..).count() + 1,
+            Order::Ordered => (self.last.max(number.sequence) + 1 - lowest) as usize > self.held(),
+            Order::Unordered => self.entered.first().is_none_or(|oldest| *oldest >= lowest),
         }
     }
 }
@@ -281,7 +281,7 @@ impl Sessions {
             true => session.order == Order::Ordered || self.held - self.keys.held < COMMANDS_MAX,
             false => self.key_bytes() + KEY_COMMAND_BYTES <= KEY_BYTES_MAX,
         };
-        has_room || session.held_with(number) <= session.held()
+        has_room || !session.grows_with(number)
     }
 
     /// Whether a session takes a range of commands ([`Number::continues`]) as a whole. If it admits the first command, it admits them

@@ -10,6 +10,8 @@ use super::{
     Admission, CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_BYTES_MAX, Number, Opened, Opening,
     Order, REPLY_BYTES_MAX, SESSIONS_MAX_0_1, SessionTable, Sessions,
 };
+use crate::ports::limits::REQUEST_RECORDS_MAX;
+use crate::ports::runtime::Instant;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -264,9 +266,10 @@ fn idle_clients_leave_room_for_the_commands_of_others() {
 fn unordered_sessions_without_a_name_are_limited_too() {
     let mut sessions = Sessions::default();
     let window = u64::from(u16::MAX);
-    let mut entered = 0;
+    let (mut entered, mut first) = (0, None);
     'full: loop {
         let session = open(&mut sessions, "", Order::Unordered, 0);
+        first.get_or_insert(session);
         for sequence in 1..=window {
             let number = number(session, sequence, (sequence - 1) as u16);
             if sessions.admit(number, Refuse) == Admission::Full {
@@ -277,6 +280,15 @@ fn unordered_sessions_without_a_name_are_limited_too() {
         }
     }
     assert_eq!(entered, COMMANDS_MAX);
+    // A command that replaces an older one still fits.
+    let next = |window| number(first.unwrap(), u64::from(u16::MAX) + 1, window);
+    assert_eq!(sessions.admit(next(u16::MAX - 1), Refuse), Admission::New);
+    // One request can hold this many commands. If each refusal counted the session's commands, the leader would be busy for minutes.
+    let begun = Instant::now();
+    for _ in 0..REQUEST_RECORDS_MAX {
+        assert_eq!(sessions.admit(next(u16::MAX), Refuse), Admission::Full);
+        assert!(begun.until(Instant::now()).as_secs() < 20);
+    }
 }
 
 /// One step of the test: a client opens a session or sends a command, or time passes.
