@@ -11,7 +11,8 @@ use lovebird_core::format::entry::{
 use lovebird_core::format::fence::{Fence, FenceState, Token};
 use lovebird_core::format::identity::{ClusterId, Membership, RaftId};
 use lovebird_core::format::record::{
-    Number, RECORD_HEADER_BYTES, Record, RecordError, SEQUENCE_MAX, check_batch, push_record, records,
+    Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, Record, RecordError, SEQUENCE_MAX, check_batch,
+    push_record, records,
 };
 use lovebird_core::format::versions::{VersionEntry, Versions};
 use lovebird_core::ports::snapshot_store::SnapshotMeta;
@@ -293,6 +294,18 @@ fn record_with_a_false_length_is_refused() {
     batch[16..20].copy_from_slice(&u32::MAX.to_le_bytes());
     let found: Vec<_> = records(batch.into()).collect();
     assert_eq!(found, [Err(RecordError::Short { record: 0, missing: u32::MAX as usize - 3 })]);
+}
+
+/// A later version may lower the limit. Its replicas must still read the log of this version.
+#[test]
+fn record_above_the_limit_is_refused_as_new_but_can_be_read_from_the_log() {
+    let bytes = PAYLOAD_BYTES_MAX + 1;
+    let mut batch = batch_of(&[(Number::NONE, b"")]).to_vec();
+    batch[16..20].copy_from_slice(&(bytes as u32).to_le_bytes());
+    batch.resize(RECORD_HEADER_BYTES + bytes, 0);
+    assert_eq!(check_batch(&batch, 1), Err(RecordError::Large { record: 0, bytes }));
+    let found: Vec<_> = records(batch.into()).map(|record| record.unwrap().payload.len()).collect();
+    assert_eq!(found, [bytes]);
 }
 
 #[test]
