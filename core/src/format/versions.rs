@@ -142,6 +142,23 @@ impl VersionEntry {
 pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which not every member supports yet: \
                                to keep the way back open, leave one node on the old build";
 
+/// Says why a node cannot follow a log. The node supports `supported`, and the log needs `needed`. Returns `None` if the node can follow
+/// the log.
+pub(crate) fn unsupported_reason(supported: Versions, needed: Versions) -> Option<String> {
+    if needed.library > supported.library {
+        return Some(format!(
+            "the log needs version {} of Lovebird's rules, and this build supports {}",
+            needed.library, supported.library
+        ));
+    }
+    (needed.service > supported.service).then(|| {
+        format!(
+            "the log needs version {} of the service, and this build supports {}",
+            needed.service, supported.service
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,21 +192,4 @@ mod tests {
             assert_eq!(VersionEntry::decode(bytes).unwrap(), entry);
         }
     }
-}
-
-/// Says why a node cannot follow a log. The node supports `supported`, and the log needs `needed`. Returns `None` if the node can follow
-/// the log.
-pub(crate) fn unsupported_reason(supported: Versions, needed: Versions) -> Option<String> {
-    if needed.library > supported.library {
-        return Some(format!(
-            "the log needs version {} of Lovebird's rules, and this build supports {}",
-            needed.library, supported.library
-        ));
-    }
-    (needed.service > supported.service).then(|| {
-        format!(
-            "the log needs version {} of the service, and this build supports {}",
-            needed.service, supported.service
-        )
-    })
 }
