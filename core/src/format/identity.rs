@@ -176,6 +176,13 @@ impl Membership {
         self.voters.iter().any(|set| set.contains(&id))
     }
 
+    /// Whether the voters for which `agrees` returns `true` are a majority of each set of voters. `false` if there are no voters.
+    pub fn is_majority(&self, agrees: impl Fn(RaftId) -> bool) -> bool {
+        let has_majority =
+            |set: &BTreeSet<RaftId>| 2 * set.iter().filter(|id| agrees(**id)).count() > set.len();
+        !self.voters.is_empty() && self.voters.iter().all(has_majority)
+    }
+
     /// Whether a change of the voters is in progress.
     pub fn is_joint(&self) -> bool {
         self.voters.len() > 1
@@ -240,6 +247,21 @@ mod tests {
 
     use super::*;
     use crate::service::context::Context;
+
+    #[test]
+    fn a_majority_is_more_than_half_of_each_set_of_voters() {
+        let is_majority = |voters: &[&[u64]], agreeing: &[u64]| {
+            let voters = voters.iter().map(|set| set.iter().copied().map(RaftId::from).collect()).collect();
+            Membership { voters, ..Membership::default() }.is_majority(|id| agreeing.contains(&id.node))
+        };
+        assert!(is_majority(&[&[1, 2, 3]], &[1, 3]));
+        assert!(!is_majority(&[&[1, 2, 3]], &[1, 4]), "node 4 does not vote");
+        assert!(!is_majority(&[&[1, 2, 3, 4]], &[1, 2]));
+        assert!(!is_majority(&[], &[1]));
+        let joint: &[&[u64]] = &[&[1, 2, 3], &[1, 4, 5]];
+        assert!(is_majority(joint, &[1, 2, 4]));
+        assert!(!is_majority(joint, &[1, 2, 3]) && !is_majority(joint, &[1, 4, 5]));
+    }
 
     #[test]
     fn a_rescued_cluster_draws_the_same_random_numbers() {

@@ -122,9 +122,7 @@ impl RoundRunner {
 
     /// Whether this node and `others` are a majority of each set of voters.
     fn is_majority(&self, membership: &Membership, others: &BTreeSet<RaftId>) -> bool {
-        let confirms = |id: &&RaftId| **id == self.peers.local() || others.contains(id);
-        !membership.voters.is_empty()
-            && membership.voters.iter().all(|set| 2 * set.iter().filter(confirms).count() > set.len())
+        membership.is_majority(|id| id == self.peers.local() || others.contains(&id))
     }
 
     async fn ask_voters(

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use lovebird_core::format::entry::EntryId;
-use lovebird_core::format::identity::{ClusterId, Membership, RaftId};
+use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::service::Model;
 use thiserror::Error;
 
@@ -174,7 +174,7 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         voters_present: voters.intersection(&here).copied().collect(),
         voters_missing: voters.difference(&here).copied().collect(),
         not_counted,
-        is_majority: is_majority(&best.membership, &here),
+        is_majority: best.membership.is_majority(|id| here.contains(&id)),
     })
 }
 
@@ -216,12 +216,6 @@ fn check(surveys: &[Survey]) -> Result<(), CompareError> {
         }
     }
     Ok(())
-}
-
-/// Whether the nodes in `here` are a majority in every set of voters. Returns `false` if there are no voters.
-fn is_majority(membership: &Membership, here: &BTreeSet<RaftId>) -> bool {
-    let has_majority = |set: &BTreeSet<RaftId>| set.intersection(here).count() > set.len() / 2;
-    !membership.voters.is_empty() && membership.voters.iter().all(has_majority)
 }
 
 impl fmt::Display for Comparison {

@@ -15,8 +15,8 @@ use crate::raft::types::from_log_id;
 impl Consensus {
     /// Whether a majority has answered the leader `own` within this time. Only for monitoring: the answer is too weak for a read.
     pub(crate) fn has_majority(&self, own: RaftId, within: Duration) -> bool {
-        let (voters, term, now) = (self.membership().voters, self.leadership().term, Instant::now());
-        self.followers.confirm(&voters, own, term, |sent| sent.until(now) <= within)
+        let (membership, term, now) = (self.membership(), self.leadership().term, Instant::now());
+        self.followers.confirm(&membership, own, term, |sent| sent.until(now) <= within)
     }
 
     /// Tells the leader that a query or a subscriber on a follower waits for new commands.
@@ -79,10 +79,10 @@ impl Consensus {
             return true;
         }
         let own = *self.raft().node_id();
-        let voters = self.membership().voters;
+        let membership = self.membership();
         if confirm == Confirm::Lease {
             let now = Instant::now();
-            return self.followers.confirm(&voters, own, term, |sent| sent.until(now) < self.lease);
+            return self.followers.confirm(&membership, own, term, |sent| sent.until(now) < self.lease);
         }
         let confirmed = async {
             loop {
@@ -90,7 +90,7 @@ impl Consensus {
                 if self.leadership().term != term {
                     return false;
                 }
-                if self.followers.confirm(&voters, own, term, |sent| sent >= begun) {
+                if self.followers.confirm(&membership, own, term, |sent| sent >= begun) {
                     return true;
                 }
                 crate::sometimes!("a read waits for an answer that openraft has counted too early");

@@ -1,6 +1,6 @@
 //! Data that the leader stores for each follower, because openraft does not store it. All connections to the same follower share this data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use crate::format::entry::EntryId;
-use crate::format::identity::RaftId;
+use crate::format::identity::{Membership, RaftId};
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
 use crate::ports::transport::Acknowledged;
@@ -46,17 +46,16 @@ impl Followers {
     /// a recent request. `counts` gets the time at which the leader sent a request, and returns whether this request is recent.
     pub(crate) fn confirm(
         &self,
-        voters: &[BTreeSet<RaftId>],
+        membership: &Membership,
         own: RaftId,
         term: u64,
         counts: impl Fn(Instant) -> bool,
     ) -> bool {
         let followers = lock(&self.all);
-        let follows = |id: &&RaftId| {
-            let answered = followers.get(id).and_then(|follower| *lock(&follower.answered));
-            **id == own || answered.is_some_and(|(in_term, sent)| in_term == term && counts(sent))
-        };
-        voters.iter().all(|set| 2 * set.iter().filter(follows).count() > set.len())
+        membership.is_majority(|id| {
+            let answered = followers.get(&id).and_then(|follower| *lock(&follower.answered));
+            id == own || answered.is_some_and(|(in_term, sent)| in_term == term && counts(sent))
+        })
     }
 
     /// Returns a future that completes at the next reply of any follower. The reply may arrive at any time after this call, even before the

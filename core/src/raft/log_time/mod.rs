@@ -151,8 +151,7 @@ impl LogClock {
                 .map(|&id| async move { Some((id, peers.status(id, membership, timeout).await?.clock)) });
             let mut clocks: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
             clocks.insert(peers.local(), Some(self.reading()));
-            let has_answered = |id: &&RaftId| clocks.contains_key(id);
-            if membership.voters.iter().all(|set| 2 * set.iter().filter(has_answered).count() > set.len()) {
+            if membership.is_majority(|id| clocks.contains_key(&id)) {
                 return clocks.into_values().flatten().collect();
             }
             // On an overloaded machine, every answer may be late.
