@@ -1,14 +1,22 @@
 //! Read rounds and commit indexes, in clusters whose timers never fire. So no lease ends, and no heartbeat brings any news.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::Read;
+use futures_util::{StreamExt, stream};
+use lovebird::{Node, Read};
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
-use lovebird_core::ports::transport::{Route, VoteRequest};
+use lovebird_core::ports::transport::{
+    Confirm, RoundReply, RoundRequest, Route, TransferRequest, VoteRequest,
+};
+use lovebird_storage::LogOptions;
 
-use lovebird_tests::in_memory::{Cluster, LONG, Sum, increment, without_timers};
+use lovebird_tests::in_memory::{Cluster, LONG, Sum, increment, parts, until, without_timers};
 use lovebird_tests::network::{Fault, Firewall};
+
+/// Time to wait for an answer that must not come.
+const SHORT: Duration = Duration::from_millis(400);
 
 /// Starts a cluster whose sum is 1. Node 1 leads, and every node has answered a read.
 async fn cluster(size: u64) -> Cluster<Sum> {
@@ -26,8 +34,18 @@ async fn read(cluster: &Cluster<Sum>, node: u64, timeout: Duration) -> Option<u6
 }
 
 async fn assert_no_reads(cluster: &Cluster<Sum>) {
-    let short = Duration::from_millis(400);
-    assert_eq!(tokio::join!(read(cluster, 1, short), read(cluster, 2, short)), (None, None));
+    assert_eq!(tokio::join!(read(cluster, 1, SHORT), read(cluster, 2, SHORT)), (None, None));
+}
+
+fn route(cluster: &Cluster<Sum>, from: u64, to: u64) -> Route {
+    let info = cluster.node(1).status().cluster;
+    let (from, to) = (RaftId::new(from, from), RaftId::new(to, to));
+    Route { cluster: info.id, cluster_key: info.key, group: 0, from, to }
+}
+
+async fn ask(node: &Node<Sum>, route: Route, request: RoundRequest) -> RoundReply {
+    let mut replies = node.endpoint().read_rounds(route, stream::iter([request]).boxed()).await.unwrap();
+    replies.next().await.unwrap().unwrap()
 }
 
 #[tokio::test]
@@ -41,14 +59,62 @@ async fn a_leader_and_one_follower_of_five_answer_no_read() {
 async fn a_voter_that_has_voted_for_a_successor_confirms_no_read() {
     let cluster = cluster(3).await;
     cluster.isolate(3);
-    let status = cluster.node(1).status();
-    let (from, to) = (RaftId::new(3, 3), RaftId::new(2, 2));
-    let route = Route { cluster: status.cluster.id, cluster_key: status.cluster.key, group: 0, from, to };
-    let vote = Vote { term: status.term + 1, node: from, committed: false };
+    let route = route(&cluster, 3, 2);
+    let vote = Vote { term: cluster.node(1).status().term + 1, node: route.from, committed: false };
     let request =
         VoteRequest { vote, last: cluster.last_entry(1), leadership_transfer: true, runs: Vec::new() };
     assert!(cluster.node(2).endpoint().vote(route, request).await.unwrap().granted);
     assert_no_reads(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_follower_confirms_its_own_read_only_in_the_leaders_term() {
+    let cluster = cluster(3).await;
+    cluster.isolate(1);
+    let (leader, route) = (cluster.node(1), route(&cluster, 2, 1));
+    let ask_in = |term| ask(leader, route, RoundRequest::ReadIndex { confirm: Confirm::Quorum, term });
+    let term = leader.status().term;
+    assert!(matches!(ask_in(term).await, RoundReply::ReadIndex(_)));
+    for other in [0, term + 1] {
+        let reply = tokio::time::timeout(SHORT, ask_in(other)).await;
+        assert!(!matches!(reply, Ok(RoundReply::ReadIndex(_))), "term {other} has confirmed the leader");
+    }
+}
+
+/// The directory may be an older copy, which lacks a vote for a later leader.
+#[tokio::test]
+async fn a_starting_node_reports_no_term_before_it_has_asked_its_peers() {
+    let mut cluster = cluster(3).await;
+    cluster.kill(2).await;
+    let route = route(&cluster, 1, 2);
+    let members = cluster.ids().into_iter().map(|id| (id, cluster.address(id))).collect();
+    let disk = Arc::new(cluster.disk(2).clone());
+    let parts = parts(&cluster.network, disk, route.to, members, &LogOptions::default());
+    let node = Node::open(Sum::default(), parts, without_timers()).await.unwrap();
+    assert!(matches!(ask(&node, route, RoundRequest::Term).await, RoundReply::Refused(_)));
+    node.join().await.unwrap();
+    assert_eq!(ask(&node, route, RoundRequest::Term).await, RoundReply::Term(cluster.node(1).status().term));
+}
+
+/// Node 1 has acknowledged five writes, but holds the last commit index back. Node 2 is elected, and cannot commit anything.
+#[tokio::test]
+async fn a_new_leader_answers_no_read_from_the_commit_index_that_it_knew_as_a_follower() {
+    let (firewall, network) =
+        Firewall::closed(Fault::Reset, |message| message.kind == "append" && message.from == "node-2");
+    let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
+    increment(&cluster, &[1], 5).await;
+    let last = cluster.last_entry(1);
+    until("node 2 holds the log", || (cluster.last_entry(2) == last).then_some(())).await;
+    assert!(cluster.node(2).status().applied < 5, "the commit index was not held back");
+    cluster.isolate(1);
+    let route = route(&cluster, 1, 2);
+    let from_leader = Vote { term: cluster.node(1).status().term, node: route.from, committed: true };
+    let request = TransferRequest { from_leader, to: route.to, last };
+    cluster.node(2).endpoint().transfer(route, request).await.unwrap();
+    cluster.leader_among(&[2]).await;
+    assert_eq!(read(&cluster, 2, SHORT).await, None);
+    firewall.open();
+    assert_eq!(read(&cluster, 2, LONG).await, Some(5));
 }
 
 #[tokio::test]
