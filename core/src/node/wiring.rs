@@ -138,7 +138,12 @@ impl Wiring {
             stop.get().is_none().then_some(vote.term)
         });
         let election = self.options.election;
-        let rounds = Arc::new(RoundRunner::new(self.consensus.clone(), self.peers.clone(), own_term));
+        let rounds = Arc::new(RoundRunner::new(
+            self.consensus.clone(),
+            self.peers.clone(),
+            own_term,
+            election * 3 / 4,
+        ));
         for (reads, confirm) in [(reads.clone(), Confirm::Quorum), (lease_reads.clone(), Confirm::Lease)] {
             let rounds = rounds.clone();
             tasks.add(spawn_critical(&self.stop, async move {

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{BoxStream, FuturesUnordered};
 use tokio::sync::mpsc;
 
 use super::read_index::ReadRounds;
@@ -50,13 +50,20 @@ pub(crate) struct RoundRunner {
     consensus: Consensus,
     peers: Arc<Peers>,
     own_term: OwnTerm,
+    /// Timeout for opening a stream. It must end before the round does. Otherwise this node would never try a member's other address.
+    open_timeout: Duration,
     /// Quorum rounds and lease rounds run at the same time, so each kind has its own streams.
     streams: Mutex<BTreeMap<(RaftId, Confirm), IdleStream>>,
 }
 
 impl RoundRunner {
-    pub(crate) fn new(consensus: Consensus, peers: Arc<Peers>, own_term: OwnTerm) -> Self {
-        RoundRunner { consensus, peers, own_term, streams: Mutex::default() }
+    pub(crate) fn new(
+        consensus: Consensus,
+        peers: Arc<Peers>,
+        own_term: OwnTerm,
+        open_timeout: Duration,
+    ) -> Self {
+        RoundRunner { consensus, peers, own_term, open_timeout, streams: Mutex::default() }
     }
 
     /// Runs one round, and returns the read index.
@@ -140,6 +147,9 @@ impl RoundRunner {
                 runtime::sleep(HEAD_START).await;
             }
             let reply = self.ask(voter, Confirm::Quorum, RoundRequest::Term, membership).await;
+            if matches!(reply, Err(TransportError::Unreachable { .. })) {
+                self.peers.report_failure(voter);
+            }
             (reply == Ok(RoundReply::Term(term))).then_some(voter)
         };
         let mut answers: FuturesUnordered<_> = voters.map(ask).collect();
@@ -195,17 +205,25 @@ impl RoundRunner {
                 lock(&self.streams).retain(|(id, _), _| membership.members.contains_key(id));
                 let (requests, outgoing) = outgoing();
                 requests.send(request).map_err(|_| no_answer())?;
-                (
-                    requests,
-                    self.peers
-                        .endpoint_of(id, membership)
-                        .read_rounds(self.peers.route(id), outgoing)
-                        .await?,
-                )
+                (requests, self.open(id, membership, outgoing).await?)
             }
         };
         let reply = replies.next().await.ok_or_else(no_answer)??;
         lock(&self.streams).insert((id, kind), (requests, replies));
         Ok(reply)
+    }
+
+    async fn open(
+        &self,
+        id: RaftId,
+        membership: &Membership,
+        requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        let endpoint = self.peers.endpoint_of(id, membership);
+        let opening = endpoint.read_rounds(self.peers.route(id), requests);
+        runtime::timeout(self.open_timeout, opening).await.unwrap_or_else(|_| {
+            let (address, reason) = (format!("node {}", id.node), "it does not answer".to_owned());
+            Err(TransportError::Unreachable { address, reason })
+        })
     }
 }

@@ -12,7 +12,8 @@ use lovebird_core::ports::transport::{Endpoint, Transport};
 use lovebird_storage::{LogOptions, MemoryDisk};
 use lovebird_transport::{MemoryNetwork, MemoryTransport};
 
-use lovebird_tests::in_memory::{self, Sum, until};
+use lovebird_tests::in_memory::{self, Cluster, LONG, Sum, increment, operator, steady, until};
+use lovebird_tests::network::{Fault, Firewall};
 
 /// A transport that can tell which of its connections are still in use.
 struct TrackingTransport {
@@ -68,4 +69,33 @@ async fn clients_begin_at_different_addresses() {
         listener.set_nonblocking(true).unwrap();
         listener.accept().expect("no client began here");
     }
+}
+
+/// Node 1 has moved, and its old host is gone: messages to it vanish without an error. Node 3 starts again with its old command line.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_reads_although_it_was_given_a_dead_address_of_the_leader() {
+    let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.to == "node-1");
+    firewall.open();
+    let mut cluster = Cluster::start_on(network, 3, steady(), |_| Sum::default()).await;
+    cluster.make_leader(2).await;
+    cluster.kill(1).await;
+    cluster.move_to(1, "moved");
+    cluster.restart(1).await;
+    let change = Change::Move { node: 1, address: cluster.address(1) };
+    operator(&cluster, &[2]).change(change, None, |_| {}).await.unwrap();
+    increment(&cluster, &[2], 1).await;
+    cluster.applied(1).await;
+    // Node 3 must know the last run of node 1. Otherwise it would ask node 1 for its run later, and so find the right address.
+    for id in [3, 1] {
+        cluster.kill(id).await;
+        cluster.restart(id).await;
+    }
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    cluster.move_to(1, "node-1");
+    firewall.close();
+    cluster.restart(3).await;
+    cluster.move_to(1, "moved");
+    let read = cluster.node(3).client().with_timeout(LONG).query((), Read::Linearizable).await;
+    assert_eq!(read.unwrap().answer, 1);
 }
