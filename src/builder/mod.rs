@@ -237,8 +237,8 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     /// Sets the maximum size of the old records that stay in the log after a snapshot. The default is 256 MiB. If the last
-    /// [`NodeBuilder::keep_records`] records are larger than this size, the log keeps fewer records. After a follower has received a
-    /// snapshot, the log keeps up to 4 GiB of old records until this follower has caught up.
+    /// [`NodeBuilder::keep_records`] records are larger than this size, the log keeps fewer records. If a follower is slow or has just
+    /// received a snapshot, the leader keeps up to 4 GiB of old records until this follower has caught up.
     pub fn keep_bytes(mut self, bytes: u64) -> Self {
         self.settings.options.keep_bytes = bytes;
         self

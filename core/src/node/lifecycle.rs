@@ -234,6 +234,7 @@ fn snapshot_policy(options: &Options) -> SnapshotPolicy {
         records: options.snapshot_records.max(1),
         bytes: options.snapshot_bytes.max(1),
         keep_bytes: options.keep_bytes,
+        catch_up_bytes: options.catch_up_bytes,
     }
 }
 

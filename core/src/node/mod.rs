@@ -73,8 +73,11 @@ pub struct Options {
     /// Number of records that the log keeps although a snapshot covers them. So a follower that was away briefly needs no snapshot.
     pub keep_records: u64,
     /// Maximum size in bytes of the records that the log keeps although a snapshot covers them. [`Options::keep_records`] also limits these
-    /// records. While a follower still catches up after it has received a snapshot, the log keeps up to 4 GiB of entries.
+    /// records. A leader may keep more: see [`Options::catch_up_bytes`].
     pub keep_bytes: u64,
+    /// A leader keeps the entries that a follower still needs, if this follower is slow or has just received a snapshot. If these entries
+    /// have more than this many bytes, the leader purges them, and sends the follower a snapshot.
+    pub catch_up_bytes: u64,
     /// Interval of the leader's heartbeats. Must be longer than two round trips between any two nodes. Otherwise an answer may arrive after
     /// the next heartbeat, and the leader ignores such an answer.
     pub heartbeat: Duration,
@@ -111,6 +114,7 @@ impl Default for Options {
             snapshot_fetch_timeout: None,
             keep_records: 10_000,
             keep_bytes: 256 << 20,
+            catch_up_bytes: 4 << 30,
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(500),
             wall_clock: runtime::unix_time,

@@ -21,6 +21,7 @@
 //! - An entry is a batch of records. So the number of entries says little about the size of the log. openraft's own snapshot policy counts
 //!   entries, so this policy is off, and `max_in_snapshot_log_to_keep` is unlimited. Only [`crate::raft::snapshots`] takes snapshots and
 //!   purges the log. Our policy counts records and bytes.
+//! - openraft purges nothing while a slow follower still receives older entries. [`snapshots`] limits the growth of the log in this case.
 //! - When a node installs a snapshot, openraft purges the log up to the end of the snapshot. Before this purge, `install_snapshot` tells
 //!   the log which log index, log time and fence are at the end of the snapshot.
 //! - A replication task that openraft has cancelled may still ask for entries that the log has purged. The task would then skip the purged

@@ -15,6 +15,8 @@ pub(crate) struct SnapshotPolicy {
     pub(crate) bytes: u64,
     /// After a snapshot, the log keeps its newest entries up to this total size, in bytes.
     pub(crate) keep_bytes: u64,
+    /// The leader's log keeps entries for a follower that lags behind, up to this total size in bytes.
+    pub(crate) catch_up_bytes: u64,
 }
 
 /// Says when a node acts on its next snapshot. All replicas apply the same records, so with equal limits they would all take their
@@ -49,9 +51,6 @@ fn draw_luck() -> [u64; 2] {
     [runtime::random_u64(), runtime::random_u64()]
 }
 
-/// After a follower has received a snapshot, the leader's log keeps the later entries for this follower, up to this total size in bytes.
-const CATCH_UP_BYTES: u64 = 4 << 30;
-
 /// A number of records, and the size of their entries.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Amount {
@@ -74,14 +73,14 @@ struct State {
     limit: Amount,
     luck: [u64; 2],
     recent: RecentEntries,
-    /// The recent entries that a follower may need to catch up after a snapshot, up to [`CATCH_UP_BYTES`].
+    /// The recent entries that a follower may need to catch up, up to [`SnapshotPolicy::catch_up_bytes`].
     needed: RecentEntries,
 }
 
 impl Growth {
     pub(super) fn new(policy: SnapshotPolicy) -> Self {
         let recent = RecentEntries::new(policy.keep_bytes);
-        let needed = RecentEntries::new(CATCH_UP_BYTES);
+        let needed = RecentEntries::new(policy.catch_up_bytes);
         let state = State {
             applied: Amount::default(),
             covered: Amount::default(),
@@ -161,8 +160,12 @@ mod tests {
     #[test]
     fn followers_take_their_snapshots_at_different_records_and_before_the_leader() {
         let due_at = |turn| {
-            let growth =
-                Growth::new(SnapshotPolicy { records: 100_000, bytes: u64::MAX, keep_bytes: 1 << 20 });
+            let growth = Growth::new(SnapshotPolicy {
+                records: 100_000,
+                bytes: u64::MAX,
+                keep_bytes: 1 << 20,
+                catch_up_bytes: 1 << 20,
+            });
             (1..=100).find(|thousands| {
                 growth.grow(1000, 1, *thousands);
                 growth.is_due() && growth.is_due_at(turn)

@@ -90,7 +90,12 @@ impl<F: Fn() -> Storage + Send + Sync>
         &self,
     ) -> Result<(Box<dyn Any + Send + Sync>, LogAdapter, SuiteMachine), StorageError<Types>> {
         let Storage { log, snapshots, guard } = (self.0)();
-        let policy = SnapshotPolicy { records: u64::MAX, bytes: u64::MAX, keep_bytes: u64::MAX };
+        let policy = SnapshotPolicy {
+            records: u64::MAX,
+            bytes: u64::MAX,
+            keep_bytes: u64::MAX,
+            catch_up_bytes: u64::MAX,
+        };
         let identity = Identity {
             cluster: ClusterId::default(),
             cluster_name: String::new(),

@@ -1,7 +1,7 @@
 //! Data that the leader stores for each follower, because openraft does not store it. All connections to the same follower share this data.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,6 +40,12 @@ impl Followers {
         let time = COMMITS_AWAITED_FOR / if cfg!(madsim) { 200 } else { 1 };
         *lock(&follower.awaits_commits_until) = Some(Instant::now() + time);
         follower.began_to_await.notify_waiters();
+    }
+
+    /// Ends the stream of entries to each follower that lacks the entry `raft_index`. Call this after asking consensus to purge this entry.
+    /// openraft then purges it, and sends these followers a snapshot.
+    pub(crate) fn stop_sending_up_to(&self, raft_index: u64) {
+        lock(&self.all).values().for_each(|follower| follower.held_min.store(raft_index, Ordering::Relaxed));
     }
 
     /// Whether the voters have confirmed that the node `own` leads in `term`. For this, a majority of each set of voters must have answered
@@ -82,6 +88,8 @@ pub(crate) struct Follower {
     answered: Mutex<Option<(u64, Instant)>>,
     /// Number of timeouts since this follower last answered a large message quickly.
     timeouts: AtomicU32,
+    /// The leader sends this follower entries only if the follower holds the entry with this raft index.
+    held_min: AtomicU64,
     /// Notified when a reply arrives.
     notify: Arc<Notify>,
     awaits_commits_until: Mutex<Option<Instant>>,
@@ -112,6 +120,11 @@ impl Follower {
             Some(waited) if waited < usual / 2 => self.timeouts.store(0, Ordering::Relaxed),
             Some(_) => {}
         }
+    }
+
+    /// Whether this follower needs a snapshot if its log ends with the entry `raft_index`.
+    pub(crate) fn is_too_far_behind(&self, raft_index: u64) -> bool {
+        raft_index < self.held_min.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_suspect(&self) -> bool {

@@ -117,7 +117,19 @@ impl AppendStream {
         connection: &Connection,
     ) -> BoxStream<'_, Result<StreamAppendResult<Types>, RPCError<Types>>> {
         stream::unfold(self, move |mut stream| async move {
-            stream.next(connection).await.map(|reply| (reply, stream))
+            let reply = match stream.next(connection).await? {
+                Ok(Ok(Some(last))) if connection.follower.is_too_far_behind(last.index) => {
+                    let node = connection.target.node;
+                    crate::throttled!(
+                        warn,
+                        node,
+                        "a follower is too slow for the writes: it gets a snapshot instead"
+                    );
+                    Err(connection.error(TransportError::Refused(format!("node {node} is too far behind"))))
+                }
+                reply => reply,
+            };
+            Some((reply, stream))
         })
         .boxed()
     }

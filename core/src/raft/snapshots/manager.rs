@@ -6,7 +6,12 @@
 //! needs no snapshot.
 //!
 //! After a follower has restored a snapshot, it still needs the later entries of the leader's log. So the leader keeps those entries, up to
-//! 4 GiB, until the follower has caught up. Otherwise the follower would need another snapshot as soon as it has restored the first.
+//! `catch_up_bytes`, until the follower has caught up. Otherwise the follower would need another snapshot as soon as it has restored the
+//! first.
+//!
+//! openraft postpones a purge while it still sends the entries to a slow follower. A later purge replaces the postponed one. So if each
+//! snapshot asked for a new purge, a follower that stays behind would prevent all purges. The manager therefore asks for the next purge
+//! only when the last one is done. If the follower lags by more than `catch_up_bytes`, the leader stops sending it entries.
 //!
 //! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
 //!
@@ -39,6 +44,9 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// this time, the leader may purge these entries.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// While a purge waits for an earlier one, the manager checks at this interval whether the earlier one is done.
+const PURGE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Takes snapshots one at a time, when they are due or requested. Purges the log after each snapshot.
 pub(crate) struct SnapshotManager {
     consensus: Consensus,
@@ -49,6 +57,10 @@ pub(crate) struct SnapshotManager {
     /// `None` if this node takes its own snapshots even while it leads.
     fetcher: Option<SnapshotFetcher>,
     requests: mpsc::UnboundedReceiver<Request>,
+    /// The last entry that the log may drop.
+    purge_wanted: Option<u64>,
+    /// The last entry that consensus was asked to purge.
+    purge_asked: Option<u64>,
 }
 
 /// A request for a snapshot.
@@ -84,7 +96,19 @@ impl SnapshotManager {
             snapshots,
             requests: sender,
         };
-        (SnapshotManager { consensus, replica, log, peers, keep_records, fetcher, requests }, handle)
+        let (purge_wanted, purge_asked) = (None, None);
+        let manager = SnapshotManager {
+            consensus,
+            replica,
+            log,
+            peers,
+            keep_records,
+            fetcher,
+            requests,
+            purge_wanted,
+            purge_asked,
+        };
+        (manager, handle)
     }
 
     /// Runs until consensus has stopped.
@@ -93,9 +117,11 @@ impl SnapshotManager {
         let mut pause = None;
         loop {
             let mut requests = Vec::new();
+            let purge_waits = self.purge_wanted > self.purge_asked;
             let wake = async {
                 match pause {
                     Some(pause) => runtime::sleep(pause).await,
+                    None if purge_waits => _ = runtime::timeout(PURGE_INTERVAL, due.notified()).await,
                     None => due.notified().await,
                 }
             };
@@ -111,7 +137,7 @@ impl SnapshotManager {
             let is_wanted = requests.iter().any(|request| Some(request.last) > covered);
             let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
                 true => self.take().await,
-                false => Ok(()),
+                false => self.purge().await,
             };
             match outcome {
                 Ok(()) => {
@@ -170,11 +196,24 @@ impl SnapshotManager {
             Err(error) => return Err(Failure::NotWritten(error)),
         };
         let last = self.consensus.register_snapshot(file).await.ok_or(Failure::Stopped)?;
-        if let Some(raft_index) =
-            self.purge_point(last.raft_index).and_then(|raft_index| self.keep_for_followers(raft_index))
-        {
+        let wanted =
+            self.purge_point(last.raft_index).and_then(|raft_index| self.keep_for_followers(raft_index));
+        self.purge_wanted = self.purge_wanted.max(wanted);
+        self.purge().await
+    }
+
+    /// Asks consensus for the next purge. While the last purge is not done, asks only for the entries that are too old to keep.
+    async fn purge(&mut self) -> Result<(), Failure> {
+        let too_old = self.replica.purge_limit_for_followers().min(self.purge_wanted);
+        let is_done = self.log.state().purged.map(|last| last.raft_index) >= self.purge_asked;
+        let next = if is_done { self.purge_wanted } else { too_old };
+        if let Some(raft_index) = next.filter(|_| next > self.purge_asked) {
             crate::sometimes!("the log is purged after a snapshot");
             self.consensus.purge(raft_index).await.map_err(|_| Failure::Stopped)?;
+            self.purge_asked = next;
+        }
+        if let Some(raft_index) = too_old {
+            self.consensus.followers.stop_sending_up_to(raft_index);
         }
         Ok(())
     }

@@ -50,7 +50,8 @@ fn server() -> QueryServer {
         model: Model::StateMachine,
         starts: 1,
     };
-    let policy = SnapshotPolicy { records: u64::MAX, bytes: u64::MAX, keep_bytes: u64::MAX };
+    let policy =
+        SnapshotPolicy { records: u64::MAX, bytes: u64::MAX, keep_bytes: u64::MAX, catch_up_bytes: u64::MAX };
     let stop: Arc<Stop> = Arc::default();
     let replica = Replica::new(&identity, 0, Twice.erase().0, policy, stop.clone());
     QueryServer::new(Arc::new(replica), Arc::default(), Arc::default(), stop)
