@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 use lovebird_tests::network::{Fault, faulty_network};
@@ -26,22 +27,31 @@ async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_los
     client.propose(1).await.unwrap();
     cluster.applied(1).await;
 
-    // openraft sends the missing entries on one stream, ends it, and opens another stream for later entries.
-    cluster.isolate(follower);
-    for _ in 2..=20 {
-        client.propose(1).await.unwrap();
+    // openraft usually sends the missing entries on one stream, ends it, and opens another stream for later entries. If this stream
+    // breaks instead, or the leader changes, the story begins again.
+    let mut last = 1;
+    for _ in 0..20 {
+        cluster.isolate(follower);
+        for _ in 0..20 {
+            last = client.propose(1).await.unwrap().index;
+        }
+        sender.store(follower, Ordering::SeqCst);
+        cluster.rejoin(follower);
+        until("the follower has the missing entries", || {
+            (cluster.node(follower).status().last >= last).then_some(())
+        })
+        .await;
+        let end_is_lost = until("an end is lost", || (lost.load(Ordering::SeqCst) > 0).then_some(()));
+        let is_lost = tokio::time::timeout(Duration::from_secs(2), end_is_lost).await.is_ok();
+        sender.store(0, Ordering::SeqCst);
+        if is_lost {
+            break;
+        }
     }
-    sender.store(follower, Ordering::SeqCst);
-    cluster.rejoin(follower);
-    until("the follower has the missing entries", || {
-        (cluster.node(follower).status().last >= 20).then_some(())
-    })
-    .await;
-    until("an end message was lost", || (lost.load(Ordering::SeqCst) > 0).then_some(())).await;
-    sender.store(0, Ordering::SeqCst);
-    for _ in 21..=30 {
-        client.propose(1).await.unwrap();
+    assert!(lost.load(Ordering::SeqCst) > 0, "the follower has never ended a stream");
+    for _ in 0..10 {
+        last = client.propose(1).await.unwrap().index;
     }
-    cluster.applied(30).await;
+    cluster.applied(last).await;
     cluster.kill_all().await;
 }

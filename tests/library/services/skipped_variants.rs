@@ -61,7 +61,7 @@ async fn a_command_that_would_be_read_as_another_is_refused() {
     let client = cluster.client();
     let paid = client.propose(Some(Step::Pay)).await;
     assert!(
-        matches!(&paid, Err(ProposeError::NotCommitted { reason }) if reason.contains(ADVICE)),
+        matches!(&paid, Err(ProposeError::NotCommitted { reason, .. }) if reason.contains(ADVICE)),
         "{paid:?}"
     );
     assert_eq!(client.propose(Some(Step::Open)).await.unwrap().reply, Step::Open);
@@ -74,7 +74,7 @@ async fn a_request_or_an_outcome_that_would_be_read_as_another_is_refused() {
     for request in [Some(Step::Pay), None] {
         let paid = cluster.client().propose(request).await;
         assert!(
-            matches!(&paid, Err(ProposeError::NotCommitted { reason }) if reason.contains(ADVICE)),
+            matches!(&paid, Err(ProposeError::NotCommitted { reason, .. }) if reason.contains(ADVICE)),
             "{paid:?}"
         );
     }
