@@ -1,4 +1,4 @@
-//! Leases and a lottery, on three nodes in one process. The example shows a state machine that needs a clock and random numbers.
+//! Leases and a lottery, on three nodes in one process. The example shows a state machine that needs a clock, a timer and random numbers.
 //!
 //! `cargo run --example leases` prints a few commands and their replies, deletes its data and exits. `service.rs` holds the
 //! service.
@@ -43,21 +43,28 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn run_demo(nodes: &[Node<Leases>]) -> Result<(), Box<dyn Error>> {
-    let second = Duration::from_secs(1);
-    let acquire = |holder: &str| Command::Acquire {
+    let acquire = |holder: &str, seconds| Command::Acquire {
         lease: "printer".to_owned(),
         holder: holder.to_owned(),
-        duration: second,
+        duration: Duration::from_secs(seconds),
     };
     let (alice, bob) = (nodes[0].client(), nodes[1].client());
-    let granted = alice.propose(acquire("alice")).await?;
+    let granted = alice.propose(acquire("alice", 1)).await?;
     println!("record {}: alice asks for the printer: {}", granted.index, describe(&granted.reply));
-    let refused = bob.propose(acquire("bob")).await?;
+    let refused = bob.propose(acquire("bob", 60)).await?;
     println!("record {}: bob asks for the printer: {}", refused.index, describe(&refused.reply));
-    // No code runs at the moment when the lease expires. Instead, the next command compares the log time with the end of the lease.
-    tokio::time::sleep(second + Duration::from_millis(100)).await;
-    let granted = bob.propose(acquire("bob")).await?;
-    println!("record {}: bob asks again a second later: {}", granted.index, describe(&granted.reply));
+    // A lease ends only with a record: a release or a wake. So Bob follows the log, and looks at the lease after each record.
+    let mut log = bob.subscribe(granted.index + 1);
+    let ended = loop {
+        log.next().await?;
+        let read = bob.query("printer".to_owned(), Read::AtLeast(log.next_index() - 1)).await?;
+        if read.answer.is_none() {
+            break read.index;
+        }
+    };
+    println!("record {ended}: a timer ends the lease, and bob is told");
+    let granted = bob.propose(acquire("bob", 60)).await?;
+    println!("record {}: bob asks again: {}", granted.index, describe(&granted.reply));
     for node in nodes {
         let read = node.client().query("printer".to_owned(), Read::AtLeast(granted.index)).await?;
         let held = read.answer.ok_or("the lease is gone")?;

@@ -1,6 +1,6 @@
 //! The service: leases that expire, and a lottery. If the service used the node's own clock or random numbers, the replicas would differ.
 //! So the service uses the log time and the random numbers of [`Context`]. Every replica and every replay gets the same values, because the
-//! values come from the log.
+//! values come from the log. A timer ends each lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -44,11 +44,21 @@ pub struct Lease {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leases {
     leases: BTreeMap<String, Lease>,
+    /// The end and the name of each lease, the earliest end first.
+    ends: BTreeSet<(SystemTime, String)>,
     entered: BTreeSet<String>,
 }
 
 /// The longest lease. Without a limit, adding the duration to the time could panic, and a panic in `apply` stops every node.
 const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+impl Leases {
+    fn end(&mut self, lease: String) {
+        if let Some(held) = self.leases.remove(&lease) {
+            self.ends.remove(&(held.until, lease));
+        }
+    }
+}
 
 impl StateMachine for Leases {
     type Command = Command;
@@ -60,18 +70,19 @@ impl StateMachine for Leases {
     fn apply(&mut self, context: &Context, command: Command) -> Reply {
         match command {
             Command::Acquire { lease, holder, duration } => {
-                let now = context.time();
-                if let Some(held) =
-                    self.leases.get(&lease).filter(|held| held.holder != holder && held.until > now)
-                {
+                if let Some(held) = self.leases.get(&lease).filter(|held| held.holder != holder) {
                     return Reply::Held { by: held.holder.clone(), until: held.until };
                 }
-                let (until, token) = (now + duration.min(DURATION_MAX), context.index());
+                let (until, token) = (context.time() + duration.min(DURATION_MAX), context.index());
+                self.end(lease.clone());
+                self.ends.insert((until, lease.clone()));
                 self.leases.insert(lease, Lease { holder, until, token });
                 Reply::Granted { until, token }
             }
             Command::Release { lease, holder } => {
-                self.leases.retain(|name, held| *name != lease || held.holder != holder);
+                if self.leases.get(&lease).is_some_and(|held| held.holder == holder) {
+                    self.end(lease);
+                }
                 Reply::Done
             }
             Command::Enter { holder } => {
@@ -86,6 +97,16 @@ impl StateMachine for Leases {
                 let winner = context.random().below(entered.len() as u64) as usize;
                 Reply::Drawn(entered.into_iter().nth(winner))
             }
+        }
+    }
+
+    fn next_wake(&self) -> Option<SystemTime> {
+        self.ends.first().map(|(until, _)| *until)
+    }
+
+    fn wake(&mut self, context: &Context) {
+        while let Some((_, lease)) = self.ends.first().filter(|(until, _)| *until <= context.time()) {
+            self.end(lease.clone());
         }
     }
 

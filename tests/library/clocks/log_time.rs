@@ -25,11 +25,12 @@ async fn a_lease_outlives_its_leader_and_ends_by_log_time() {
     assert_eq!(reply, Reply::Held { by: "alice".to_owned(), until });
     // The holder may shorten the lease. Then the lease must end by itself, without a further command.
     client.propose(acquire("alice", Duration::from_millis(50))).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(matches!(client.subscribe(4).next().await, Ok(Event::Wake { index: 4, .. })));
+    assert_eq!(client.query("printer".to_owned(), Read::AtLeast(4)).await.unwrap().answer, None);
     let reply = client.propose(acquire("bob", long)).await.unwrap().reply;
-    assert!(matches!(reply, Reply::Granted { token: 4, .. }), "{reply:?}");
+    assert!(matches!(reply, Reply::Granted { token: 5, .. }), "{reply:?}");
     cluster.restart(leader).await;
-    cluster.applied(4).await;
+    cluster.applied(5).await;
     let held = cluster.node(leader).client().query("printer".to_owned(), Read::Stale).await.unwrap().answer;
     assert_eq!(held.unwrap().holder, "bob");
     cluster.kill_all().await;
@@ -47,7 +48,9 @@ async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
         let Reply::Drawn(Some(winner)) = client.propose(Command::Draw).await.unwrap().reply else {
             panic!("the draw must have a winner");
         };
-        client.propose(acquire(&winner, Duration::from_secs(round))).await.unwrap();
+        // The state keeps each winner. No lease ends during the test, so all records are commands.
+        let (lease, holder) = (format!("prize {round}"), winner.clone());
+        client.propose(Command::Acquire { lease, holder, duration: Duration::MAX }).await.unwrap();
         drawn.push(winner);
         let leader = cluster.leader().await;
         if round % 4 == 3 {

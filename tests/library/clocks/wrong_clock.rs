@@ -35,11 +35,12 @@ async fn leases_end_on_time(client: &Client<Leases>, when: &str) {
     assert!(!acquire(client, "long", "bob", HOUR / 2).await, "the long lease ended early {when}");
     let (began, short) = (Instant::now(), Duration::from_millis(200));
     assert!(acquire(client, "short", "alice", short).await, "the short lease was taken {when}");
-    while !acquire(client, "short", "bob", Duration::ZERO).await {
+    while !acquire(client, "short", "bob", HOUR).await {
         assert!(began.elapsed() < LONG, "the short lease never ends {when}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(began.elapsed() > short * 9 / 10, "the short lease ended after {:?} {when}", began.elapsed());
+    client.propose(Command::Release { lease: "short".to_owned(), holder: "bob".to_owned() }).await.unwrap();
 }
 
 /// Gives one node a wrong clock. This node is a follower first, then the leader, and then a follower again. At the end, the whole cluster
