@@ -1,0 +1,6 @@
+//! A lock service with leases, fencing tokens and a fair queue.
+//!
+//! [`service`] is the state machine, which runs on every node. [`client`] is the interface for programs that need a lock.
+
+pub mod service;
+pub mod client;

@@ -1,0 +1,76 @@
+//! Runs one of three nodes, carries out the lines that you type, and prints all events of the book.
+
+use std::error::Error;
+use std::time::Duration;
+
+use lovebird::NodeBuilder;
+use order_book::client::{self, BookClient, Feed};
+use order_book::service::{Book, Event, Order, Side};
+
+const HELP: &str =
+    "Type `buy ID QUANTITY PRICE`, `sell ID QUANTITY PRICE`, `cancel ID` or `show`. Ctrl-D ends the node.";
+const LIFETIME: Duration = Duration::from_secs(30);
+
+#[tokio::main]
+pub async fn main() -> Result<(), Box<dyn Error>> {
+    let id: u64 = std::env::args().nth(1).ok_or("name the node: 1, 2 or 3")?.parse()?;
+    let address = |id| format!("127.0.0.1:730{id}");
+    let node = NodeBuilder::new(Book::default)
+        .cluster("order-book")
+        .id(id)
+        .member(1, address(1))
+        .member(2, address(2))
+        .member(3, address(3))
+        .listen(address(id))
+        .data_dir(format!("data/{id}"))
+        .start()
+        .await?;
+    println!("Node {id} runs. {HELP}");
+
+    let client = BookClient::new(node.client());
+    let printer = tokio::spawn(print_events(client.feed(1)));
+    // The loop blocks the main thread only. The node runs on the other threads of tokio's runtime.
+    for line in std::io::stdin().lines() {
+        if let Err(error) = run(&client, &line?).await {
+            println!("{error}");
+        }
+    }
+    printer.abort();
+    node.shutdown().await;
+    Ok(())
+}
+
+async fn run(client: &BookClient, line: &str) -> Result<(), Box<dyn Error>> {
+    match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [verb @ ("buy" | "sell"), id, quantity, price] => {
+            let side = if verb == "buy" { Side::Buy } else { Side::Sell };
+            client.place(id, side, quantity.parse()?, price.parse()?, LIFETIME).await?;
+        }
+        ["cancel", id] => client.cancel(id).await?,
+        ["show"] => {
+            let (sells, buys) = (client.best(Side::Sell).await?, client.best(Side::Buy).await?);
+            sells.iter().rev().chain(&buys).for_each(print_order);
+        }
+        _ => println!("{HELP}"),
+    }
+    Ok(())
+}
+
+async fn print_events(mut feed: Feed) {
+    loop {
+        match feed.next().await.map(|report| report.event) {
+            Ok(Event::Placed(order)) => print_order(&order),
+            Ok(Event::Traded { maker, taker, price, quantity }) => {
+                println!("{taker} trades with {maker}: {quantity} at {price}");
+            }
+            Ok(Event::Cancelled { id }) => println!("{id} is cancelled"),
+            Ok(Event::Expired { id }) => println!("{id} has expired"),
+            Err(error @ client::Error::Missed { .. }) => println!("{error}"),
+            Err(error) => return println!("the feed has ended: {error}"),
+        }
+    }
+}
+
+fn print_order(order: &Order) {
+    println!("{}: {:?} {} at {}", order.id, order.side, order.quantity, order.price);
+}
