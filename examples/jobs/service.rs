@@ -17,7 +17,7 @@ pub struct Job {
     pub taken_until: Option<SystemTime>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
     Add { task: String },
     Take,

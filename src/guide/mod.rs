@@ -6,7 +6,8 @@
 //! | page | you learn |
 //! |---|---|
 //! | 1. [Your first service](first_service) | to write a state machine, and to run it on three nodes |
-//! | 2. [Tests](testing) | to test the service alone, in an in-memory cluster, and in the simulator |
+//! | 2. [Tests](testing) | to test the service alone, and in an in-memory cluster |
+//! | 2a. [The simulator](simulator) | to test the service under thousands of failures, and to repeat each one |
 //! | 3. [Reads](reads) | to choose between fresh and cheap reads |
 //! | 4. [Retries](retries) | to carry out every command once, also after a timeout |
 //! | 5. [Members](members) | to add and remove nodes, replace a lost disk, and make backups |
@@ -39,6 +40,7 @@
 
 pub mod first_service;
 pub mod testing;
+pub mod simulator;
 pub mod reads;
 pub mod retries;
 pub mod members;

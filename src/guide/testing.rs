@@ -1,4 +1,4 @@
-//! Page 2: test a service alone, in a cluster in memory, and in the simulator.
+//! Page 2: test a service alone, and in a cluster in memory.
 //!
 //! | test | finds | takes |
 //! |---|---|---|
@@ -77,7 +77,4 @@
 //!   replay.
 //! - A test fails now and then, and you cannot find the reason.
 //!
-//! The simulator needs a separate build, and a short file that creates your clients' commands and queries. Copy
-//! `simulation/examples/template` from the repository to begin. `simulation/README.md` explains the steps.
-//!
-//! Next: [choose how fresh a read must be](super::reads).
+//! Next: [run the service in the simulator](super::simulator).

@@ -1,0 +1,48 @@
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::SystemTime;
+
+use lovebird_simulation::plan::Rng;
+use lovebird_simulation::run::Scenario;
+use lovebird_simulation::workload::{CheckInput, Workload};
+
+use super::{Command, Jobs, Reply, TIMEOUT};
+
+pub fn main() -> ExitCode {
+    lovebird_simulation::command::main(&[Scenario::replicated::<Workers>("jobs")])
+}
+
+pub struct Workers;
+
+impl Workload for Workers {
+    type Machine = Jobs;
+    type Proposal = Command;
+    /// The log time at which each job was last taken.
+    type Notes = BTreeMap<u64, SystemTime>;
+
+    fn machine() -> Jobs {
+        Jobs::default()
+    }
+
+    fn next(client: u64, rng: &mut Rng) -> Command {
+        match rng.below(4) {
+            0 => Command::Add { task: format!("a task of client {client}") },
+            // Ids are log indexes, so some of these guesses find a job.
+            1 => Command::Finish { id: rng.below(100) },
+            _ => Command::Take,
+        }
+    }
+
+    fn query(_client: u64, _rng: &mut Rng) {}
+
+    fn check(input: &CheckInput<'_, Self>, taken: &mut Self::Notes) -> Result<(), String> {
+        let now = input.context.time();
+        if let Reply::Taken { id, .. } = input.reply
+            && let Some(before) = taken.insert(*id, now)
+            && now < before + TIMEOUT
+        {
+            return Err(format!("two workers have job {id} at the same time"));
+        }
+        Ok(())
+    }
+}

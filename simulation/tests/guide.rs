@@ -1,0 +1,27 @@
+//! The guide's page about the simulator must stay true.
+
+#[test]
+fn guide_and_examples_have_the_same_settings() {
+    let guide = include_str!("../../src/guide/simulator.rs");
+    let config = include_str!("../../examples/lock-service/.cargo/config.toml");
+    assert_eq!(config, include_str!("../../examples/job-queue/.cargo/config.toml"));
+    assert_eq!(config, include_str!("../../examples/order-book/.cargo/config.toml"));
+    for line in config.lines() {
+        assert!(guide.contains(line), "the guide lacks {line}");
+    }
+}
+
+#[cfg(madsim)]
+#[allow(unreachable_pub, dead_code)]
+#[path = "../../examples/jobs"]
+mod jobs {
+    include!("../../examples/jobs/service.rs");
+    mod simulation;
+
+    #[test]
+    fn workload_of_the_guide_runs() {
+        let scenario = lovebird_simulation::run::Scenario::replicated::<simulation::Workers>("jobs");
+        let outcome = scenario.seed(1).run();
+        assert!(outcome.stats.violations.is_empty(), "{outcome:#?}");
+    }
+}
