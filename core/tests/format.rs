@@ -22,7 +22,7 @@ use proptest::prelude::*;
 
 /// For each kind of entry: its name, its bytes from a file, and the decoded entry. Another program created these files from the table in
 /// the documentation of `entry`. The files never change: a new version of the format gets its own files.
-fn fixtures() -> [(&'static str, &'static [u8], Entry); 7] {
+fn fixtures() -> [(&'static str, &'static [u8], Entry); 9] {
     let token = Token { node: 2, incarnation: 0x0123_4567_89ab_cdef, counter: (7 << 32) | 5 };
     let ids = [RaftId::new(1, 0x1111_1111_1111_1111), RaftId::new(2, token.incarnation), RaftId::new(3, 250)];
     let membership = Membership {
@@ -72,12 +72,15 @@ fn fixtures() -> [(&'static str, &'static [u8], Entry); 7] {
     let commands = batch(EntryKind::Commands, 1, (1205, 3), &commands);
     let outcomes = batch(EntryKind::Outcomes, 2, (1208, 4), &outcomes);
     let sessions = batch(EntryKind::Sessions, 3, (0, 0), &openings);
-    let versions = Versions { library: 1, service: 300 };
-    let body = VersionEntry { versions, cluster_key: 0x0102_0304_0506_0708, hold: None }.encode();
-    let mut version = batch(EntryKind::Version, 4, (0, 0), &[]);
-    version = Entry { header: version.header, ..Entry::new(EntryKind::Version, body.into()) };
-    let Header { body_bytes, body_crc, .. } = Entry::new(EntryKind::Version, version.body.clone()).header;
-    version.header = Header { body_bytes, body_crc, ..version.header };
+    let version = |position, library, hold| {
+        let versions = Versions { library, service: 300 };
+        let body = VersionEntry { versions, cluster_key: 0x0102_0304_0506_0708, hold }.encode();
+        let entry = Entry::new(EntryKind::Version, body.into());
+        let Header { body_bytes, body_crc, .. } = entry.header;
+        let header = batch(EntryKind::Version, position, (0, 0), &[]).header;
+        Entry { header: Header { body_bytes, body_crc, ..header }, ..entry }
+    };
+    let wake = batch(EntryKind::Wake, 6, (1212, 1), &[(none, &[])]);
     [
         ("blank", include_bytes!("fixtures/blank.bin"), blank),
         ("membership", include_bytes!("fixtures/membership.bin"), members),
@@ -85,7 +88,9 @@ fn fixtures() -> [(&'static str, &'static [u8], Entry); 7] {
         ("commands", include_bytes!("fixtures/commands.bin"), commands),
         ("outcomes", include_bytes!("fixtures/outcomes.bin"), outcomes),
         ("sessions", include_bytes!("fixtures/sessions.bin"), sessions),
-        ("version", include_bytes!("fixtures/version.bin"), version),
+        ("version", include_bytes!("fixtures/version.bin"), version(4, 1, None)),
+        ("hold", include_bytes!("fixtures/version-hold.bin"), version(5, 2, Some(301))),
+        ("wake", include_bytes!("fixtures/wake.bin"), wake),
     ]
 }
 
@@ -132,6 +137,16 @@ fn frozen_membership_can_be_read() {
     assert!(membership.is_voter(RaftId::new(3, 250)));
     assert_eq!(membership.members[&RaftId::new(3, 250)], "127.0.0.1:7003");
     assert_eq!(Bincode::encode(&membership).unwrap(), entry.body);
+}
+
+#[test]
+fn frozen_version_entries_can_be_read() {
+    for (fixture, library, hold) in [("version", 1, None), ("hold", 2, Some(301))] {
+        let (_, frozen, _) = fixtures().into_iter().find(|(name, ..)| *name == fixture).unwrap();
+        let versions = Versions { library, service: 300 };
+        let expected = VersionEntry { versions, cluster_key: 0x0102_0304_0506_0708, hold };
+        assert_eq!(VersionEntry::decode(&frozen[HEADER_BYTES..]).unwrap(), expected);
+    }
 }
 
 #[test]
@@ -222,6 +237,22 @@ fn snapshot_metadata_contains_the_active_versions() {
 }
 
 #[test]
+fn snapshot_metadata_ends_with_the_hold() {
+    let frozen = include_bytes!("fixtures/snapshot-meta.bin");
+    let versions = Versions { library: 2, service: 3 };
+    let version_entry = VersionEntry { versions, cluster_key: 4, hold: Some(301) };
+    let replaced = BTreeMap::from([(RaftId::new(1, 0xfeed), BTreeSet::from([RaftId::new(1, 7)]))]);
+    let cases: [(_, &[u8]); 2] = [(BTreeMap::new(), &[0]), (replaced, &[1, 1, 0xfb, 0xed, 0xfe, 1, 1, 7])];
+    for (replaces, encoded_replaces) in cases {
+        let mut meta = SnapshotMeta { version_entry, ..meta_without_sessions() };
+        meta.membership.replaces = replaces;
+        let bytes = [&frozen[..], &[0, 2, 3, 4], encoded_replaces, &[0xfb, 0x2d, 1]].concat();
+        assert_eq!(meta.encode().unwrap(), bytes);
+        assert_eq!(SnapshotMeta::decode(&bytes).unwrap(), meta);
+    }
+}
+
+#[test]
 fn membership_ends_with_the_replaced_incarnations() {
     let meta = meta_without_sessions();
     let plain = Bincode::encode(&meta.membership).unwrap();
@@ -281,7 +312,7 @@ fn entries_of_later_versions_are_refused_with_a_clear_error() {
         Header::decode(&with_crc(later)).unwrap_err()
     };
     assert_eq!(refused(0, 2), EntryError::Version { found: 2 });
-    assert_eq!(refused(1, 8), EntryError::Kind { found: 8 });
+    assert_eq!(refused(1, 9), EntryError::Kind { found: 9 });
     assert_eq!(refused(1, 0), EntryError::Kind { found: 0 });
     assert_eq!(refused(3, 1), EntryError::Flags { found: 1 });
     // Changes the highest byte of the length. If the reader did not check the length, it would wait for nearly 2 GiB of data.
@@ -329,8 +360,9 @@ fn received_batch_must_have_the_right_count_and_valid_numbers() {
 }
 
 fn any_entry() -> impl Strategy<Value = Entry> {
-    use EntryKind::{Barrier, Blank, Commands, Membership, Outcomes, Sessions};
-    let kind = prop::sample::select(vec![Blank, Membership, Barrier, Commands, Outcomes, Sessions]);
+    use EntryKind::{Barrier, Blank, Commands, Membership, Outcomes, Sessions, Version, Wake};
+    let kind =
+        prop::sample::select(vec![Blank, Membership, Barrier, Commands, Outcomes, Sessions, Version, Wake]);
     let names = (any::<u8>(), any::<u32>(), any::<u64>(), any::<u64>(), any::<u64>(), any::<u32>());
     let fence = (any::<u64>(), any::<u64>(), any::<u64>(), any::<u64>(), any::<u64>());
     (kind, names, fence, vec(any::<u8>(), 0..200)).prop_map(|(kind, names, fence, body)| {
@@ -392,7 +424,7 @@ proptest! {
     /// panic.
     #[test]
     fn random_header_with_a_right_crc_is_read_or_refused(
-        start in (0..3_u8, 0..8_u8, any::<u8>(), 0..2_u8),
+        start in (0..3_u8, 0..10_u8, any::<u8>(), 0..2_u8),
         rest in vec(any::<u8>(), HEADER_BYTES - 4),
     ) {
         let mut bytes = vec![start.0, start.1, start.2, start.3];

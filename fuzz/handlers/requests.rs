@@ -124,17 +124,20 @@ impl Facts {
         QueryRequest { id: input.u64(), parts, batch: input.mostly(batch.freeze(), Input::bytes) }
     }
 
-    /// Anybody may change the members. So a change that names a member always expects a wrong version of the membership.
+    /// Anybody may change the members. So a change that names a member always expects a wrong version of the membership. A hold may
+    /// succeed: it must not disturb the honest client.
     fn change(&self, input: &mut Input) -> (Change, Option<MembershipVersion>) {
         let (node, old, address) = (input.u64(), input.u64(), input.text());
-        let change = match input.byte() % 7 {
+        let change = match input.byte() % 9 {
             0 => Change::Add { node, address, standing: input.one_of(&[Standing::Voter, Standing::Learner]) },
             1 => Change::Promote { node },
             2 => Change::Remove { node },
             3 => Change::Replace { old, node, address },
             4 => Change::Move { node, address },
             5 => Change::Voters { nodes: BTreeSet::new() },
-            _ => Change::Voters { nodes: BTreeSet::from([node, old]) },
+            6 => Change::Voters { nodes: BTreeSet::from([node, old]) },
+            7 => Change::Hold { version: input.u32() },
+            _ => Change::Release,
         };
         let wrong = MembershipVersion { term: input.u64(), raft_index: input.u64() | 1 << 61 };
         (change, self.members.iter().any(|member| member.node == node).then_some(wrong))
@@ -273,7 +276,7 @@ fn runs(input: &mut Input) -> Vec<Run> {
 
 fn entry(input: &mut Input, id: EntryId) -> Entry {
     use EntryKind::*;
-    let kind = input.one_of(&[Blank, Membership, Barrier, Commands, Outcomes, Sessions, Version]);
+    let kind = input.one_of(&[Blank, Membership, Barrier, Commands, Outcomes, Sessions, Version, Wake]);
     let mut entry = Entry::new(kind, input.bytes());
     let header = &mut entry.header;
     (header.term, header.raft_index, header.first_index) = (id.term, id.raft_index, input.u64());
