@@ -24,18 +24,24 @@ pub(super) async fn run(cluster: &Cluster, change: Option<Change>) -> Result<Ans
     let find_leader =
         async || cluster.leader().await.map_err(|error| cluster.failure("find the leader", error, "status"));
     let mut leader = find_leader().await?;
+    let builds = join_all(leader.members.iter().map(|member| build_of(cluster, &leader, member))).await;
     if let Some(change) = change {
         let failure = |error| cluster.failure(change.to_string(), error, "versions");
-        // An older leader would not understand the request. Its cluster cannot have a hold.
-        if leader.versions.allow_hold() {
+        if !is_too_old_for_holds(leader.versions, &builds) {
             cluster.operator.change(change.clone(), None, drop).await.map_err(failure)?;
             leader = find_leader().await?;
         } else if change != Change::Release {
             return Err(failure(OperatorError::Refused(NO_HOLD_YET.to_owned())));
         }
     }
-    let builds = join_all(leader.members.iter().map(|member| build_of(cluster, &leader, member))).await;
     Ok(answer(&leader, &builds))
+}
+
+/// Whether the cluster cannot have a hold, and a member would not even understand the request.
+///
+/// The versions in force do not prove this by themselves. A leader that has just started reports old versions until it has applied its log.
+fn is_too_old_for_holds(in_force: Versions, builds: &[(NodeId, Build)]) -> bool {
+    !in_force.allow_hold() && builds.iter().any(|(_, build)| *build == Build::Older)
 }
 
 async fn build_of(cluster: &Cluster, leader: &Status, member: &Member) -> (NodeId, Build) {
@@ -85,8 +91,9 @@ fn json_of(versions: Versions) -> Value {
 /// Says what will happen to the versions next.
 fn outlook(in_force: Versions, hold: Option<u32>, builds: &[(NodeId, Build)]) -> String {
     if let Some(hold) = hold {
+        let below = if hold > in_force.service { " or below" } else { "" };
         return format!(
-            "The service is held at version {hold}, and the library at version {}. `lovebird versions --release` ends the hold.",
+            "The service is held at version {hold}{below}, and the library at version {}. `lovebird versions --release` ends the hold.",
             in_force.library
         );
     }
@@ -115,6 +122,16 @@ fn outlook(in_force: Versions, hold: Option<u32>, builds: &[(NodeId, Build)]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_that_has_not_applied_its_log_still_gets_the_request() {
+        let (unapplied, new) = (Versions::default(), Versions::supported(1));
+        let mut builds = [(1, Build::Supports(new)), (2, Build::NoAnswer)];
+        assert!(!is_too_old_for_holds(unapplied, &builds));
+        builds[1].1 = Build::Older;
+        assert!(is_too_old_for_holds(unapplied, &builds));
+        assert!(!is_too_old_for_holds(new, &builds));
+    }
 
     #[test]
     fn the_outlook_names_what_the_switch_waits_for() {

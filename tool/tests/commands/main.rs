@@ -11,6 +11,7 @@ mod grow_and_shrink;
 mod offline;
 mod refusals;
 mod output;
+mod versions;
 mod tls;
 mod backups;
 mod dashboard;

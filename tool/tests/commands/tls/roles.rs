@@ -110,6 +110,11 @@ fn each_caller_may_do_exactly_its_part() {
     let tool =
         |command, owner| run(&format!("{command} {} {}", at(&cluster, &[3]), certificates.flags(owner)));
     assert!(tool("remove 2", "client-app").refused().contains("this needs an operator certificate"));
+    for change in ["versions --hold 1", "versions --release"] {
+        assert!(tool(change, "client-app").refused().contains("this needs an operator certificate"));
+    }
+    assert!(tool("versions", "client-app").done().contains("There is no hold."));
+    assert!(tool("versions --hold 1", "operator-admin").done().contains("is held at version 1"));
     assert!(tool("top --once", "client-app").refused().contains("may not monitor"));
     assert!(tool("transfer 2", "operator-admin").done().contains("--tls-key"));
     assert!(run(&format!("status {}", at(&cluster, &[1]))).err.contains("requires TLS"));
