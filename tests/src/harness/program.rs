@@ -1,20 +1,26 @@
-//! Path of the built example.
+//! Paths of the programs that tests run. They are built with the same profile as the test.
 
 use std::path::PathBuf;
 
-/// The path of the arithmetic example, built with the same profile as this test.
-///
-/// # Panics
-/// Panics if the example is not built.
+/// The path of the arithmetic example. Panics if it is not built.
 pub fn arithmetic() -> PathBuf {
+    example("arithmetic")
+}
+
+/// The path of `tests/programs/points`, a service in two builds. Panics if it is not built.
+pub fn points() -> PathBuf {
+    example("points")
+}
+
+fn example(name: &str) -> PathBuf {
     // Tests are in target/<profile>/deps/<test>-<hash>, examples in target/<profile>/examples/<example>.
     let test = std::env::current_exe().unwrap();
     let profile = test.parent().and_then(|deps| deps.parent()).unwrap();
-    let program = profile.join("examples").join(format!("arithmetic{}", std::env::consts::EXE_SUFFIX));
+    let program = profile.join("examples").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     assert!(
         program.exists(),
-        "{} is not built: `cargo test` builds it, `cargo test --test …` does not; run `cargo build --example arithmetic` \
-         with the same profile",
+        "{} is not built: `cargo test --workspace` builds it, `cargo test --test …` does not; run \
+         `cargo build --workspace --example {name}` with the same profile",
         program.display(),
     );
     program

@@ -1,7 +1,7 @@
 //! Tests of the operator's command line with real nodes.
 //!
-//! The nodes run the arithmetic example of the root package. `cargo test --workspace` builds this example. To test only this package, run
-//! `cargo build --example arithmetic` with the same profile first.
+//! The nodes run the examples `arithmetic` and `points` of other packages. `cargo test --workspace` builds them. To test only this
+//! package, run `cargo build --workspace --examples` with the same profile first.
 
 #![allow(clippy::unwrap_used)]
 
@@ -12,6 +12,7 @@ mod offline;
 mod refusals;
 mod output;
 mod versions;
+mod upgrades;
 mod tls;
 mod backups;
 mod dashboard;
