@@ -208,6 +208,20 @@ bugs! {
     RaiseEarly = "raise-early",
     /// A node tells a subscriber that a record is gone, although another node still holds that record.
     AskNoOtherLog = "ask-no-other-log",
+
+    /// The leader puts a newer version into force during an operator's hold. A node that goes back to the old build then stops.
+    IgnoreHold = "ignore-hold",
+    /// A snapshot file always says that version 1 of the service is in force. A replica that restores it follows old rules (breaks
+    /// promise 6).
+    SnapshotWithoutVersion = "snapshot-without-version",
+    /// The leader writes a wake without waiting for its entries in flight. One of them may cancel the timer, and then every replica stops.
+    WakeWithoutDrain = "wake-without-drain",
+    /// A leader proposes queued commands before the wakes that are due. So the commands of a new leader overtake old timers.
+    CommandsBeforeWakes = "commands-before-wakes",
+    /// A leader looks at the timers only when a command arrives. So an idle service is never woken.
+    SleepThroughTimer = "sleep-through-timer",
+    /// A primary does not apply a wake to its working copy (breaks promise 12).
+    CopySkipsWake = "copy-skips-wake",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -14,7 +14,7 @@
 //!    choices are made during the run, such as the order of tasks, the delay of a message, and the random numbers of the nodes. These
 //!    choices depend on the same seed.
 //! 2. A `cluster` starts. Each node is a simulated machine that runs the library's production code. The user's state machine runs inside a
-//!    wrapper (`service`). The wrapper reports every applied command, executed request and restored snapshot to the checker (`check`).
+//!    wrapper (`service`). The wrapper reports every applied record, executed request and restored snapshot to the checker (`check`).
 //! 3. `clients` send commands and queries in every way that the library offers. Subscribers follow the log. Meanwhile, the
 //!    faults of the plan happen. In half of the plans, the members also change: new nodes start, operators send requests, and members lose
 //!    their disks and get new ones. An operator's request may fail. This is not a violation.
@@ -23,14 +23,14 @@
 //!
 //!    - A node restarts within its process while old handles still exist.
 //!    - The service's code panics or is slow (`service/faults.rs`).
-//!    - Another build of the service is deployed.
+//!    - Another build of the service is deployed, and an operator holds or releases the version.
 //!    - A backup of a disk is restored.
 //!    - Clocks are wrong by hours.
 //!    - A forged vote request has an absurdly high term.
 //!    - Voters restart while their leader is cut off and still has a lease.
 //!
 //! 4. All faults are healed, and the cluster must serve commands. Then all nodes lose power at the same moment, and lose all unsynced data.
-//!    After a restart, they must serve again with the data on their disks.
+//!    After a restart, they must serve again with the data on their disks. The service's next timer must get its wake.
 //! 5. The checker compares states and logs. It replays the log on a new state machine, which must give the same replies and answers.
 //!
 //! The simulator replaces
@@ -68,7 +68,7 @@
 //!   the log.
 //! - If any client has seen a log index, every command that is sent later gets a higher log index.
 //! - The log contains the commands of a session in the order in which the client sent them. This also holds if many commands are in flight.
-//! - A caller with a session or a key gets no error before its timeout.
+//! - A caller with a session or a key gets no error before its timeout, unless its command needs a version that is not in force.
 //! - All proposals with the same key get the same log index and the same reply, even if different clients send them. If a client was told
 //!   that its session has expired, its command is not applied later.
 //!
@@ -91,6 +91,14 @@
 //!
 //! *Log time* advances as fast as true time, even if wall clocks are wrong. If too many nodes restart at the same time, they may set log
 //! time again from their wall clocks. Then this check starts again.
+//!
+//! *Timers*: a wake is a record, so the rules for replicas, subscriptions and logs also hold for it. All replicas agree on the next wake. The
+//! log has a wake only where a timer is due. The first command of a leader does not overtake a due timer, and neither does the first command
+//! after a wake. The exception is a service whose wake leaves a timer due.
+//!
+//! *Versions*: all replicas apply a record under the same version. No build meets a version that it does not support, and no command comes
+//! before its version. A snapshot keeps its version, and the build of this version can read it. No version above an acknowledged hold comes
+//! into force. Under a hold at the older version, a node with the older build does not stop.
 //!
 //! *At the end*, no log has gaps. If two logs have an entry at the same raft index, both entries have the same bytes. The logs contain the
 //! commands that the replicas applied. Each node serves a command within a time limit.
@@ -127,6 +135,8 @@
 //! - **Clients** run outside the nodes. Each node also contains a client, but the simulator does not use this client.
 //! - **An older copy** of a disk is used only while all links work. The node must reach another node with newer data. Otherwise, the node
 //!   cannot detect that its own data is old.
+//! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the library.
+//! - **A hold** is checked only until any request allows a higher version. No plan sets a hold again after a release.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
 //!

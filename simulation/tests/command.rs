@@ -71,7 +71,12 @@ fn damage_to_a_majority_ends_in_loud_stops_and_no_wrong_answers() {
 
 /// A test with many seeds must reach these `sometimes!` marks. These marks show that the faults really happen, and that the checks have
 /// data to check.
-const REQUIRED_MARKS: [&str; 29] = [
+const REQUIRED_MARKS: [&str; 34] = [
+    "a leader fetches a snapshot from a follower",
+    "a replica applies a wake",
+    "a command in flight cancels a timer that is due",
+    "an idle service is woken",
+    "a command of a session comes before its version",
     "a commit index travels with a later request",
     "a job of the state machine runs in place",
     "a follower confirms the leader for its own reads",
@@ -149,6 +154,8 @@ fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
         "panicking snapshots",
         "upgrade",
         "downgrade",
+        "hold",
+        "release",
         "older copy",
         "absurd term",
         "restarted voters",
@@ -165,12 +172,15 @@ fn usual_seeds_have_faults_of_every_kind_and_keep_clients_busy() {
         ("followed_states", 10),
         ("purged", 5),
         ("executed", 1000),
+        ("wakes", 500),
         ("restores", 100),
         ("stops", 10),
     ] {
         assert!(stats[counter].as_u64().unwrap() >= min, "{counter} is too small: {sum}");
     }
-    for change in ["add a voter", "add a learner", "promote", "remove", "replace", "hand over"] {
+    for change in
+        ["add a voter", "add a learner", "promote", "remove", "replace", "hand over", "hold", "release"]
+    {
         let done = &stats["changes"][format!("{change}: done")];
         assert!(done.as_u64().is_some_and(|count| count > 0), "{change} is never done: {sum}");
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lovebird_simulation::plan::{Direction, Fault, Plan, Request, Step, Target, UnsyncedData};
 use lovebird_simulation::run::{Outcome, Scenario};
-use lovebird_simulation::workload::{Arithmetic, all};
+use lovebird_simulation::workload::{Arithmetic, Bank, all};
 
 /// Time limit for a run, in real time. In an endless loop, simulated time does not advance. Only this limit ends such a run.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -19,7 +19,10 @@ const fn step(at_ms: u64, fault: Fault) -> Step {
 
 /// Runs seed 1 with three nodes and these faults.
 fn run_steps(steps: Vec<Step>, length_ms: u64) -> Outcome {
-    let scenario = Scenario::replicated::<Arithmetic>("arithmetic");
+    run_scenario(&Scenario::replicated::<Arithmetic>("arithmetic"), steps, length_ms)
+}
+
+fn run_scenario(scenario: &Scenario, steps: Vec<Step>, length_ms: u64) -> Outcome {
     let run = scenario.plan(Plan { nodes: 3, steps, length_ms, ..Plan::of(1, scenario.name()) });
     let (sender, outcome) = mpsc::channel();
     thread::spawn(move || {
@@ -119,6 +122,25 @@ fn every_rare_fault_has_an_effect() {
         stops([&upgraded[..], &[step(6000, deploy(2, false))]].concat()) > 0,
         "the newer version is in force"
     );
+}
+
+/// All nodes get the newer build during a hold, and one of them goes back. Version 2 comes into force only after the release.
+#[test]
+fn hold_keeps_the_way_back_open() {
+    let deploy = |at_ms, node, newer| step(at_ms, Fault::Deploy { node, newer });
+    let mut held = vec![step(200, Fault::Hold { ahead: 0 })];
+    held.extend((1..=3).map(|node| deploy(600 * node, node, true)));
+    held.extend([deploy(3500, 2, false), deploy(4500, 2, true)]);
+    let released = [&held[..], &[step(5000, Fault::Release)]].concat();
+    for scenario in [Scenario::replicated::<Bank>("bank"), Scenario::primary_backup::<Bank>("bank-primary")] {
+        let stats = run_scenario(&scenario, held.clone(), 5000).stats;
+        assert_eq!(stats.changes.get("hold: done"), Some(&1), "{stats:?}");
+        assert!(stats.versions.keys().eq(&[1]) && stats.wakes == 0 && stats.stops == 0, "{stats:?}");
+        assert!(stats.not_committed > 10, "the new command must be refused: {stats:?}");
+
+        let stats = run_scenario(&scenario, released.clone(), 7000).stats;
+        assert!(stats.versions.keys().eq(&[1, 2]) && stats.wakes > 3 && stats.stops == 0, "{stats:?}");
+    }
 }
 
 /// Without other faults, every request succeeds. A member that loses its disk becomes a member again after some time.

@@ -10,8 +10,11 @@ mod stock;
 #[path = "../examples/template/workload.rs"]
 mod workload;
 
+use std::io;
+
+use lovebird::{Context, Snapshot, StateMachine};
 use lovebird_simulation::check::Invariant;
-use lovebird_simulation::plan::Rng;
+use lovebird_simulation::plan::{Fault, Plan, Rng, Step};
 use lovebird_simulation::run::Scenario;
 use lovebird_simulation::workload::{CheckInput, Workload};
 
@@ -94,4 +97,69 @@ fn correct_service_has_no_violation() {
         let outcome = Scenario::replicated::<workload::Shop>("stock").seed(seed).run();
         assert!(outcome.broken().is_none(), "{outcome}");
     }
+}
+
+/// A counter whose second version also stores the number of commands. Its snapshots have the new layout even under version 1.
+#[derive(Default)]
+struct Counter(u64, u64);
+
+impl StateMachine for Counter {
+    type Command = u64;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = (u64, u64);
+
+    const VERSION: u32 = 2;
+
+    fn apply(&mut self, _: &Context, add: u64) {
+        *self = Counter(self.0 + add, self.1 + 1);
+    }
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self, _version: u32) -> (u64, u64) {
+        (self.0, self.1)
+    }
+
+    fn restore(&mut self, _version: u32, (sum, count): (u64, u64)) {
+        *self = Counter(sum, count);
+    }
+}
+
+impl Workload for Counter {
+    type Machine = Counter;
+    type Proposal = u64;
+    type Notes = ();
+
+    fn machine() -> Counter {
+        Counter::default()
+    }
+
+    fn next(_client: u64, rng: &mut Rng) -> u64 {
+        rng.below(10)
+    }
+
+    fn query(_client: u64, _rng: &mut Rng) {}
+
+    fn read_snapshot(version: u32, input: &mut dyn io::Read) -> io::Result<()> {
+        match version {
+            1 => u64::read(version, input).map(drop),
+            _ => <(u64, u64)>::read(version, input).map(drop),
+        }
+    }
+}
+
+#[test]
+fn snapshot_that_the_older_build_cannot_read_is_found() {
+    let scenario = Scenario::replicated::<Counter>("counter");
+    let run = |steps| scenario.plan(Plan { steps, length_ms: 4000, ..Plan::of(1, "counter") }).run();
+    let newer_from_the_start = run(Vec::new());
+    assert_eq!(newer_from_the_start.broken(), None, "{newer_from_the_start}");
+    let upgraded = run(vec![Step { at_ms: 500, fault: Fault::Deploy { node: 1, newer: true } }]);
+    assert_eq!(upgraded.broken(), Some(Invariant::Versions), "{upgraded}");
+    assert!(
+        upgraded.stats.violations[0].message.contains("the build of version 1 cannot read"),
+        "{upgraded}"
+    );
 }

@@ -82,11 +82,11 @@ fn plan_of_a_seed_is_stable() {
     assert_eq!(summaries, FROZEN);
 }
 
-/// The last change of these values was necessary because plans got a new fault: voters restart during their leader's lease.
+/// The last change of these values was necessary because plans got holds, and there were two new scenarios.
 const FROZEN: [&str; 3] = [
     "arithmetic-primary, 3 nodes, 17474 ms, 92 faults, 1806 operations, c934ab3946402d35",
-    "register, 3 nodes, 15927 ms, 101 faults, 6355 operations, 1c2eef72da07b6ae",
-    "arithmetic, 3 nodes, 19518 ms, 211 faults, 2502 operations, 802c0d639ff901c8",
+    "leases-primary, 3 nodes, 15927 ms, 104 faults, 6355 operations, be038940217acc29",
+    "leases-primary, 3 nodes, 19518 ms, 211 faults, 2502 operations, 71f795f6920a0cc2",
 ];
 
 #[test]

@@ -27,6 +27,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::format::codec::{Bincode, Codec, CodecError};
+use crate::planted::{self, Bug};
 
 /// The newest version of the library's own rules.
 pub const LIBRARY_VERSION: u32 = 2;
@@ -65,7 +66,7 @@ impl Versions {
     }
 
     /// Whether these versions allow wakes in the log.
-    pub(crate) fn allow_wakes(self) -> bool {
+    pub fn allow_wakes(self) -> bool {
         self.library >= 2
     }
 
@@ -118,7 +119,8 @@ impl VersionEntry {
 
     /// The versions that may come into force if all members support `supported`. They are never lower than the present ones.
     pub(crate) fn raised_to(&self, supported: Versions) -> Versions {
-        let limit = self.hold.map_or(supported, |service| Versions { service, ..self.versions });
+        let hold = self.hold.filter(|_| !planted::is(Bug::IgnoreHold));
+        let limit = hold.map_or(supported, |service| Versions { service, ..self.versions });
         self.versions.latest(supported.common(limit))
     }
 

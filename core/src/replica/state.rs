@@ -93,7 +93,7 @@ impl Replica {
             let state = machine.capture(position.version_entry.versions.service).map_err(|panic| {
                 io::Error::other(format!("the state machine panicked in `snapshot`: {panic}"))
             })?;
-            let meta = SnapshotMeta {
+            let mut meta = SnapshotMeta {
                 cluster,
                 group,
                 last: (last.term, last.raft_index),
@@ -103,6 +103,9 @@ impl Replica {
                 sessions_bytes: 0,
                 version_entry: position.version_entry,
             };
+            if planted::is(Bug::SnapshotWithoutVersion) {
+                meta.version_entry.versions.service = 1;
+            }
             let sessions = lock(&applying.sessions).clone();
             applying.telemetry.state_copied(StateCopy::Snapshot, began.until(Instant::now()));
             Ok(CapturedState { meta, sessions, state, check: machine.state_check(), applied })

@@ -312,6 +312,8 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
     }
 
     fn wake(&mut self, context: &Context) {
-        self.0.wake(context);
+        if !planted::is(Bug::CopySkipsWake) {
+            self.0.wake(context);
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lovebird_core::error::ProposeError;
 
+use super::versions::needed_version;
 use super::{Checker, Invariant, State};
 use crate::service::ProposalId;
 use crate::trace::{EventKind, Stage};
@@ -56,6 +57,8 @@ pub(super) struct SentCommand {
     pub(super) at_nanos: u64,
     /// The highest log index that any client had seen before this command was sent.
     observed_before: u64,
+    /// The highest version that was in force on any node before this command was sent.
+    version_before: u32,
     /// The log index and the reply, if the command was acknowledged.
     pub(super) acknowledged: Option<(u64, Bytes)>,
     /// Whether the result is unknown: the command may be in the log or not.
@@ -94,9 +97,16 @@ impl State {
         self.observe_index(index);
     }
 
-    /// Checks that a caller with a session or a key got no error before its timeout. Before this timeout, the client must retry.
-    fn check_timeout(&mut self, name: ProposalId, mode: ProposeMode, wait: Wait, error: &ProposeError) {
-        self.require(mode == ProposeMode::NoSession || wait.waited >= wait.timeout, Invariant::NoEarlyError, || {
+    /// Checks that a caller with a session or a key got no error before its timeout. Before this timeout, the client must retry. But the
+    /// leader refuses a command at once if its version is not in force.
+    fn check_timeout(&mut self, name: ProposalId, sent: &SentCommand, wait: Wait, error: &ProposeError) {
+        let is_too_new =
+            needed_version(&error.to_string()).is_some_and(|needed| needed > sent.version_before);
+        lovebird_core::sometimes!(
+            is_too_new && sent.mode != ProposeMode::NoSession,
+            "a command of a session comes before its version"
+        );
+        self.require(sent.mode == ProposeMode::NoSession || is_too_new || wait.waited >= wait.timeout, Invariant::NoEarlyError, || {
             let Wait { waited, timeout } = wait;
             format!(
                 "the caller of {name:?} got an error after {waited:?}, before its timeout of {timeout:?}: {error}"
@@ -114,7 +124,7 @@ impl State {
         let mode = sent.mode;
         match error {
             ProposeError::NotCommitted { .. } => {
-                self.check_timeout(name, mode, wait, error);
+                self.check_timeout(name, sent, wait, error);
                 self.stats.not_committed += 1;
                 sent.refused = true;
                 // The result of an earlier attempt may be unknown. If the command has a key, the earlier attempt may still be committed. If
@@ -123,7 +133,7 @@ impl State {
                 return Stage::Failed;
             }
             ProposeError::Unknown { .. } => {
-                self.check_timeout(name, mode, wait, error);
+                self.check_timeout(name, sent, wait, error);
                 lovebird_core::sometimes!("the outcome of a command is unknown");
                 self.stats.unknown += 1;
                 sent.is_unknown = true;
@@ -203,6 +213,7 @@ impl Checker {
             operation,
             at_nanos,
             observed_before: state.highest_observed,
+            version_before: state.versions.highest,
             acknowledged: None,
             is_unknown: false,
             refused: false,

@@ -28,7 +28,7 @@ impl State {
         for (name, sent) in &self.commands {
             let Some((index, reply)) = &sent.acknowledged else { continue };
             let actual = self.log_indexes.get(name);
-            let record = self.records.get(index).filter(|record| record.name == *name);
+            let record = self.records.get(index).filter(|record| record.name == Some(*name));
             match record {
                 None => violations.push((
                     Invariant::AcknowledgedIsKept,
@@ -68,7 +68,7 @@ impl State {
         let mut last: BTreeMap<u64, (u64, ProposalId)> = BTreeMap::new();
         let mut violations = Vec::new();
         for (index, record) in &self.records {
-            let name = record.name;
+            let Some(name) = record.name else { continue };
             let Some(sent) = self.commands.get(&name) else { continue };
             let ProposeMode::Session(session) = sent.mode else { continue };
             let before = last.insert(session.number, (sent.position, name));
@@ -137,7 +137,7 @@ impl Checker {
         }
     }
 
-    /// All applied commands and all answers, in the order of log indexes.
+    /// All applied records and all answers, in the order of log indexes.
     pub(crate) fn history(&self) -> (Vec<ApplyResult>, Vec<ReadResult>) {
         let mut state = self.state();
         let mut answers = std::mem::take(&mut state.answers);

@@ -41,7 +41,7 @@ pub enum Invariant {
     /// In the primary-backup model, the primary executes a request, and the replicas apply the resulting command. The state and context
     /// must be the same in both cases.
     Fence,
-    /// A caller with a session or a key gets no error before its timeout.
+    /// A caller with a session or a key gets no error before its timeout, unless its command needs a version that is not in force.
     #[serde(rename = "patience")]
     NoEarlyError,
     /// After all faults are healed, the cluster answers requests again within a time limit. All replicas and subscribers reach the end of
@@ -58,6 +58,12 @@ pub enum Invariant {
     Copies,
     /// Log time advances as fast as true time, even if wall clocks are wrong.
     LogTime,
+    /// The log has a wake only where a timer is due. A command does not overtake a due timer that the leader knows. After all faults are
+    /// healed, a due timer gets its wake within a time limit.
+    Timers,
+    /// No build meets a version that it does not support, and no command comes before its version. A snapshot keeps its version, and the
+    /// build of this version can read it. No version above an acknowledged hold comes into force.
+    Versions,
     /// An invariant that the workload itself checks.
     #[serde(rename = "users")]
     Workload,
@@ -67,7 +73,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Invariant; 22] = [
+    pub const ALL: [Invariant; 24] = [
         Invariant::OneLeader,
         Invariant::VoteIsKept,
         Invariant::LogsMatch,
@@ -88,6 +94,8 @@ impl Invariant {
         Invariant::Members,
         Invariant::Copies,
         Invariant::LogTime,
+        Invariant::Timers,
+        Invariant::Versions,
         Invariant::Workload,
         Invariant::NoPanic,
     ];
@@ -115,6 +123,8 @@ impl Invariant {
             Invariant::Members => "the members are as agreed",
             Invariant::Copies => "older copies are noticed",
             Invariant::LogTime => "log time runs like true time",
+            Invariant::Timers => "wakes come when timers are due",
+            Invariant::Versions => "versions switch as agreed",
             Invariant::Workload => "the workload's own invariant",
             Invariant::NoPanic => "no panic",
         }

@@ -117,7 +117,9 @@ impl LogTime {
 impl State {
     pub(super) fn compare_times(&mut self, node: u64, applied: &ApplyResult) {
         let (now, stamp) = (self.now_nanos(), applied.stamp);
-        let Some(sent) = self.commands.get(&applied.name).map(|sent| sent.at_nanos) else { return };
+        let Some(sent) = applied.name.and_then(|name| Some(self.commands.get(&name)?.at_nanos)) else {
+            return;
+        };
         let is_first = !self.records.contains_key(&stamp.index);
         let Some(log_time) = &mut self.log_time else { return };
         let compared = if is_first { log_time.compare(stamp, sent, now) } else { Ok(()) };
@@ -161,7 +163,7 @@ mod tests {
         let (sent, now) = (at * SECOND, at * SECOND + SECOND / 10);
         // In this test, log time begins at one hour.
         let time = ((3600.0 + log_seconds) * SECOND as f64) as u64;
-        let compared = log_time.compare(Stamp { index: 0, term, time, random: 0 }, sent, now);
+        let compared = log_time.compare(Stamp { index: 0, term, time, random: 0, version: 1 }, sent, now);
         (1..=3).for_each(|node| log_time.on_apply(node, sent));
         compared
     }

@@ -47,8 +47,11 @@ impl Checker {
             crate::trace::EventKind::Fault { kind: format!("{kind}: {outcome}").into(), nodes: Vec::new() },
             |_| detail,
         );
-        if let (Some(change), Ok(Some(version))) = (change, result) {
-            state.done.push(CompletedChange { change, version });
+        match (change, result) {
+            (Some(Change::Hold { version }), Ok(_)) => state.on_hold(version),
+            (Some(Change::Release), _) => {}
+            (Some(change), Ok(Some(version))) => state.done.push(CompletedChange { change, version }),
+            _ => {}
         }
     }
 

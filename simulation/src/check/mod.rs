@@ -11,6 +11,8 @@ mod commands;
 mod reads;
 mod subscribers;
 mod members;
+mod timers;
+mod versions;
 mod final_state;
 pub(crate) mod logs;
 mod replay;
@@ -26,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use lovebird_core::service::context::Context;
 use madsim::time::TimeHandle;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +42,7 @@ pub use invariant::{Invariant, Violation};
 pub use reads::ReadRequest;
 pub(crate) use replay::replay;
 pub(crate) use subscribers::SubscriberRecord;
+pub(crate) use versions::needed_version;
 
 use log_time::LogTime;
 
@@ -86,6 +90,10 @@ pub struct Stats {
     pub purged: u64,
     /// Requests that a primary executed. The resulting commands may be committed or not.
     pub executed: u64,
+    /// Wakes in the log.
+    pub wakes: u64,
+    /// Number of records under each version of the user's service.
+    pub versions: BTreeMap<u32, u64>,
     /// Terms that had a leader.
     pub terms: u64,
     /// Number of times that a replica restored a snapshot, at its start or from a leader.
@@ -110,6 +118,10 @@ impl Stats {
         for (kind, count) in &other.reads {
             *self.reads.entry(kind.clone()).or_default() += count;
         }
+        for (version, count) in &other.versions {
+            *self.versions.entry(*version).or_default() += count;
+        }
+        self.wakes += other.wakes;
         self.events += other.events;
         self.acknowledged += other.acknowledged;
         self.repeated += other.repeated;
@@ -138,7 +150,7 @@ struct State {
     formatters: Formatters,
     /// The digest of a new state machine.
     initial_digest: u64,
-    /// The command at each log index, as the first replica applied it.
+    /// The record at each log index, as the first replica applied it.
     records: BTreeMap<u64, ApplyResult>,
     /// The first replica that applied each log index.
     first_replicas: BTreeMap<u64, u64>,
@@ -160,6 +172,9 @@ struct State {
     /// The highest log index that any client or subscriber has seen.
     highest_observed: u64,
     answers: Vec<reads::ReadResult>,
+    /// The contexts of all queries that replicas have answered.
+    query_contexts: Vec<Context>,
+    versions: versions::KnownVersions,
     /// Membership changes that the cluster has reported as done.
     done: Vec<members::CompletedChange>,
     /// The last log index that each subscriber has received.
@@ -246,6 +261,8 @@ impl Checker {
             operations: 0,
             highest_observed: 0,
             answers: Vec::new(),
+            query_contexts: Vec::new(),
+            versions: versions::KnownVersions::default(),
             done: Vec::new(),
             subscribers: BTreeMap::new(),
             waiter: None,
@@ -269,16 +286,16 @@ impl Checker {
     }
 
     /// Calls the workload's own check. This check gets the data that it stored in its last call. It also gets the time when the command
-    /// `name` was sent, and the current time. Both times are measured from the start of the run.
+    /// `name` was sent, and the current time. Both times are measured from the start of the run. A wake has no name.
     pub(crate) fn with_notes<N: Default + Send + 'static, T>(
         &self,
-        name: ProposalId,
+        name: Option<ProposalId>,
         check: impl FnOnce(&mut N, Duration, Duration) -> T,
     ) -> T {
         let (mut notes, sent, now) = {
             let mut state = self.state();
             let now = state.now_nanos();
-            let sent = state.commands.get(&name).map_or(now, |sent| sent.at_nanos);
+            let sent = name.and_then(|name| state.commands.get(&name)).map_or(now, |sent| sent.at_nanos);
             let notes = state.notes.take().and_then(|notes| notes.downcast::<N>().ok());
             (notes.unwrap_or_default(), Duration::from_nanos(sent), Duration::from_nanos(now))
         };

@@ -1,6 +1,7 @@
 //! Checks the reads of clients.
 
 use bytes::Bytes;
+use lovebird_core::service::context::Context;
 
 use super::{Checker, Invariant};
 use crate::trace::Stage;
@@ -26,6 +27,8 @@ pub(crate) struct ReadResult {
     pub(crate) request: ReadRequest,
     pub(crate) index: u64,
     pub(crate) answer: Bytes,
+    /// The context that the query had. Its time and version may be later than those of the record at `index`.
+    pub(crate) context: Context,
 }
 
 impl Checker {
@@ -36,8 +39,22 @@ impl Checker {
         state.begin_operation(request.client, request.kind, || query(&request.query))
     }
 
-    /// Records the answer to a read, with the log index of the answer.
-    pub(crate) fn on_answer(&self, number: u64, request: ReadRequest, index: u64, answer: Bytes) {
+    /// Stores the context in which a replica answers a query. Returns the number for [`Checker::on_answer`].
+    pub(crate) fn store_context(&self, context: Context) -> usize {
+        let contexts = &mut self.state().query_contexts;
+        contexts.push(context);
+        contexts.len() - 1
+    }
+
+    /// Records the answer to a read, with the log index of the answer and the number of its context.
+    pub(crate) fn on_answer(
+        &self,
+        number: u64,
+        request: ReadRequest,
+        index: u64,
+        answer: Bytes,
+        context: usize,
+    ) {
         let mut state = self.state();
         let ReadRequest { kind, client, index_min, invariant, .. } = request;
         state.end_operation(client, number, Stage::Succeeded(index), |state| {
@@ -50,7 +67,8 @@ impl Checker {
             )
         });
         state.observe_index(index);
-        state.answers.push(ReadResult { request, index, answer });
+        let context = state.query_contexts[context].clone();
+        state.answers.push(ReadResult { request, index, answer, context });
     }
 
     /// Records that a read failed. A failed read is not a violation.

@@ -1,10 +1,8 @@
 //! Replays the log on a new state machine. The new state machine must give the same replies and answers that clients got. The log already
 //! contains the order of the commands. So this check of linearizability takes only linear time.
 
-use std::time::SystemTime;
-
+use bytes::Bytes;
 use lovebird_core::format::codec::{Bincode, Codec};
-use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::StateMachine;
 
 use super::reads::ReadResult;
@@ -18,12 +16,7 @@ const REPORTED_MAX: usize = 3;
 /// Applies every record of the log again. Repeats each query at the log index of its answer.
 pub(crate) fn replay<W: Workload>(checker: &Checker) {
     let (records, answers) = checker.history();
-    let mut replay = Replay::<W> {
-        machine: W::machine(),
-        context: Context::for_test(0, SystemTime::UNIX_EPOCH),
-        checker,
-        reported: 0,
-    };
+    let mut replay = Replay::<W> { machine: W::machine(), checker, reported: 0 };
     let mut answers = answers.into_iter().peekable();
     replay.answers(0, &mut answers);
     for record in &records {
@@ -45,8 +38,6 @@ pub(crate) fn replay<W: Workload>(checker: &Checker) {
 
 struct Replay<'a, W: Workload> {
     machine: W::Machine,
-    /// The context of the last record.
-    context: Context,
     checker: &'a Checker,
     reported: usize,
 }
@@ -59,20 +50,22 @@ impl<W: Workload> Replay<'_, W> {
 
     fn apply(&mut self, record: &ApplyResult) {
         let index = record.stamp.index;
-        let Ok(command) = Bincode::decode::<TaggedCommand<CommandOf<W>>>(&record.command) else {
-            return self
-                .report(Invariant::LogsMatch, format!("the command at log index {index} cannot be decoded"));
+        let reply = if record.name.is_none() {
+            self.machine.wake(&record.context);
+            Bytes::new()
+        } else if let Ok(command) = Bincode::decode::<TaggedCommand<CommandOf<W>>>(&record.command) {
+            encode(&self.machine.apply(&record.context, command.content))
+        } else {
+            let message = format!("the command at log index {index} cannot be decoded");
+            return self.report(Invariant::LogsMatch, message);
         };
-        let text = format!("{:?}", command.content);
-        self.context = record.context.clone();
-        let reply = encode(&self.machine.apply(&self.context, command.content));
         let digest = W::digest(&self.machine);
         if reply != record.reply || digest != record.digest {
             let known = self.checker.describe(record);
             self.report(
                 Invariant::EqualStates,
                 format!(
-                    "the replay of log index {index}, {text}, gives another reply or state: {digest:016x}. The replicas applied \
+                    "the replay of log index {index} gives another reply or state: {digest:016x}. The replicas applied \
                      {known}. The state machine is not deterministic, or it keeps data outside its state"
                 ),
             );
@@ -83,7 +76,7 @@ impl<W: Workload> Replay<'_, W> {
         while let Some(read) = answers.next_if(|read| read.index <= index) {
             let Ok(query) = Bincode::decode::<QueryOf<W>>(&read.request.query) else { continue };
             let text = format!("{query:?}");
-            let answer = encode(&self.machine.query(&self.context, query));
+            let answer = encode(&self.machine.query(&read.context, query));
             if answer != read.answer {
                 let (received, expected) =
                     (self.checker.show_answer(&read.answer), self.checker.show_answer(&answer));

@@ -30,12 +30,16 @@ impl State {
     }
 
     pub(super) fn describe(&self, applied: &ApplyResult) -> String {
+        let ApplyResult { name, stamp, command, reply, digest, timer_before, timer_after, .. } = applied;
+        let reply =
+            name.map_or(String::new(), |_| format!("replied {} and ", (self.formatters.reply)(reply)));
+        let timers = match timer_before.or(*timer_after) {
+            Some(_) => format!(" (next wake before: {timer_before:?}, after: {timer_after:?})"),
+            None => String::new(),
+        };
         format!(
-            "{} at {}, which replied {} and left the state {:016x}",
-            (self.formatters.command)(&applied.command),
-            applied.stamp,
-            (self.formatters.reply)(&applied.reply),
-            applied.digest
+            "{} at {stamp}, which {reply}left the state {digest:016x}{timers}",
+            (self.formatters.command)(command)
         )
     }
 
@@ -50,8 +54,13 @@ impl State {
                 || format!("node {node} applied {stamp} after {before}: the term or the log time goes back"),
             );
         }
-        if let Some(before) = self.log_indexes.insert(applied.name, stamp.index) {
-            let name = applied.name;
+        self.check_timer(node, &applied);
+        self.on_version(node, stamp.version);
+        self.stats.wakes += u64::from(applied.name.is_none());
+        *self.stats.versions.entry(applied.context.version()).or_default() += 1;
+        if let Some(name) = applied.name
+            && let Some(before) = self.log_indexes.insert(name, stamp.index)
+        {
             self.report(
                 Invariant::Once,
                 vec![node],
@@ -98,7 +107,7 @@ impl State {
 }
 
 impl Checker {
-    /// Records that a replica has applied a command. Returns `true` if no other replica has applied this log index yet.
+    /// Records that a replica has applied a command or a wake. Returns `true` if no other replica has applied this log index yet.
     pub fn on_apply(&self, replica: Replica, applied: ApplyResult) -> bool {
         let mut state = self.state();
         let Replica { node, run, .. } = replica;

@@ -11,7 +11,7 @@ pub(crate) struct SubscriberRecord {
     pub(crate) term: u64,
     /// Log time of the record, in nanoseconds since the Unix epoch.
     pub(crate) time: u64,
-    /// The encoded command with its tag.
+    /// The encoded command with its tag. Empty for a wake.
     pub(crate) command: Bytes,
 }
 

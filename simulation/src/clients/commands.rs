@@ -10,7 +10,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
 use super::{Caller, ProposalOf, Shared, wait};
-use crate::check::{Checker, ProposeMode};
+use crate::check::{Checker, ProposeMode, needed_version};
 use crate::service::{Subject, encode};
 
 /// Maximum number of attempts for the same command.
@@ -72,6 +72,8 @@ impl<S: Subject> Shared<S> {
                     self.checker.on_send(name, mode, || format!("{text} again"));
                     start = Instant::now();
                 }
+                // The leader has refused a retry, but an earlier copy may still take effect. The attempt has nothing more to wait for.
+                Err(ProposeError::Unknown { reason, .. }) if needed_version(&reason).is_some() => return,
                 Err(ProposeError::Unknown { .. }) => {}
                 _ => return,
             }

@@ -26,8 +26,8 @@ impl<S: Subject> Shared<S> {
         let number = self.checker.on_read(&request);
         match client.query(Query::User(query), read).await {
             Ok(answered) => match answered.answer {
-                Answer::User(answer) => {
-                    self.checker.on_answer(number, request, answered.index, encode(&answer));
+                Answer::User(answer, context) => {
+                    self.checker.on_answer(number, request, answered.index, encode(&answer), context);
                     return Some(answered.index);
                 }
                 Answer::Digest(..) | Answer::Large(_) => {

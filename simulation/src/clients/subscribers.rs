@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use lovebird_core::client::Client;
 use lovebird_core::client::subscription::{Event, Subscription};
 use lovebird_core::error::SubscribeError;
@@ -113,6 +114,12 @@ impl<S: Subject> Subscriber<S> {
         }
     }
 
+    fn receive(&mut self, index: u64, term: u64, time: SystemTime, command: Bytes) {
+        let received = SubscriberRecord { index, term, time: nanos(time), command };
+        self.checker.on_subscriber_record(self.id, self.last_index, &received);
+        self.last_index = index;
+    }
+
     /// Follows the log until the subscriber crashes.
     async fn follow(&mut self, mut subscription: Subscription<S::Service>) {
         let mut left = 1 + self.rng.below(300);
@@ -121,17 +128,15 @@ impl<S: Subject> Subscriber<S> {
             let Ok(event) = runtime::timeout(RECORD_TIMEOUT, subscription.next()).await else { continue };
             match event {
                 Ok(Event::Record(logged)) => {
-                    let received = SubscriberRecord {
-                        index: logged.index,
-                        term: logged.term,
-                        time: nanos(logged.time),
-                        command: encode(&logged.command),
-                    };
-                    self.checker.on_subscriber_record(self.id, self.last_index, &received);
-                    self.last_index = logged.index;
+                    self.receive(logged.index, logged.term, logged.time, encode(&logged.command))
                 }
-                Ok(Event::Wake { index, .. }) => self.last_index = index,
-                Ok(Event::State { index, snapshot, .. }) => {
+                Ok(Event::Wake { index, term, time }) => self.receive(index, term, time, Bytes::new()),
+                Ok(Event::State { index, version, snapshot }) => {
+                    self.checker.check_snapshot_version(
+                        &format!("subscriber {}", self.id),
+                        snapshot.version,
+                        version,
+                    );
                     let index_min = if self.is_new { 0 } else { self.last_index + 1 };
                     self.checker.on_subscriber_state(
                         self.id,

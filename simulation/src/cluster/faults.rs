@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lovebird_core::ports::runtime::{self, Clocks};
+use lovebird_core::ports::transport::Change;
 use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::{Fault as DiskFault, LostSector, Space};
 use madsim::runtime::Handle;
@@ -80,6 +81,11 @@ impl<S: Subject> Cluster<S> {
             Fault::Deploy { node, newer } => {
                 self.deploy(*node, if *newer { Build::Newer } else { Build::Older });
             }
+            Fault::Hold { ahead } => {
+                let version = Self::older_version().saturating_add(*ahead);
+                self.send_hold(fault.kind(), Change::Hold { version });
+            }
+            Fault::Release => self.send_hold(fault.kind(), Change::Release),
             // These two faults take a long time, so other functions execute them: `Cluster::restore_older_copy` and
             // `Cluster::restart_voters`.
             Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}

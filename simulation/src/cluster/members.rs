@@ -25,6 +25,9 @@ pub(super) const OPERATOR: u64 = 99;
 /// Minimum number of voters. The simulator skips each request that would leave fewer voters than this.
 const VOTERS_MIN: usize = 3;
 
+/// Timeout for setting or releasing a hold.
+const HOLD_TIMEOUT_MS: u64 = 5000;
+
 /// A request in the format of the operator API.
 enum Action {
     Change(Change, Option<MembershipVersion>),
@@ -141,7 +144,19 @@ impl<S: Subject> Cluster<S> {
 
     /// An operator sends a request, with a timeout.
     pub(super) fn send_request(&self, request: Request, timeout_ms: u64) {
-        let (Some(host), Some(action)) = (&self.operator, self.action(request)) else { return };
+        if let Some(action) = self.action(request) {
+            self.send(request.kind(), action, timeout_ms);
+        }
+    }
+
+    /// An operator sets or releases a hold.
+    pub(super) fn send_hold(&self, kind: &'static str, change: Change) {
+        self.env.checker.on_operator_request(&change);
+        self.send(kind, Action::Change(change, None), HOLD_TIMEOUT_MS);
+    }
+
+    fn send(&self, kind: &'static str, action: Action, timeout_ms: u64) {
+        let Some(host) = &self.operator else { return };
         let (checker, network) = (self.env.checker.clone(), self.env.network.clone());
         let mut addresses: Vec<String> = self.ids().into_iter().map(address).collect();
         // The timeout also selects the node that the operator contacts first.
@@ -165,7 +180,7 @@ impl<S: Subject> Cluster<S> {
                 Action::Change(change, _) => Some(change),
                 Action::HandOver(_) => None,
             };
-            checker.on_operator_result(request.kind(), change, result);
+            checker.on_operator_result(kind, change, result);
         });
     }
 

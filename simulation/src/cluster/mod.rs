@@ -37,6 +37,7 @@ use crate::lock;
 use crate::plan::{Plan, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
 use crate::trace::{EventKind, Transition};
+use crate::workload::Workload;
 
 /// The nodes and the network between them. The run's main task owns the cluster.
 pub(crate) struct Cluster<S: Subject> {
@@ -46,7 +47,7 @@ pub(crate) struct Cluster<S: Subject> {
     /// A channel for the ids of nodes whose machines have lost power in the middle of a disk operation.
     power_losses: mpsc::UnboundedSender<u64>,
     machines: BTreeMap<u64, Machine<S>>,
-    /// The machine of the operators, if the plan changes the members.
+    /// The machine of the operators, if the plan has any.
     operator: Option<NodeHandle>,
 }
 
@@ -213,9 +214,10 @@ impl<S: Subject> NodeState<S> {
 
     /// Returns `true` if the node was allowed to stop because of its older build. A node stops if its build does not support the cluster's
     /// version. But the cluster uses a new version only after all members support it. So the node must have run the newer build before.
-    fn is_outdated(&self, reason: &Stopped) -> bool {
+    /// During a hold at the older version, a rollback must work.
+    fn is_outdated(&self, reason: &Stopped, checker: &Checker) -> bool {
         let may_be = self.was_newer.load(Ordering::Relaxed) && *lock(&self.build) == Build::Older;
-        may_be && matches!(reason, Stopped::Outdated(_))
+        may_be && !checker.is_held_at(Cluster::<S>::older_version()) && matches!(reason, Stopped::Outdated(_))
     }
 
     fn may_stop(&self) -> bool {
@@ -278,13 +280,19 @@ impl<S: Subject> Cluster<S> {
             })
             .collect();
         let (power_losses, receiver) = mpsc::unbounded_channel();
-        let operator =
-            changes.then(|| Handle::current().create_node().name(address(members::OPERATOR)).build());
+        let operator = plan
+            .has_operator()
+            .then(|| Handle::current().create_node().name(address(members::OPERATOR)).build());
         let mut client_addresses = plan.client_addresses();
         client_addresses.extend(operator.iter().map(|_| members::OPERATOR));
         let cluster = Arc::new(Cluster { env, client_addresses, power_losses, machines, operator });
         runtime::spawn(reap(Arc::downgrade(&cluster), receiver));
         cluster
+    }
+
+    /// The newest version that the older build supports.
+    fn older_version() -> u32 {
+        Build::Older.newest::<<S::Load as Workload>::Machine>()
     }
 
     /// Creates a client that knows these nodes. `from` is the client's own address. Must be called in the client's own task.

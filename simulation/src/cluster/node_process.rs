@@ -29,6 +29,7 @@ use crate::lock;
 use crate::plan::Rng;
 use crate::service::{self, Build, Subject, Wrapper};
 use crate::trace::Transition;
+use crate::workload::Workload;
 
 const GROUP: u32 = 0;
 
@@ -54,6 +55,7 @@ fn options(seed: u64, node: u64, run: u64) -> Options {
         heartbeat: Duration::from_millis(50),
         election: Duration::from_millis(250),
         applies_in_place: rng.below(4) == 0,
+        snapshot_fetch_timeout: rng.once_in(3).then(|| Duration::from_millis(rng.between(20, 2000))),
         ..Options::default()
     }
 }
@@ -91,7 +93,7 @@ async fn run_node<S: Subject>(env: &Arc<Environment>, state: &Arc<NodeState<S>>)
             let Some(reason) = reason else { return Some(replica) };
             env.checker.on_lifecycle(id, run, Transition::Stopped, || reason.to_string());
             let removed = matches!(reason, Stopped::Removed(_) | Stopped::Refused(_));
-            if !state.is_removed(removed) && !state.may_stop() && !state.is_outdated(&reason) {
+            if !state.is_removed(removed) && !state.may_stop() && !state.is_outdated(&reason, &env.checker) {
                 let message = format!("node {id} stopped by itself in run {run}: {reason}");
                 env.checker.violation(Invariant::NoUnexpectedStop, message);
             }
@@ -99,7 +101,8 @@ async fn run_node<S: Subject>(env: &Arc<Environment>, state: &Arc<NodeState<S>>)
         Err(error) => {
             env.checker.on_lifecycle(id, run, Transition::Refused, || error.to_string());
             let removed = matches!(error, StartError::Removed { .. });
-            let outdated = matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason));
+            let outdated =
+                matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason, &env.checker));
             if !state.is_removed(removed) && !state.may_stop() && !outdated {
                 let message = format!("node {id} refused to start run {run}: {error}");
                 env.checker.violation(Invariant::NoUnexpectedStop, message);
@@ -225,8 +228,9 @@ async fn open<S: Subject>(
         transport: Arc::new(env.network.transport(&own)),
         guard: Box::new(directory),
     };
-    let replica = service::Replica { node: state.id, run, model: model::<S>() };
     let build = *lock(&state.build);
+    let newest = build.newest::<<S::Load as Workload>::Machine>();
+    let replica = service::Replica { node: state.id, run, model: model::<S>(), newest };
     state.was_newer.fetch_or(build == Build::Newer, Ordering::Relaxed);
     let service = S::service(Wrapper::new(env.checker.clone(), replica), build);
     let node = Node::open(service, parts, options(env.seed, state.id, run)).await?;

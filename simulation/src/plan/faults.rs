@@ -208,14 +208,21 @@ pub enum Fault {
         /// The number of snapshots during which the service panics.
         times: u32,
     },
-    /// The process is killed. Then it starts again with another build of the service. The newer build supports one more command than the
-    /// older build.
+    /// The process is killed. Then it starts again with another build of the service. The older build supports only the previous
+    /// version of the service. The newer build supports all versions, and one more command of the simulator.
     Deploy {
         /// The node.
         node: u64,
         /// Whether the node gets the newer build.
         newer: bool,
     },
+    /// An operator holds the version of the service.
+    Hold {
+        /// The hold allows this many versions more than the older build supports. With 0, every node can go back to the older build.
+        ahead: u32,
+    },
+    /// An operator releases the hold.
+    Release,
     /// The node starts on an older copy of its data directory, and must detect this. All other faults are healed first. The library's
     /// promises hold only if this happens to a minority of the nodes.
     OlderCopy {
@@ -278,6 +285,8 @@ impl Fault {
             Fault::SnapshotsPanic { .. } => "panicking snapshots",
             Fault::Deploy { newer: true, .. } => "upgrade",
             Fault::Deploy { .. } => "downgrade",
+            Fault::Hold { .. } => "hold",
+            Fault::Release => "release",
             Fault::OlderCopy { .. } => "older copy",
             Fault::RestartedVoters { .. } => "restarted voters",
             Fault::AbsurdTerm { .. } => "absurd term",

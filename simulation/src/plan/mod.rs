@@ -74,6 +74,12 @@ impl Plan {
         self.steps.iter().any(|step| matches!(step.fault, Fault::Deploy { .. }))
     }
 
+    /// Whether an operator sends requests during this plan.
+    pub fn has_operator(&self) -> bool {
+        self.has_changes()
+            || self.steps.iter().any(|step| matches!(step.fault, Fault::Hold { .. } | Fault::Release))
+    }
+
     /// The total number of operations of all clients.
     pub fn operations(&self) -> usize {
         self.clients.iter().flat_map(|client| &client.callers).map(Vec::len).sum()

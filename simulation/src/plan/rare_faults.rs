@@ -41,17 +41,35 @@ impl Plan {
     }
 
     /// Plans an upgrade of the service. All nodes begin with the older build. Then the nodes change their build one after the other. Most
-    /// of them get the newer build, but some get the older build.
+    /// of them get the newer build, but some get the older build. In half of these plans, an operator holds the version.
     pub(super) fn change_builds(&mut self, rng: &mut Rng) {
         let mut at = rng.between(500, 5000);
+        let first = at;
         for step in 0..3 * self.nodes {
             let node = 1 + step % self.nodes;
             // Each node has several turns. So if a node still has the older build, it can get the newer build later.
             self.push(at, Fault::Deploy { node, newer: !rng.once_in(4) });
             at += rng.between(50, 2500);
             if at >= self.length_ms {
-                return;
+                break;
             }
+        }
+        if rng.coin_flip() {
+            self.hold_version(first, at.min(self.length_ms), rng);
+        }
+    }
+
+    /// Adds a hold to an upgrade that lasts from `first` to `last`. The hold usually comes in time, but may race with the switch. Later, the
+    /// operator may allow one more version, and usually releases the hold.
+    fn hold_version(&mut self, first: u64, last: u64, rng: &mut Rng) {
+        let held = rng.below(first + 2000);
+        self.push(held, Fault::Hold { ahead: 0 });
+        let released = held.max((first + last) / 2) + 1 + rng.below(last - first);
+        if rng.once_in(3) {
+            self.push(rng.between((held + released) / 2, released), Fault::Hold { ahead: 1 });
+        }
+        if !rng.once_in(4) {
+            self.push(released, Fault::Release);
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_core::client::Client;
-use lovebird_core::client::subscription::Event;
+use lovebird_core::client::subscription::{Event, Logged};
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
@@ -13,7 +13,7 @@ use crate::check::{Checker, Invariant, ProposeMode, Session, logs, replay};
 use crate::clients::propose;
 use crate::cluster::{Cluster, Replica};
 use crate::plan::{Plan, Rng};
-use crate::service::{Answer, ProposalId, ProposalKind, Query, Subject, TaggedCommand};
+use crate::service::{self, Answer, ProposalId, ProposalKind, Query, Subject, TaggedCommand};
 use crate::workload::Workload;
 
 /// Time limit for each node to serve a command after all faults are healed.
@@ -25,6 +25,12 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for all members to run and follow the leader. This limit is used only if the members change. A node with a new disk needs
 /// this time to become a member again. The other time limits begin after this step.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The probe waits for the service's next timer only if it is due within this time.
+const TIMER_HORIZON: Duration = Duration::from_secs(10);
+
+/// Time limit for a wake, from the moment when its timer is due. It leaves room for an election.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for one attempt of the probe.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -142,6 +148,39 @@ impl<S: Subject> Probe<S> {
         propose::<S>(client, &self.checker, proposal, ProposeMode::Session(session), TIMEOUT).await.is_some()
     }
 
+    /// Checks that the next timer gets its wake although no client sends commands. Then ends all timers, so that the log stops growing.
+    pub(super) async fn check_timers(&mut self) {
+        if self.beyond {
+            return;
+        }
+        self.wait_for_wake().await;
+        service::faults::end_timers(self.checker.last_timer().0 + 1);
+        // One more record takes the log to the end of the timers.
+        self.check_each_node("the timers were ended").await;
+    }
+
+    async fn wait_for_wake(&self) {
+        let (index, Some(timer)) = self.checker.last_timer() else { return };
+        // If a member has lost its data before the first version entry, the cluster never allows wakes.
+        let leader = self.cluster.leader_status().filter(|status| status.versions.allow_wakes());
+        let Some(now) = leader.and_then(|status| status.clock?.log_time_ns) else { return };
+        let left = Duration::from_nanos(timer.saturating_sub(now));
+        if left > TIMER_HORIZON {
+            return;
+        }
+        let deadline = Instant::now() + left + WAKE_TIMEOUT;
+        while self.checker.last_timer().0 == index {
+            if Instant::now() >= deadline {
+                let message = format!(
+                    "the timer at log index {index} has been due for {WAKE_TIMEOUT:?} without a wake"
+                );
+                return self.violation(Invariant::Timers, &message);
+            }
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        lovebird_core::sometimes!("an idle service is woken");
+    }
+
     /// Reports a violation. The first line says what is wrong. Each other line has the status of a running node.
     fn violation(&self, invariant: Invariant, message: &str) {
         let replicas = self.cluster.replicas();
@@ -193,8 +232,13 @@ impl<S: Subject> Probe<S> {
             loop {
                 let Some(oldest) = first().filter(|oldest| *oldest > 0) else { return };
                 let received = runtime::timeout(TIMEOUT, client.subscribe(oldest).next()).await;
-                if matches!(&received, Ok(Ok(Event::Record(record))) if record.index == oldest) {
-                    break;
+                match &received {
+                    Ok(Ok(Event::Record(Logged { index, .. }) | Event::Wake { index, .. }))
+                        if *index == oldest =>
+                    {
+                        break;
+                    }
+                    _ => {}
                 }
                 // In the meantime, the record may have been purged from all logs. Then another answer is also correct.
                 if first() == Some(oldest) {
@@ -233,7 +277,7 @@ impl<S: Subject> Probe<S> {
     async fn check_replica(&self, id: u64, replica: &Replica<S>) {
         match replica.node.client().query(Query::Digest, Read::Stale).await.map(|answered| answered.answer) {
             Ok(Answer::Digest(index, digest)) => self.checker.check_final_state(id, index, digest),
-            Ok(Answer::User(_) | Answer::Large(_)) => {
+            Ok(Answer::User(..) | Answer::Large(_)) => {
                 let message = format!("node {id} gave the answer to another query");
                 self.checker.violation(Invariant::EqualStates, message);
             }

@@ -164,6 +164,7 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     cluster.heal();
     subscribers.catch_up();
     probe.check_serving("all nodes lost power").await;
+    probe.check_timers().await;
     probe.check_convergence().await;
     subscribers.end();
     observer.abort();

@@ -40,6 +40,7 @@ pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Check
         for (node, replica) in cluster.replicas() {
             let status = replica.node.status();
             cluster.record_term(node, status.term);
+            checker.on_versions(node, status.versions);
             if status.role == Role::Leader {
                 checker.on_leader(node, status.term);
             }

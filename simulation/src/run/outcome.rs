@@ -38,14 +38,14 @@ impl fmt::Display for Outcome {
         let Outcome { scenario, seed, simulated, stats, .. } = self;
         let Stats { trace, acknowledged, repeated, unknown, not_committed, expired, .. } = stats;
         let Stats { reads, reads_failed, subscriber_records, subscriber_states, purged, .. } = stats;
-        let Stats { executed, terms, restores, stops, faults, changes, violations, .. } = stats;
+        let Stats { executed, wakes, terms, restores, stops, faults, changes, violations, .. } = stats;
         let reads: u64 = reads.values().sum();
         write!(
             f,
             "seed {seed}: {scenario}, {:.1} s, trace {trace:016x}, {acknowledged} acknowledged, {repeated} again, {unknown} \
              unknown, {not_committed} not committed, {expired} expired, {reads} reads, {reads_failed} failed, {subscriber_records} \
-             records and {subscriber_states} states followed, {purged} purged, {executed} executed, {terms} leaders, \
-             {restores} restores, {stops} stops, {faults:?}, {changes:?}",
+             records and {subscriber_states} states followed, {purged} purged, {executed} executed, {wakes} wakes, \
+             {terms} leaders, {restores} restores, {stops} stops, {faults:?}, {changes:?}",
             simulated.as_secs_f64()
         )?;
         for violation in violations.iter().take(PRINTED_MAX) {

@@ -27,6 +27,11 @@ fn debug_text<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
     }
 }
 
+/// Decodes a command, and returns it as text. A wake has no bytes.
+fn command_text<T: DeserializeOwned + Debug>(bytes: &[u8]) -> String {
+    if bytes.is_empty() { "a wake".to_owned() } else { debug_text::<TaggedCommand<T>>(bytes) }
+}
+
 /// Functions that decode values and format them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Formatters {
@@ -43,7 +48,7 @@ pub(crate) struct Formatters {
 impl Formatters {
     pub(crate) fn of<W: Workload>() -> Formatters {
         Formatters {
-            command: debug_text::<TaggedCommand<CommandOf<W>>>,
+            command: command_text::<CommandOf<W>>,
             reply: debug_text::<ReplyOf<W>>,
             query: debug_text::<QueryOf<W>>,
             answer: debug_text::<AnswerOf<W>>,

@@ -4,25 +4,39 @@
 //! The code that encodes and decodes users' types needs this data. But this code gets only bytes, and no reference to the data. So the data
 //! is in a thread-local variable. This works because each run uses only one thread. Each node has its own entry, which the tasks of this
 //! node use.
+//!
+//! This module also stores the log index at which the timers of all nodes end.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use lovebird_core::service::state_machine::StateMachine;
 use madsim::plugin;
 use madsim::task::NodeId;
 
 thread_local! {
     static SERVICE_FAULTS: RefCell<BTreeMap<NodeId, ServiceFaults>> = const { RefCell::new(BTreeMap::new()) };
+    static TIMERS_END: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
 /// The build of the service that a node runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Build {
-    /// Does not support the newest command.
+    /// Supports the previous version of the user's service, or version 1 if there is no other. Lacks the simulator's own command.
     Older,
-    /// Has all commands.
+    /// Supports all versions of the user's service, and one more version for the simulator's own command.
     #[default]
     Newer,
+}
+
+impl Build {
+    /// The newest version that this build of the state machine `M` supports.
+    pub(crate) fn newest<M: StateMachine>(self) -> u32 {
+        match self {
+            Build::Older => (M::VERSION - 1).max(1),
+            Build::Newer => M::VERSION + 1,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,6 +72,17 @@ pub(crate) fn snapshot_panics() -> bool {
         faults.snapshot_panics = faults.snapshot_panics.saturating_sub(1);
         panics
     })
+}
+
+/// From the log index `index` on, the service asks for no more wakes. Otherwise, a periodic timer would keep the log growing during the final
+/// comparison. No replica may have reached this log index yet, so that all replicas agree.
+pub(crate) fn end_timers(index: u64) {
+    TIMERS_END.set(index);
+}
+
+/// Whether the state at the log index `index` asks for no more wakes.
+pub(crate) fn timers_have_ended(index: u64) -> bool {
+    index >= TIMERS_END.get()
 }
 
 fn with_current_node<T: Default>(access: impl FnOnce(&mut ServiceFaults) -> T) -> T {

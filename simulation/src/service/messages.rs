@@ -29,6 +29,8 @@ pub struct Stamp {
     pub time: u64,
     /// The first random number.
     pub random: u64,
+    /// The version in force. It may be the version that the simulator adds to the user's versions.
+    pub version: u32,
 }
 
 impl Stamp {
@@ -38,15 +40,19 @@ impl Stamp {
             term: context.term(),
             time: nanos(context.time()),
             random: context.random().next_u64(),
+            version: context.version(),
         }
     }
 }
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Stamp { index, term, time, random } = self;
+        let Stamp { index, term, time, random, version } = self;
         let (seconds, nanos) = (time / 1_000_000_000, time % 1_000_000_000);
-        write!(f, "log index {index}, term {term}, log time {seconds}.{nanos:09}, random {random:016x}")
+        write!(
+            f,
+            "log index {index}, term {term}, log time {seconds}.{nanos:09}, random {random:016x}, version {version}"
+        )
     }
 }
 
@@ -130,8 +136,8 @@ pub enum Query<Q> {
 /// The answer to a [`Query`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer<A> {
-    /// Answers [`Query::User`].
-    User(A),
+    /// Answers [`Query::User`]. The checker stores the context of the query under the number in the second field.
+    User(A, usize),
     /// Answers [`Query::Digest`] with the last applied log index and the digest of the state.
     Digest(u64, u64),
     /// Answers [`Query::Large`].

@@ -2,22 +2,23 @@
 
 mod messages;
 mod wrapper;
+mod snapshot;
 mod encoding;
 pub(crate) mod faults;
 
 use std::marker::PhantomData;
 
 use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
-use lovebird_core::service::state_machine::StateMachine;
 use lovebird_core::service::{OfBuild, Service};
 
-use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, SnapshotOf, Workload};
+use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
 
 pub(crate) use encoding::{Formatters, encode};
 pub use faults::Build;
 pub(crate) use messages::nanos;
 pub use messages::{Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand};
-pub use wrapper::{ApplyResult, IndexedSnapshot, Replica, Wrapper};
+pub use snapshot::IndexedSnapshot;
+pub use wrapper::{ApplyResult, Replica, Wrapper};
 
 /// A workload in one of the two models.
 pub trait Subject: Send + Sync + 'static {
@@ -31,7 +32,7 @@ pub trait Subject: Send + Sync + 'static {
             Reply = ReplyOf<Self::Load>,
             Query = Query<QueryOf<Self::Load>>,
             Answer = Answer<AnswerOf<Self::Load>>,
-            Snapshot = IndexedSnapshot<SnapshotOf<Self::Load>>,
+            Snapshot = IndexedSnapshot<<Self::Load as Workload>::Machine>,
         >;
 
     /// Creates the service of this build, around a new state machine.
@@ -47,7 +48,7 @@ impl<W: Workload<Proposal = CommandOf<W>>> Subject for StateMachineSubject<W> {
     type Service = OfBuild<Wrapper<W>>;
 
     fn service(wrapper: Wrapper<W>, build: Build) -> Self::Service {
-        OfBuild { service: wrapper, newest: newest::<W>(build) }
+        OfBuild { service: wrapper, newest: build.newest::<W::Machine>() }
     }
 }
 
@@ -63,11 +64,11 @@ where
     type Service = OfBuild<Primary<Wrapper<W>>>;
 
     fn service(wrapper: Wrapper<W>, build: Build) -> Self::Service {
-        OfBuild { service: Primary(wrapper), newest: newest::<W>(build) }
+        OfBuild { service: Primary(wrapper), newest: build.newest::<W::Machine>() }
     }
 }
 
-/// The newest version that a build supports.
-fn newest<W: Workload>(build: Build) -> u32 {
-    W::Machine::VERSION + u32::from(build == Build::Newer)
+/// Panics like user code, but prints nothing, because many runs cause such panics on purpose.
+fn panic_silently(text: &str) -> ! {
+    std::panic::resume_unwind(Box::new(text.to_owned()))
 }

@@ -5,75 +5,51 @@
 //! then also contains this context and the digest of this state. Before a replica applies the command, the wrapper compares this data with
 //! the replica's own context and digest.
 
-use std::io::{self, Read, Write};
-use std::panic::resume_unwind;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::primary_backup::PrimaryBackup;
-use lovebird_core::service::state_machine::{Snapshot, StateMachine};
+use lovebird_core::service::state_machine::StateMachine;
 
-use super::{Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand, encode, faults};
-use crate::check::Checker;
-use crate::workload::{AnswerOf, CheckInput, CommandOf, QueryOf, ReplyOf, SnapshotOf, Workload};
+use super::snapshot::{IndexedSnapshot, check_readable};
+use super::{
+    Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand, encode, faults, nanos,
+    panic_silently,
+};
+use crate::check::{Checker, Invariant};
+use crate::workload::{AnswerOf, CheckInput, CommandOf, QueryOf, ReplyOf, WakeInput, Workload};
 
-/// A snapshot with its log index and digest.
-#[derive(Clone, Debug)]
-pub struct IndexedSnapshot<S> {
-    /// The log index.
-    pub index: u64,
-    /// The digest of the state.
-    pub digest: u64,
-    /// The user's snapshot.
-    pub inner: S,
-}
-
-impl<S: Snapshot> Snapshot for IndexedSnapshot<S> {
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&self.index.to_le_bytes())?;
-        if faults::snapshot_panics() {
-            panic_silently("injected panic in a snapshot");
-        }
-        out.write_all(&self.digest.to_le_bytes())?;
-        self.inner.write(out)
-    }
-
-    fn read(version: u32, input: &mut dyn Read) -> io::Result<Self> {
-        let mut number = || -> io::Result<u64> {
-            let mut bytes = [0; 8];
-            input.read_exact(&mut bytes)?;
-            Ok(u64::from_le_bytes(bytes))
-        };
-        let (index, digest) = (number()?, number()?);
-        Ok(IndexedSnapshot { index, digest, inner: S::read(version.min(1), input)? })
-    }
-}
-
-/// A command that a replica has applied, with the results on this replica.
+/// A command or a wake that a replica has applied, with the results on this replica.
 #[derive(Clone, Debug)]
 pub struct ApplyResult {
-    /// The id of its proposal.
-    pub name: ProposalId,
+    /// The id of its proposal. `None` for a wake.
+    pub name: Option<ProposalId>,
     /// Its context.
     pub context: Context,
     /// The context as numbers.
     pub stamp: Stamp,
-    /// The command, encoded with its tag.
+    /// The command, encoded with its tag. Empty for a wake.
     pub command: Bytes,
-    /// The reply, encoded.
+    /// The reply, encoded. Empty for a wake.
     pub reply: Bytes,
-    /// The state's digest after the command.
+    /// The state's digest after the record.
     pub digest: u64,
+    /// The log time of the service's next wake before the record, in nanoseconds since the Unix epoch.
+    pub timer_before: Option<u64>,
+    /// The log time of the service's next wake after the record.
+    pub timer_after: Option<u64>,
 }
 
 impl ApplyResult {
-    /// Whether two replicas applied the same command with the same result.
+    /// Whether two replicas applied the same record with the same result.
     pub(crate) fn is_same(&self, other: &ApplyResult) -> bool {
         self.stamp == other.stamp
             && self.command == other.command
             && self.reply == other.reply
             && self.digest == other.digest
+            && (self.timer_before, self.timer_after) == (other.timer_before, other.timer_after)
     }
 }
 
@@ -86,6 +62,8 @@ pub struct Replica {
     pub run: u64,
     /// The model of the service.
     pub model: Model,
+    /// The newest version that the node's build supports.
+    pub newest: u32,
 }
 
 /// The user's state machine, wrapped for the checker.
@@ -108,20 +86,50 @@ impl<W: Workload> Wrapper<W> {
         Wrapper { machine, index: 0, digest, checker, replica, is_copy: false }
     }
 
-    /// Runs the workload's own check.
-    fn check_workload(&self, context: &Context, name: ProposalId, reply: &ReplyOf<W>) {
-        let checked = self.checker.with_notes(name, |notes, sent, now| {
-            W::check(&CheckInput { machine: &self.machine, context, reply, sent, now }, notes)
-        });
-        if let Err(message) = checked {
+    /// The log time of the next wake while `version` is in force.
+    fn timer(&self, version: u32) -> Option<u64> {
+        if version < Self::TIMERS_SINCE { None } else { self.next_wake().map(nanos) }
+    }
+
+    /// Describes the next record before it is applied. The result has no command yet, like a wake.
+    fn begin(&self, context: &Context) -> ApplyResult {
+        self.checker.check_build(self.replica, context.version());
+        ApplyResult {
+            name: None,
+            context: user_context::<W>(context),
+            stamp: Stamp::of(context),
+            command: Bytes::new(),
+            reply: Bytes::new(),
+            digest: self.digest,
+            timer_before: self.timer(context.version()),
+            timer_after: None,
+        }
+    }
+
+    /// Reports a record after it was applied. Returns `true` if this is the first replica that has applied it.
+    fn finish(&mut self, applied: ApplyResult) -> bool {
+        (self.index, self.digest) = (applied.stamp.index, W::digest(&self.machine));
+        let (digest, timer_after) = (self.digest, self.timer(applied.stamp.version));
+        !self.is_copy && self.checker.on_apply(self.replica, ApplyResult { digest, timer_after, ..applied })
+    }
+
+    /// Runs one of the workload's own checks.
+    fn check_workload(
+        &self,
+        context: &Context,
+        name: Option<ProposalId>,
+        check: impl FnOnce(&mut W::Notes, Duration, Duration) -> Result<(), String>,
+    ) {
+        if let Err(message) = self.checker.with_notes(name, check) {
             self.checker.workload_violation(self.replica.node, context.index(), &message);
         }
     }
 
-    /// Checks that the command belongs to the model of this service. In the primary-backup model, also checks that the state and context
-    /// are the same as when the primary executed the request.
-    fn check<T>(&self, stamp: Stamp, command: &TaggedCommand<T>) {
+    /// Checks that the command belongs to the model of this service, and to the version in force. In the primary-backup model, also checks
+    /// that the state and context are the same as when the primary executed the request.
+    fn check(&self, stamp: Stamp, command: &TaggedCommand<CommandOf<W>>) {
         let Replica { node, model, .. } = self.replica;
+        self.checker.check_command_version(node, stamp, Self::version_needed(command));
         let found = PreState { stamp, digest: self.digest };
         let Some(pre_state) = command.pre_state else {
             return self.checker.check_model(node, model == Model::StateMachine, command.name);
@@ -151,10 +159,12 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     type Reply = ReplyOf<W>;
     type Query = Query<QueryOf<W>>;
     type Answer = Answer<AnswerOf<W>>;
-    type Snapshot = IndexedSnapshot<SnapshotOf<W>>;
+    type Snapshot = IndexedSnapshot<W::Machine>;
 
     /// The version of the workload's state machine, plus one. The simulator adds one command, which needs this additional version.
     const VERSION: u32 = W::Machine::VERSION + 1;
+
+    const TIMERS_SINCE: u32 = W::Machine::TIMERS_SINCE;
 
     fn version_needed(command: &Self::Command) -> u32 {
         match command.mark {
@@ -164,31 +174,41 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     }
 
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Reply {
-        let stamp = Stamp::of(context);
-        self.check(stamp, &command);
-        let (name, encoded) = (command.name, encode(&command));
-        let context = &user_context::<W>(context);
+        let mut applied = self.begin(context);
+        self.check(applied.stamp, &command);
+        (applied.name, applied.command) = (Some(command.name), encode(&command));
+        let context = &applied.context.clone();
         let reply = self.machine.apply(context, command.content);
-        (self.index, self.digest) = (stamp.index, W::digest(&self.machine));
-        if !self.is_copy {
-            let applied = ApplyResult {
-                name,
-                context: context.clone(),
-                stamp,
-                command: encoded,
-                reply: encode(&reply),
-                digest: self.digest,
-            };
-            if self.checker.on_apply(self.replica, applied) {
-                self.check_workload(context, name, &reply);
-            }
+        applied.reply = encode(&reply);
+        if self.finish(applied) {
+            self.check_workload(context, Some(command.name), |notes, sent, now| {
+                W::check(&CheckInput { machine: &self.machine, context, reply: &reply, sent, now }, notes)
+            });
         }
         reply
     }
 
+    fn next_wake(&self) -> Option<SystemTime> {
+        self.machine.next_wake().filter(|_| !faults::timers_have_ended(self.index))
+    }
+
+    fn wake(&mut self, context: &Context) {
+        let applied = self.begin(context);
+        let context = &applied.context.clone();
+        self.machine.wake(context);
+        if self.finish(applied) {
+            self.check_workload(context, None, |notes, _, now| {
+                W::check_wake(&WakeInput { machine: &self.machine, context, now }, notes)
+            });
+        }
+    }
+
     fn query(&self, context: &Context, query: Self::Query) -> Self::Answer {
         match query {
-            Query::User(query) => Answer::User(self.machine.query(&user_context::<W>(context), query)),
+            Query::User(query) => {
+                let context = user_context::<W>(context);
+                Answer::User(self.machine.query(&context, query), self.checker.store_context(context))
+            }
             Query::Digest => Answer::Digest(self.index, self.digest),
             Query::Panics => panic_silently("injected panic in a query"),
             Query::Large(bytes) => Answer::Large(vec![7; bytes as usize]),
@@ -196,14 +216,25 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     }
 
     fn snapshot(&self, version: u32) -> Self::Snapshot {
-        IndexedSnapshot {
-            index: self.index,
-            digest: self.digest,
-            inner: self.machine.snapshot(version.min(W::Machine::VERSION)),
+        let user_version = version.min(W::Machine::VERSION);
+        if let Err(error) = check_readable::<W>(&self.machine, user_version) {
+            let message = format!(
+                "the build of version {user_version} cannot read a snapshot that node {} took under this version: {error}",
+                self.replica.node
+            );
+            self.checker.violation(Invariant::Versions, message);
         }
+        let inner = self.machine.snapshot(user_version);
+        IndexedSnapshot { index: self.index, digest: self.digest, version, inner }
     }
 
     fn restore(&mut self, version: u32, snapshot: Self::Snapshot) {
+        self.checker.check_build(self.replica, version);
+        self.checker.check_snapshot_version(
+            &format!("node {}", self.replica.node),
+            snapshot.version,
+            version,
+        );
         self.machine.restore(version.min(W::Machine::VERSION), snapshot.inner);
         (self.index, self.digest) = (snapshot.index, W::digest(&self.machine));
         if !self.is_copy {
@@ -234,9 +265,4 @@ where
 /// new context never contains this additional version.
 fn user_context<W: Workload>(context: &Context) -> Context {
     context.clone().with_version(context.version().min(W::Machine::VERSION))
-}
-
-/// Panics like user code, but prints nothing, because many runs cause such panics on purpose.
-fn panic_silently(text: &str) -> ! {
-    resume_unwind(Box::new(text.to_owned()))
 }

@@ -9,6 +9,7 @@ mod register;
 
 use std::fmt::Debug;
 use std::hash::Hasher;
+use std::io::{self, Read};
 use std::time::Duration;
 
 use fnv::FnvHasher;
@@ -51,13 +52,14 @@ pub trait Workload: Send + Sync + 'static {
     /// the machine's request.
     type Proposal: Data + Clone + Debug;
 
-    /// Data that [`Workload::check`] keeps from one command to the next. If the check needs no data, use `()`.
+    /// Data that [`Workload::check`] and [`Workload::check_wake`] keep from one record to the next. If they need no data, use `()`.
     type Notes: Default + Send + 'static;
 
     /// Creates a new state machine.
     fn machine() -> Self::Machine;
 
-    /// Creates the next proposal of a client.
+    /// Creates the next proposal of a client. It may need any version of the service. If this version is not in force yet, the leader
+    /// refuses the proposal, which is no violation.
     fn next(client: u64, rng: &mut Rng) -> Self::Proposal;
 
     /// Creates the next query of a client.
@@ -86,6 +88,38 @@ pub trait Workload: Send + Sync + 'static {
         let _ = (input, notes);
         Ok(())
     }
+
+    /// Checks your own invariants after a wake ([`StateMachine::wake`]). This function is called once for each wake, in the same way as
+    /// [`Workload::check`], and with the same notes.
+    ///
+    /// # Errors
+    /// A sentence that says which invariant does not hold.
+    fn check_wake(input: &WakeInput<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
+        let _ = (input, notes);
+        Ok(())
+    }
+
+    /// Reads a snapshot of `version` as the build of that version did. The simulator calls this function for each snapshot. It reports an
+    /// error, and also bytes that are left over.
+    ///
+    /// The simulator has only your newest code, so the default uses your present [`Snapshot::read`]. For older versions, read a copy of
+    /// the old type here. Then the simulator finds snapshots that would stop a node after a rollback.
+    ///
+    /// # Errors
+    /// The reason why that build cannot read the snapshot.
+    fn read_snapshot(version: u32, input: &mut dyn Read) -> io::Result<()> {
+        SnapshotOf::<Self>::read(version, input).map(drop)
+    }
+}
+
+/// An applied wake, as [`Workload::check_wake`] gets it.
+pub struct WakeInput<'a, W: Workload + ?Sized> {
+    /// The state after the wake.
+    pub machine: &'a W::Machine,
+    /// The wake's context, with its log index and log time.
+    pub context: &'a Context,
+    /// The true time now, since the start of the run.
+    pub now: Duration,
 }
 
 /// An applied command, as [`Workload::check`] gets it.
@@ -106,13 +140,13 @@ pub struct CheckInput<'a, W: Workload + ?Sized> {
 #[derive(Default)]
 struct HashWriter(FnvHasher);
 
-impl std::io::Write for HashWriter {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+impl io::Write for HashWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes);
         Ok(bytes.len())
     }
 
-    fn flush(&mut self) -> std::io::Result<()> {
+    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -134,5 +168,7 @@ pub fn all() -> Vec<Scenario> {
         Scenario::replicated::<Bank>("bank"),
         Scenario::replicated::<Register>("register"),
         Scenario::replicated::<Leases>("leases"),
+        Scenario::primary_backup::<Leases>("leases-primary"),
+        Scenario::primary_backup::<Bank>("bank-primary"),
     ]
 }

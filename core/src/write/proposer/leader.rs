@@ -65,6 +65,9 @@ impl Proposer {
 
     /// Waits until log time reaches `wake`, the time of the next wake, or until this time may have changed.
     async fn wait_for_wake(&self, term: u64, wake: Option<u64>, pace: WakePace) {
+        if planted::is(Bug::SleepThroughTimer) {
+            return std::future::pending().await;
+        }
         let Some(wake) = wake else { return self.replica.next_wake_changed().await };
         let left = pace.time_to_wait(Instant::now(), wake, self.consensus.clock().now(term));
         if !left.is_zero() {
@@ -126,7 +129,7 @@ impl Leader<'_> {
         self.proposer.queue.gather().await;
         let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
         let now = self.now()?;
-        if let Err(Ended) = self.wake_until(now).await {
+        if !planted::is(Bug::CommandsBeforeWakes) && self.wake_until(now).await.is_err() {
             batch.finish(not_committed("the node is no longer the leader"));
             return Err(Ended);
         }

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use super::leader::{Ended, Leader};
+use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 
 /// Longest time for which commands wait while each wake leaves another timer due.
@@ -71,7 +72,9 @@ impl Leader<'_> {
             if !self.pace.pause_left(Instant::now()).is_zero() {
                 return Ok(());
             }
-            self.drain().await?;
+            if !planted::is(Bug::WakeWithoutDrain) {
+                self.drain().await?;
+            }
             crate::sometimes!(due(self).is_none(), "a command in flight cancels a timer that is due");
         }
         while let Some(before) = due(self) {

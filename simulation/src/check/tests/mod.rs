@@ -1,6 +1,9 @@
 //! Breaks each invariant with a few direct calls to the checker. For each broken invariant, the checker must report this invariant and no
 //! other invariant. The command `cargo sim bugs` tests the checker in another way: it runs a whole cluster with planted bugs.
 
+mod timers;
+mod versions;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,7 +30,7 @@ fn name(number: u64) -> ProposalId {
 }
 
 fn node(node: u64) -> Replica {
-    Replica { node, run: 1, model: Model::StateMachine }
+    Replica { node, run: 1, model: Model::StateMachine, newest: 2 }
 }
 
 /// Creates the record of a command that only reads, with the correct reply. `number` identifies the command. The record has the log index
@@ -35,9 +38,9 @@ fn node(node: u64) -> Replica {
 fn record(index: u64, number: u64) -> ApplyResult {
     let (time, command) = (Duration::from_secs(index), Access::Read(0));
     ApplyResult {
-        name: name(number),
+        name: Some(name(number)),
         context: Context::new(ClusterId::default(), index, 1, time),
-        stamp: Stamp { index, term: 1, time: index, random: 0 },
+        stamp: Stamp { index, term: 1, time: index, random: 0, version: 1 },
         command: encode(&TaggedCommand {
             mark: ProposalKind::Plain,
             name: name(number),
@@ -46,6 +49,8 @@ fn record(index: u64, number: u64) -> ApplyResult {
         }),
         reply: encode(&0_u64),
         digest: 1000 + index,
+        timer_before: None,
+        timer_after: None,
     }
 }
 
@@ -149,7 +154,9 @@ fn term_or_time_that_goes_back_is_reported() {
 
 #[test]
 fn replicas_that_differ_are_reported_once_each() {
-    let changes: [fn(&mut ApplyResult); 4] = [
+    let changes: [fn(&mut ApplyResult); 6] = [
+        |applied| applied.timer_after = Some(5),
+        |applied| applied.stamp.version = 2,
         |applied| applied.digest = 5,
         |applied| applied.reply = encode(&5_u64),
         |applied| applied.command = encode(&5_u64),
@@ -281,8 +288,9 @@ fn index_below_an_observed_index_is_reported() {
         assert_violations(&[invariant], |checker| {
             let request =
                 ReadRequest { kind: "some", client: 101, query: encode(&0_u64), index_min: 5, invariant };
-            checker.on_answer(1, request.clone(), 5, encode(&0_u64));
-            checker.on_answer(2, request, 4, encode(&0_u64));
+            let context = checker.store_context(record(1, 1).context);
+            checker.on_answer(1, request.clone(), 5, encode(&0_u64), context);
+            checker.on_answer(2, request, 4, encode(&0_u64), context);
         });
     }
 }
@@ -400,7 +408,13 @@ fn replay_mismatch_is_reported() {
             let invariant = Invariant::Linearizable;
             let request =
                 ReadRequest { kind: "stale", client: 101, query: encode(&0_u64), index_min: 0, invariant };
-            checker.on_answer(1, request, index, encode(&answer));
+            checker.on_answer(
+                1,
+                request,
+                index,
+                encode(&answer),
+                checker.store_context(record(1, 1).context),
+            );
             replay::<Register>(checker);
         }
     };
