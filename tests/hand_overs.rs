@@ -1,18 +1,27 @@
-//! Counts the hand-overs of a lone write and a lone read, on three nodes in memory. Unlike timings, counts are reliable on a busy machine.
+//! Counts the hand-overs of a lone write and a lone read, and the allocations of many writes, on three nodes in memory. Unlike timings,
+//! counts are reliable on a busy machine.
 //!
-//! The counts cover the whole process. So this file has only one test.
+//! The counts cover the whole process. So the tests of this file run one at a time.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
-use lovebird::{Options, Read};
+use lovebird::{Client, Options, Read};
 use lovebird_core::ports::runtime::trace;
 
-use lovebird_tests::in_memory::{Cluster, Sum, without_timers};
+use lovebird_tests::in_memory::{Cluster, LONG, Sum, without_timers};
 use lovebird_tests::network::faulty_network;
 
 static MESSAGES: AtomicU64 = AtomicU64::new(0);
+
+/// Runs a test on a runtime with one thread, while no other test runs.
+fn alone(test: impl FnOnce(&tokio::runtime::Runtime)) {
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    test(&tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+}
 
 /// Counts how often the threads of this process have gone to sleep. Other programs cause only involuntary switches.
 fn switches() -> u64 {
@@ -48,8 +57,12 @@ async fn assert_at_most(what: &str, limits: [u64; 3], call: impl AsyncFn()) {
     panic!("{what} takes more messages, polls or context switches than {limits:?}");
 }
 
-#[tokio::test]
-async fn a_lone_call_takes_few_messages_polls_and_context_switches() {
+#[test]
+fn a_lone_call_takes_few_messages_polls_and_context_switches() {
+    alone(|runtime| runtime.block_on(lone_calls()));
+}
+
+async fn lone_calls() {
     let network = faulty_network(|_| {
         MESSAGES.fetch_add(1, Ordering::Relaxed);
         None
@@ -63,4 +76,47 @@ async fn a_lone_call_takes_few_messages_polls_and_context_switches() {
         assert_at_most(what, [4, 18, 0], async || _ = client.query((), Read::Linearizable).await.unwrap())
             .await;
     }
+}
+
+/// Lets `callers` tasks propose `each` commands, one after the other.
+async fn propose_from_many(client: &Client<Sum>, callers: u64, each: u64) {
+    let call = |client: Client<Sum>| async move {
+        for _ in 0..each {
+            client.propose(1).await.unwrap();
+        }
+    };
+    for caller in (0..callers).map(|_| tokio::spawn(call(client.clone()))).collect::<Vec<_>>() {
+        caller.await.unwrap();
+    }
+}
+
+/// Counts on the runtime's thread, which runs the client and the tasks of all nodes. Messages and entries need allocations, but each of
+/// them has about a thousand commands. One allocation for each command would fail this test.
+#[test]
+fn a_short_command_needs_no_allocation_of_its_own() {
+    const CALLERS: u64 = 1024;
+    const EACH: u64 = 16;
+    alone(|runtime| {
+        let cluster = runtime.block_on(Cluster::start_with(3, without_timers(), |_| Sum::default()));
+        let client = runtime.block_on(async { cluster.client_at("client", &[1]).with_timeout(LONG) });
+        let assert_few = |what: &str, calls: &dyn Fn()| {
+            // The first calls open streams and let buffers grow.
+            calls();
+            let each = allocation_counter::measure(calls).count_total as f64 / (CALLERS * EACH) as f64;
+            println!("{what}: {each:.2} allocations for each command");
+            assert!(each < 0.7, "{what}: {each:.2} allocations for each command");
+        };
+        for (what, client) in
+            [("with a session", client.clone()), ("without a session", client.without_session())]
+        {
+            assert_few(&format!("propose {what}"), &|| {
+                runtime.block_on(propose_from_many(&client, CALLERS, EACH))
+            });
+            let commands = vec![1; (CALLERS * EACH) as usize];
+            assert_few(&format!("propose_all {what}"), &|| {
+                assert!(runtime.block_on(client.propose_all(&commands)).unwrap().iter().all(Result::is_ok));
+            });
+        }
+        runtime.block_on(async { drop(cluster) });
+    });
 }

@@ -1,14 +1,15 @@
 //! Lets a caller wait several times for the outcome of the same command.
 
-use std::task::Poll;
+use std::sync::Arc;
 
-use super::command::Numbering;
+use super::command::{Command, Content, Numbering};
+use super::payload::Payload;
+use super::queue::Queue;
 use super::ticket::Ticket;
-use super::{Client, Committed, GRACE};
+use super::{Client, Committed};
 use crate::error::ProposeError;
-use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::outcome::not_committed;
-use crate::ports::transport::{Outcome, ProposalKind};
+use crate::ports::runtime::Instant;
+use crate::ports::transport::ProposalKind;
 use crate::service::Service;
 
 /// One command that takes effect at most once, even if you ask for its outcome many times. Created by [`Client::attempt`].
@@ -33,9 +34,9 @@ use crate::service::Service;
 /// Dropping an `Attempt` does not cancel its command.
 pub struct Attempt<S> {
     pub(super) client: Client<S>,
-    pub(super) payload: Vec<u8>,
+    pub(super) payload: Payload,
     pub(super) numbering: Numbering,
-    pub(super) pending: Option<PendingCommand>,
+    pub(super) pending: Option<Ticket<Arc<Queue<Command>>>>,
 }
 
 impl<S> std::fmt::Debug for Attempt<S> {
@@ -65,7 +66,9 @@ impl<S: Service> Attempt<S> {
         let _calling = self.client.core.calling();
         let deadline = Instant::now() + self.client.timeout;
         let pending = self.pending.get_or_insert_with(|| {
-            self.client.send(ProposalKind::Commands, self.numbering, self.payload.clone(), deadline)
+            let (kind, numbering) = (ProposalKind::Commands, self.numbering);
+            let queue = self.client.core.queue_for(kind, numbering).clone();
+            Ticket::issue(queue, (kind, numbering), Content::One(self.payload.clone()), deadline, None)
         });
         let outcome = pending.outcome(deadline).await;
         let result = self.client.read_outcome(outcome, pending);
@@ -73,32 +76,5 @@ impl<S: Service> Attempt<S> {
             self.pending = None;
         }
         result
-    }
-}
-
-/// A queued or sent command whose caller waits for the outcome.
-pub(super) struct PendingCommand {
-    pub(super) ticket: Ticket,
-}
-
-impl PendingCommand {
-    pub(super) async fn outcome(&mut self, deadline: Instant) -> Outcome {
-        // A full queue refuses at once. A caller that retries in a loop must not block its thread.
-        runtime::yield_if_busy().await;
-        let outcome = std::future::poll_fn(|context| match self.ticket.poll_outcome(context) {
-            Poll::Pending if deadline + GRACE <= Instant::now() => Poll::Ready(None),
-            outcome => outcome.map(Some),
-        });
-        match outcome.await {
-            Some(outcome) => outcome,
-            None if self.ticket.abandon() => {
-                crate::sometimes!("a caller gives up a command that was never sent");
-                not_committed("no leader took the command before its deadline")
-            }
-            None => Outcome::Unknown {
-                reason: "the command was proposed, but no majority confirmed it before its deadline"
-                    .to_owned(),
-            },
-        }
     }
 }

@@ -1,6 +1,11 @@
 //! Proposes many commands at once, to write a log fast.
 
-use super::command::{Content, Numbering};
+use super::callers::Delivery;
+use super::command::{Command, Content, Numbering};
+use super::outcomes::decode_reply;
+use super::payload::Payload;
+use super::queue::Queue;
+use super::ticket::Ticket;
 use super::{Client, Committed, refused};
 use crate::error::ProposeError;
 use crate::format::codec::{Bincode, Codec};
@@ -8,7 +13,6 @@ use crate::format::record::{PAYLOAD_BYTES_MAX, push_plain_record};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::limits::REQUEST_RECORDS_MAX;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::ProposalKind;
 use crate::ports::transport::outcome::Pieces;
 use crate::service::Service;
 
@@ -40,10 +44,26 @@ impl<S: Service> Client<S> {
             return self.propose_each(proposals, deadline).await;
         }
         let (batch, count) = encode_batch::<S>(proposals)?;
-        let content = Content::Batch(batch, count);
-        let mut pending = self.send_content(ProposalKind::Commands, Numbering::None, content, deadline);
-        let mut pieces = Pieces::new(pending.outcome(deadline).await, count);
-        Ok(proposals.iter().map(|_| self.read_outcome(pieces.take(1), &pending)).collect())
+        let mut pending = self.send(Numbering::None, Content::Batch(batch, count), deadline, None);
+        Ok(match pending.outcome(deadline).await {
+            Delivery::Outcome(outcome) => self.read_outcomes(Pieces::new(outcome, count), count, &pending),
+            // Only a batch of one command gets a short reply.
+            short => vec![self.read_outcome(short, &pending)],
+        })
+    }
+
+    fn read_outcomes(&self, mut pieces: Pieces, count: u32, ticket: &Ticket<&Queue<Command>>) -> Outcomes<S> {
+        let mut highest = 0;
+        let read = |_| {
+            let decoded = pieces.take_reply(usize::MAX, |index, reply| {
+                highest = highest.max(index);
+                decode_reply::<S>(index, reply)
+            });
+            decoded.unwrap_or_else(|| self.read_outcome(Delivery::Outcome(pieces.take(1)), ticket))
+        };
+        let outcomes = (0..count).map(read).collect();
+        self.observe(highest);
+        outcomes
     }
 
     async fn propose_each(
@@ -51,8 +71,8 @@ impl<S: Service> Client<S> {
         proposals: &[S::Proposal],
         deadline: Instant,
     ) -> Result<Outcomes<S>, ProposeError> {
-        let payloads = proposals.iter().map(super::encode).collect::<Result<Vec<_>, _>>()?;
-        let send = |payload| self.send(ProposalKind::Commands, self.numbering, payload, deadline);
+        let payloads = proposals.iter().map(Payload::encode).collect::<Result<Vec<_>, _>>()?;
+        let send = |payload| self.send(self.numbering, Content::One(payload), deadline, None);
         let mut pending: Vec<_> = payloads.into_iter().map(send).collect();
         let mut outcomes = Vec::with_capacity(pending.len());
         for command in &mut pending {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::client::queue::{Queued, too_late};
-use crate::client::ticket::Responder;
+use crate::client::callers::{CallerId, Callers, Delivery};
+use crate::client::payload::Payload;
+use crate::client::queue::{Queue, Queued, too_late};
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
@@ -25,14 +26,23 @@ pub(crate) enum Numbering {
     Given(Number),
 }
 
+impl Numbering {
+    /// Whether it is safe to send a proposal of this kind again, even if the log already holds it.
+    pub(super) fn is_repeatable(self, kind: ProposalKind) -> bool {
+        kind == ProposalKind::Openings || self != Numbering::None || planted::is(Bug::SendPlainAgain)
+    }
+}
+
 /// One command, one request to open a session, or a batch of commands without sequence numbers.
+///
+/// Each command must end with [`Command::finish`] or [`Command::into_delivery`]. Only the end of the sending task may drop commands.
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) kind: ProposalKind,
     pub(crate) numbering: Numbering,
     pub(crate) content: Content,
     pub(crate) deadline: Instant,
-    pub(crate) done: Responder,
+    pub(crate) caller: CallerId,
     /// Whether an earlier attempt may have put the command into the log.
     pub(crate) in_doubt: bool,
     /// The reason why the client's last attempt to reach a node failed.
@@ -41,28 +51,26 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    /// Wakes the caller if the command's deadline has passed.
-    pub(crate) fn wake_if_late(&self, now: Instant) {
-        if self.deadline <= now {
-            self.done.wake();
-        }
-    }
-
     /// Whether it is safe to send the command again, even if the log already holds it.
     pub(crate) fn is_repeatable(&self) -> bool {
-        self.kind == ProposalKind::Openings
-            || self.numbering != Numbering::None
-            || planted::is(Bug::SendPlainAgain)
+        self.numbering.is_repeatable(self.kind)
     }
 
     /// Sends the outcome to the caller.
-    pub(crate) fn finish(self, outcome: Outcome) {
-        let outcome = match outcome {
+    pub(crate) fn finish(self, queue: &Queue<Command>, outcome: Outcome) {
+        queue.deliver([self.into_delivery(Delivery::Outcome(outcome))]);
+    }
+
+    /// Ends the command. Pass the result to [`Queue::deliver`].
+    #[must_use]
+    pub(super) fn into_delivery(self, delivery: Delivery) -> (CallerId, Delivery) {
+        match delivery {
             // This attempt certainly failed. But an earlier attempt may have put the command into the log, so the outcome is unknown.
-            Outcome::NotCommitted { reason, .. } if self.in_doubt => unknown(reason),
-            outcome => outcome,
-        };
-        self.done.finish(outcome);
+            Delivery::Outcome(Outcome::NotCommitted { reason, .. }) if self.in_doubt => {
+                (self.caller, Delivery::Outcome(unknown(reason)))
+            }
+            delivery => (self.caller, delivery),
+        }
     }
 }
 
@@ -70,7 +78,7 @@ impl Command {
 #[derive(Debug)]
 pub(crate) enum Content {
     /// The payload of one record.
-    One(Vec<u8>),
+    One(Payload),
     /// A batch of records without sequence numbers, and the count of its records.
     Batch(Vec<u8>, u32),
 }
@@ -84,23 +92,30 @@ impl Content {
         }
     }
 
+    /// Length of the records in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Content::One(payload) => RECORD_HEADER_BYTES + payload.as_slice().len(),
+            Content::Batch(records, _) => records.len(),
+        }
+    }
+
     /// Appends the records to a batch. If the content is a single record, `number` becomes the identity of this record in its session.
     pub(crate) fn push(&self, batch: &mut BytesMut, number: Number) {
         match self {
-            Content::One(payload) => push_record(batch, number, payload),
+            Content::One(payload) => push_record(batch, number, payload.as_slice()),
             Content::Batch(records, _) => batch.extend_from_slice(records),
         }
     }
 }
 
 impl Queued for Command {
+    type Callers = Callers;
+
     const FULL: &str = "this client has more commands waiting than it accepts; try again later";
 
     fn bytes(&self) -> usize {
-        match &self.content {
-            Content::One(payload) => RECORD_HEADER_BYTES + payload.len(),
-            Content::Batch(records, _) => records.len(),
-        }
+        self.content.bytes()
     }
 
     fn deadline(&self) -> Instant {
@@ -111,31 +126,31 @@ impl Queued for Command {
         self.kind == first.kind
     }
 
-    fn take_out(&self) -> bool {
-        self.done.begin_sending()
+    fn take_out(&self, callers: &mut Callers) -> bool {
+        callers.begin_sending(self.caller)
     }
 
-    fn put_back(&self) {
+    fn put_back(&self, callers: &mut Callers) {
         if !self.in_doubt {
-            self.done.wait_again();
+            callers.wait_again(self.caller);
         }
     }
 
-    fn refuse(self, reason: &str) {
-        self.finish(not_committed(reason));
+    fn refuse(self, queue: &Queue<Self>, reason: &str) {
+        self.finish(queue, not_committed(reason));
     }
 
-    fn deny(self, reason: &str) {
-        self.done.deny();
-        self.refuse(reason);
+    fn deny(self, queue: &Queue<Self>, reason: &str) {
+        queue.with_callers(|callers| callers.deny(self.caller));
+        self.refuse(queue, reason);
     }
 
-    fn expire(self) {
+    fn expire(self, queue: &Queue<Self>) {
         let outcome = match &self.failure {
             Some(reason) => not_committed(format!("no node took the command before its deadline: {reason}")),
             None => too_late(),
         };
-        self.finish(outcome);
+        self.finish(queue, outcome);
     }
 }
 
@@ -149,67 +164,71 @@ pub(super) fn number(session: u64, sequence: u64, lowest: u64) -> Number {
 /// commands whose callers still wait. If all commands can be sent again, the timeout is at most `answer_timeout`.
 pub(super) fn timeout_for(commands: &[Command], answer_timeout: Duration) -> Duration {
     let now = Instant::now();
-    let longest = commands.iter().map(|command| now.until(command.deadline)).max().unwrap_or_default();
+    let longest = now.until(commands.iter().map(|command| command.deadline).max().unwrap_or(now));
     if commands.iter().all(Command::is_repeatable) { longest.min(answer_timeout) } else { longest }
 }
 
 #[cfg(all(test, not(madsim)))]
 pub(super) mod tests {
+    use std::ops::Deref;
     use std::task::{Context, Poll, Waker};
     use std::time::Duration;
 
     use super::*;
-    use crate::client::queue::Queue;
     use crate::client::ticket::Ticket;
 
-    fn poll(ticket: &Ticket) -> Poll<Outcome> {
-        ticket.poll_outcome(&mut Context::from_waker(Waker::noop()))
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// The outcome, if it has arrived.
+    pub(in crate::client) fn poll(
+        ticket: &mut Ticket<impl Deref<Target = Queue<Command>>>,
+    ) -> Option<Outcome> {
+        match ticket.poll_outcome(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Delivery::Outcome(outcome)) => Some(outcome),
+            Poll::Ready(short) => panic!("no test here delivers {short:?}"),
+            Poll::Pending => None,
+        }
     }
 
-    fn command(kind: ProposalKind, numbering: Numbering, timeout: Duration) -> (Command, Ticket) {
-        let (outcome, done) = Ticket::new();
-        let command = Command {
-            kind,
-            numbering,
-            content: Content::One(b"payload".to_vec()),
-            deadline: Instant::now() + timeout,
-            done,
-            in_doubt: false,
-            failure: None,
-            span: None,
-        };
-        (command, outcome)
+    fn push(
+        queue: &Queue<Command>,
+        kind: ProposalKind,
+        numbering: Numbering,
+        timeout: Duration,
+    ) -> Ticket<&Queue<Command>> {
+        let content = Content::One(Payload::Long(b"payload".to_vec()));
+        Ticket::issue(queue, (kind, numbering), content, Instant::now() + timeout, None)
+    }
+
+    /// Queues a command of the client's own session.
+    pub(in crate::client) fn push_own(queue: &Queue<Command>) -> Ticket<&Queue<Command>> {
+        push(queue, ProposalKind::Commands, Numbering::Own, MINUTE)
     }
 
     /// A command of the client's own session. Nobody waits for its outcome.
     pub(in crate::client) fn own(byte: u8) -> Command {
-        let (mut command, _) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        command.content = Content::One(vec![byte]);
-        command
+        let queue = Queue::default();
+        push_own(&queue);
+        Command { content: Content::One(Payload::Long(vec![byte])), ..queue.take(1 << 20, 1).remove(0) }
     }
-
-    const MINUTE: Duration = Duration::from_secs(60);
 
     /// Regression test for this bug: the first queued command had just expired, and the next item was a request to open a session. The
     /// client then sent this request as an ordinary command.
     #[test]
     fn an_expired_command_does_not_decide_the_kind_of_the_batch() {
         let waiting = Queue::default();
-        let (late, at_late) = command(ProposalKind::Commands, Numbering::Own, Duration::ZERO);
-        let (opening, _at_opening) = command(ProposalKind::Openings, Numbering::None, MINUTE);
-        waiting.push(late);
-        waiting.push(opening);
+        let mut late = push(&waiting, ProposalKind::Commands, Numbering::Own, Duration::ZERO);
+        let _opening = push(&waiting, ProposalKind::Openings, Numbering::None, MINUTE);
         let taken = waiting.take(1 << 20, 100);
         assert_eq!(taken.len(), 1);
         assert_eq!(taken[0].kind, ProposalKind::Openings);
-        assert!(matches!(poll(&at_late), Poll::Ready(Outcome::NotCommitted { .. })));
+        assert!(matches!(poll(&mut late), Some(Outcome::NotCommitted { .. })));
     }
 
     #[test]
     fn a_command_abandoned_in_the_queue_is_never_sent() {
         let waiting = Queue::default();
-        let (command, ticket) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        waiting.push(command);
+        let ticket = push_own(&waiting);
         assert!(ticket.abandon());
         assert!(waiting.take(1 << 20, 100).is_empty());
         assert!(ticket.abandon(), "the result stays certain");
@@ -218,8 +237,7 @@ pub(super) mod tests {
     #[test]
     fn a_sent_command_can_be_abandoned_only_after_a_refusal() {
         let waiting = Queue::default();
-        let (command, ticket) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        waiting.push(command);
+        let ticket = push_own(&waiting);
         let taken = waiting.take(1 << 20, 100);
         assert!(!ticket.abandon());
         waiting.put_back(taken);
@@ -230,25 +248,19 @@ pub(super) mod tests {
     #[test]
     fn a_command_that_may_have_entered_stays_unknown() {
         let waiting = Queue::default();
-        let (command, ticket) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        waiting.push(command);
+        let mut ticket = push_own(&waiting);
         let mut taken = waiting.take(1 << 20, 100);
         taken[0].in_doubt = true;
         waiting.put_back(taken);
         assert!(!ticket.abandon());
         waiting.close("gone");
-        assert!(matches!(poll(&ticket), Poll::Ready(Outcome::Unknown { .. })));
+        assert!(matches!(poll(&mut ticket), Some(Outcome::Unknown { .. })));
     }
 
     #[test]
     fn commands_put_back_go_first_and_kinds_do_not_mix() {
         let waiting = Queue::default();
-        let mut receivers = Vec::new();
-        let mut push = |kind, numbering| {
-            let (command, outcome) = command(kind, numbering, MINUTE);
-            waiting.push(command);
-            receivers.push(outcome);
-        };
+        let push = |kind, numbering| drop(push(&waiting, kind, numbering, MINUTE));
         push(ProposalKind::Commands, Numbering::None);
         push(ProposalKind::Commands, Numbering::Own);
         push(ProposalKind::Openings, Numbering::None);
@@ -268,14 +280,11 @@ pub(super) mod tests {
     #[test]
     fn a_closed_queue_refuses_all_commands() {
         let waiting = Queue::default();
-        let (first, at_first) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        waiting.push(first);
-        let (second, at_second) = command(ProposalKind::Commands, Numbering::Own, MINUTE);
-        waiting.push(second);
+        let (mut first, mut second) = (push_own(&waiting), push_own(&waiting));
         let taken = waiting.take(40, 1);
         waiting.close("gone");
-        assert!(matches!(poll(&at_second), Poll::Ready(Outcome::NotCommitted { .. })));
+        assert!(matches!(poll(&mut second), Some(Outcome::NotCommitted { .. })));
         waiting.put_back(taken);
-        assert!(matches!(poll(&at_first), Poll::Ready(Outcome::NotCommitted { .. })));
+        assert!(matches!(poll(&mut first), Some(Outcome::NotCommitted { .. })));
     }
 }

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::command::Numbering;
-use super::{Client, Committed, encode, millis, read_opened, refused};
+use super::callers::Delivery;
+use super::command::{Content, Numbering};
+use super::payload::Payload;
+use super::ticket::Ticket;
+use super::{Client, Committed, millis, read_opened, refused};
 use crate::error::ProposeError;
 use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::runtime::Instant;
@@ -80,23 +83,25 @@ impl<S: Service> Client<S> {
             return Err(refused(reason));
         }
         let _calling = self.core.calling();
-        let payload = encode(&proposal)?;
+        let payload = Payload::encode(&proposal)?;
         let deadline = Instant::now() + self.timeout;
         let session = self.session_of(name, deadline).await?;
         let window = u16::try_from(number - 1).unwrap_or(u16::MAX).min(KEYS_KEPT);
         let numbering = Numbering::Given(Number { session, sequence: *number, window });
-        let mut pending = self.send(ProposalKind::Commands, numbering, payload, deadline);
+        let mut pending = self.send(numbering, Content::One(payload), deadline, None);
         let outcome = pending.outcome(deadline).await;
         match &outcome {
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
             // is unknown.
-            Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason } => {
-                let cause = self.cause(&outcome, &pending);
+            Delivery::Outcome(
+                failure @ (Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason }),
+            ) => {
+                let cause = self.cause(failure, &pending);
                 return Err(ProposeError::Unknown { reason: reason.clone(), cause, has_key: true });
             }
             // The cluster knows the log index of each number that it remembers. It treats all older numbers alike, applied or not.
-            Outcome::ReplyGone { index: 0 } => return Err(ProposeError::KeyTooOld),
-            Outcome::Expired => {
+            Delivery::Outcome(Outcome::ReplyGone { index: 0 }) => return Err(ProposeError::KeyTooOld),
+            Delivery::Outcome(Outcome::Expired) => {
                 crate::sometimes!("the session of a key has expired");
                 self.names().remove(name);
             }
@@ -116,8 +121,21 @@ impl<S: Service> Client<S> {
             order: Order::Unordered,
         };
         opening.check().map_err(refused)?;
-        let mut pending = self.send(ProposalKind::Openings, Numbering::None, encode(&opening)?, deadline);
-        let outcome = pending.outcome(deadline).await;
+        let (kind, numbering) = (ProposalKind::Openings, Numbering::None);
+        let content = Content::One(Payload::encode(&opening)?);
+        let mut pending = Ticket::issue(
+            &**self.core.queue_for(kind, numbering),
+            (kind, numbering),
+            content,
+            deadline,
+            None,
+        );
+        let outcome = match pending.outcome(deadline).await {
+            Delivery::Outcome(outcome) => outcome,
+            Delivery::Short(first_index, reply) => {
+                Outcome::Committed { first_index, replies: reply.into_vec().into() }
+            }
+        };
         let cause = self.cause(&outcome, &pending);
         let reason = match outcome {
             Outcome::Committed { replies, .. } => match read_opened(replies) {

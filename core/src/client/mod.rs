@@ -36,6 +36,8 @@
 mod attempt;
 mod batch;
 mod key;
+mod payload;
+mod callers;
 mod shared;
 mod ticket;
 mod nodes;
@@ -48,9 +50,12 @@ pub mod subscription;
 pub mod operator;
 pub(crate) mod queue;
 
+use std::future::poll_fn;
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,9 +63,7 @@ use bytes::Bytes;
 use crate::client::subscription::Subscription;
 use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec};
-use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{Reply, replies};
-use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::SESSIONS_FULL;
@@ -68,15 +71,16 @@ use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::session::Opened;
 pub use attempt::Attempt;
-use attempt::PendingCommand;
+use callers::Delivery;
 use command::{Command, Content, Numbering};
 pub use key::{KEYS_KEPT, Key};
 use nodes::{Denials, Nodes};
 pub use options::ClientOptions;
 use outcomes::decode_reply;
 pub use outcomes::{Answered, Committed};
+use payload::Payload;
+use queue::Queue;
 pub(crate) use shared::Core;
-use shared::Shared;
 use ticket::Ticket;
 
 /// After its deadline, a caller waits for this extra time, because the outcome may arrive a little late.
@@ -245,9 +249,14 @@ impl<S: Service> Client<S> {
     pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = self.core.calling();
         let deadline = Instant::now() + self.timeout;
-        let payload = encode(&proposal)?;
-        let mut pending = self.send(ProposalKind::Commands, self.numbering, payload, deadline);
-        self.read_outcome(pending.outcome(deadline).await, &pending)
+        // The closure owns the proposal. So its memory is free again while the caller waits.
+        let mut ticket = poll_fn(move |context| {
+            Poll::Ready(Payload::encode(&proposal).map(|payload| {
+                self.send(self.numbering, Content::One(payload), deadline, Some(context.waker()))
+            }))
+        })
+        .await?;
+        self.read_outcome(ticket.first_outcome(deadline).await, &ticket)
     }
 
     /// Prepares a command without sending it. The first call of [`Attempt::outcome`] sends the command. After a timeout, call `outcome`
@@ -258,50 +267,28 @@ impl<S: Service> Client<S> {
     pub fn attempt(&self, proposal: S::Proposal) -> Result<Attempt<S>, ProposeError> {
         Ok(Attempt {
             client: self.clone(),
-            payload: encode(&proposal)?,
+            payload: Payload::encode(&proposal)?,
             numbering: self.numbering,
             pending: None,
         })
     }
 
+    /// Queues commands; see [`Ticket::issue`].
     fn send(
         &self,
-        kind: ProposalKind,
-        numbering: Numbering,
-        payload: Vec<u8>,
-        deadline: Instant,
-    ) -> PendingCommand {
-        self.send_content(kind, numbering, Content::One(payload), deadline)
-    }
-
-    fn send_content(
-        &self,
-        kind: ProposalKind,
         numbering: Numbering,
         content: Content,
         deadline: Instant,
-    ) -> PendingCommand {
-        let (ticket, done) = Ticket::new();
-        let command = Command {
-            kind,
-            numbering,
-            content,
-            deadline,
-            done,
-            in_doubt: false,
-            failure: None,
-            span: ProposeSpan::prepare(),
-        };
-        let Shared { commands, plain_commands, .. } = &*self.core.shared;
-        let channel = if command.is_repeatable() { commands } else { plain_commands };
-        channel.waiting.push(command);
-        PendingCommand { ticket }
+        waker: Option<&Waker>,
+    ) -> Ticket<&Queue<Command>> {
+        let kind = ProposalKind::Commands;
+        Ticket::issue(&**self.core.queue_for(kind, numbering), (kind, numbering), content, deadline, waker)
     }
 
     /// The cause of a command's failure.
-    fn cause(&self, outcome: &Outcome, pending: &PendingCommand) -> Cause {
+    fn cause(&self, outcome: &Outcome, ticket: &Ticket<impl Deref<Target = Queue<Command>>>) -> Cause {
         match outcome {
-            _ if pending.ticket.is_denied() => Cause::Denied,
+            _ if ticket.is_denied() => Cause::Denied,
             Outcome::NotCommitted { reason, retry: false } if reason != SESSIONS_FULL => Cause::Refused,
             _ => self.core.temporary_or_closed(),
         }
@@ -309,21 +296,28 @@ impl<S: Service> Client<S> {
 
     fn read_outcome(
         &self,
-        outcome: Outcome,
-        pending: &PendingCommand,
+        delivery: Delivery,
+        ticket: &Ticket<impl Deref<Target = Queue<Command>>>,
     ) -> Result<Committed<S::Reply>, ProposeError> {
         let unknown =
             |reason: &str, cause| ProposeError::Unknown { reason: reason.to_owned(), cause, has_key: false };
+        let outcome = match delivery {
+            Delivery::Short(index, reply) => {
+                self.observe(index);
+                return decode_reply::<S>(index, &reply);
+            }
+            Delivery::Outcome(outcome) => outcome,
+        };
         match outcome {
             Outcome::Committed { first_index, replies } => {
                 self.observe(first_index);
-                decode_reply::<S>(first_index, replies)
+                decode_reply::<S>(first_index, &replies)
             }
             Outcome::NotCommitted { ref reason, .. } => Err(ProposeError::NotCommitted {
                 reason: reason.clone(),
-                cause: self.cause(&outcome, pending),
+                cause: self.cause(&outcome, ticket),
             }),
-            Outcome::Unknown { ref reason } => Err(unknown(reason, self.cause(&outcome, pending))),
+            Outcome::Unknown { ref reason } => Err(unknown(reason, self.cause(&outcome, ticket))),
             Outcome::Expired => Err(ProposeError::Expired {
                 reason: "the command may have taken effect before that, but never will from now on"
                     .to_owned(),
@@ -363,18 +357,6 @@ fn millis(duration: Duration) -> u64 {
 /// The error for a command that the client itself refuses to send.
 fn refused(reason: String) -> ProposeError {
     ProposeError::NotCommitted { reason, cause: Cause::Refused }
-}
-
-fn encode<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, ProposeError> {
-    let payload =
-        Bincode::encode(value).map_err(|e| refused(format!("the command cannot be encoded: {e}")))?;
-    if payload.len() > PAYLOAD_BYTES_MAX {
-        let bytes = payload.len();
-        return Err(refused(format!(
-            "the command has {bytes} bytes, at most {PAYLOAD_BYTES_MAX} are allowed"
-        )));
-    }
-    Ok(payload)
 }
 
 fn read_opened(batch: Bytes) -> Option<Opened> {

@@ -1,10 +1,8 @@
 //! The results of commands and queries.
 
-use bytes::Bytes;
-
 use crate::error::ProposeError;
 use crate::format::codec::Bincode;
-use crate::format::reply::{Reply, replies};
+use crate::format::reply::first_reply;
 use crate::service::Service;
 
 /// The result of a command.
@@ -28,15 +26,15 @@ pub struct Answered<A> {
 /// Decodes the reply to one command.
 pub(super) fn decode_reply<S: Service>(
     index: u64,
-    batch: Bytes,
+    batch: &[u8],
 ) -> Result<Committed<S::Reply>, ProposeError> {
     let disagree = |reason: String| ProposeError::Codec { index: Some(index), reason };
-    match replies(batch).next() {
-        Some(Reply::Reply(bytes)) => match Bincode::decode_response(&bytes) {
+    match first_reply(batch) {
+        Some(Ok(bytes)) => match Bincode::decode_response(bytes) {
             Ok(reply) => Ok(Committed { index, reply }),
             Err(error) => Err(disagree(format!("the reply cannot be decoded: {error}"))),
         },
-        Some(Reply::Undecodable(reason)) => Err(disagree(reason)),
+        Some(Err(reason)) => Err(disagree(reason)),
         None => Err(disagree("the reply arrived incomplete".to_owned())),
     }
 }

@@ -8,6 +8,7 @@
 //! "unknown".
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
@@ -27,7 +28,10 @@ const ITEMS_MAX: usize = 1 << 17;
 const GATHER_TURNS_MAX: usize = 8;
 
 /// An item of a [`Queue`].
-pub(crate) trait Queued {
+pub(crate) trait Queued: Sized {
+    /// The state of the items' callers, if the queue keeps it under its own lock.
+    type Callers: Default + Debug;
+
     /// The error text for an item that is refused because the queue is full.
     const FULL: &str;
 
@@ -45,28 +49,24 @@ pub(crate) trait Queued {
     /// Whether the item may be in the same batch as the item `first`.
     fn can_batch_with(&self, first: &Self) -> bool;
 
-    /// Called when the item is taken out of the queue. Returns `false` if the item's caller has stopped waiting. The queue then drops the
-    /// item.
-    fn take_out(&self) -> bool {
+    /// Called when the item is taken out of the queue. Returns `false` if the item's caller has stopped waiting. The item then expires.
+    fn take_out(&self, _: &mut Self::Callers) -> bool {
         true
     }
 
     /// Called when the item returns to the queue after it was taken out.
-    fn put_back(&self) {}
+    fn put_back(&self, _: &mut Self::Callers) {}
 
-    /// Called when the queue refuses the item because it is full or closed. Tells the item's caller the reason.
-    fn refuse(self, reason: &str);
+    /// Called when the queue refuses the item because it is full or closed. Tells the item's caller the reason. The queue is not locked.
+    fn refuse(self, queue: &Queue<Self>, reason: &str);
 
     /// Called instead of [`Queued::refuse`] if the nodes deny access.
-    fn deny(self, reason: &str)
-    where
-        Self: Sized,
-    {
-        self.refuse(reason);
+    fn deny(self, queue: &Queue<Self>, reason: &str) {
+        self.refuse(queue, reason);
     }
 
-    /// Called when the item's deadline passes while the item is in the queue. Tells the item's caller.
-    fn expire(self);
+    /// Called when the item's deadline passes while the item is in the queue. Tells the item's caller. The queue is not locked.
+    fn expire(self, queue: &Queue<Self>);
 }
 
 /// The outcome of a command whose deadline passed before a leader accepted it.
@@ -77,21 +77,47 @@ pub(crate) fn too_late() -> Outcome {
 
 /// A queue with a maximum size; see the module documentation.
 #[derive(Debug)]
-pub(crate) struct Queue<T> {
+pub(crate) struct Queue<T: Queued> {
     state: Mutex<State<T>>,
     changed: Notify,
 }
 
 #[derive(Debug)]
-struct State<T> {
+struct State<T: Queued> {
     items: VecDeque<T>,
+    callers: T::Callers,
     weight: usize,
     closed: Option<String>,
 }
 
-impl<T> Default for Queue<T> {
+/// A locked queue that has room for one more item.
+pub(crate) struct Room<'a, T: Queued> {
+    state: MutexGuard<'a, State<T>>,
+    changed: &'a Notify,
+}
+
+impl<T: Queued> Room<'_, T> {
+    pub(crate) fn callers(&mut self) -> &mut T::Callers {
+        &mut self.state.callers
+    }
+
+    /// Adds the item, and releases the lock.
+    pub(crate) fn push(self, item: T) {
+        let Room { mut state, changed } = self;
+        // The sending task sleeps only on an empty queue. So one wake-up is enough for all items of a batch.
+        let is_first = state.items.is_empty();
+        state.weight += item.weight();
+        state.items.push_back(item);
+        drop(state);
+        if is_first {
+            changed.notify_one();
+        }
+    }
+}
+
+impl<T: Queued> Default for Queue<T> {
     fn default() -> Self {
-        let state = State { items: VecDeque::new(), weight: 0, closed: None };
+        let state = State { items: VecDeque::new(), callers: T::Callers::default(), weight: 0, closed: None };
         Queue { state: Mutex::new(state), changed: Notify::new() }
     }
 }
@@ -103,25 +129,28 @@ impl<T: Queued> Queue<T> {
 
     /// Adds an item. Refuses the item at once if the queue is full or closed. Returns whether the item was added.
     pub(crate) fn push(&self, item: T) -> bool {
-        let refusal = {
-            let mut state = self.state();
-            if let Some(reason) = &state.closed {
-                Some(reason.clone())
-            } else if state.items.len() >= ITEMS_MAX
-                || state.weight + item.weight() > BYTES_MAX.max(item.weight())
-            {
-                crate::sometimes!("a full queue refuses an item");
-                None
-            } else {
-                state.weight += item.weight();
-                state.items.push_back(item);
-                drop(state);
-                self.changed.notify_one();
-                return true;
+        let room = self.reserve(item.weight());
+        match room {
+            Ok(room) => room.push(item),
+            Err(reason) => {
+                item.refuse(self, &reason);
+                return false;
             }
-        };
-        item.refuse(refusal.as_deref().unwrap_or(T::FULL));
-        false
+        }
+        true
+    }
+
+    /// Locks the queue for an item with this weight. If the queue is full or closed, returns the reason.
+    pub(crate) fn reserve(&self, weight: usize) -> Result<Room<'_, T>, String> {
+        let state = self.state();
+        if let Some(reason) = &state.closed {
+            return Err(reason.clone());
+        }
+        if state.items.len() >= ITEMS_MAX || state.weight + weight > BYTES_MAX.max(weight) {
+            crate::sometimes!("a full queue refuses an item");
+            return Err(T::FULL.to_owned());
+        }
+        Ok(Room { state, changed: &self.changed })
     }
 
     /// Puts items back at the front, in their order. Refuses them if the queue is closed.
@@ -129,11 +158,11 @@ impl<T: Queued> Queue<T> {
         let mut state = self.state();
         if let Some(reason) = state.closed.clone() {
             drop(state);
-            items.into_iter().for_each(|item| item.refuse(&reason));
+            items.into_iter().for_each(|item| item.refuse(self, &reason));
             return;
         }
         for item in items.into_iter().rev() {
-            item.put_back();
+            item.put_back(&mut state.callers);
             state.weight += item.weight();
             state.items.push_front(item);
         }
@@ -186,6 +215,8 @@ impl<T: Queued> Queue<T> {
         let mut bytes = 0;
         {
             let mut state = self.state();
+            let fitting = state.items.front().map_or(0, |first| bytes_max / first.bytes().max(1));
+            taken.reserve(state.items.len().min(number_max).min(fitting));
             while let Some(next) = state.items.front() {
                 let fits = taken.first().is_none_or(|first| {
                     bytes + next.bytes() <= bytes_max
@@ -197,15 +228,15 @@ impl<T: Queued> Queue<T> {
                 }
                 let Some(item) = state.items.pop_front() else { break };
                 state.weight -= item.weight();
-                if item.deadline() <= now {
-                    expired.push(item);
-                } else if item.take_out() {
+                if item.deadline() > now && item.take_out(&mut state.callers) {
                     bytes += item.bytes();
                     taken.push(item);
+                } else {
+                    expired.push(item);
                 }
             }
         }
-        expired.into_iter().for_each(T::expire);
+        expired.into_iter().for_each(|item| item.expire(self));
         taken
     }
 
@@ -223,7 +254,7 @@ impl<T: Queued> Queue<T> {
             state.weight = state.items.iter().map(T::weight).sum();
             expired
         };
-        expired.into_iter().for_each(T::expire);
+        expired.into_iter().for_each(|item| item.expire(self));
         true
     }
 
@@ -235,19 +266,24 @@ impl<T: Queued> Queue<T> {
     /// Refuses all items in the queue, and all items that arrive later. If this is called twice, the queue keeps the first reason.
     pub(crate) fn close(&self, reason: &str) {
         self.state().closed.get_or_insert_with(|| reason.to_owned());
-        self.drain().into_iter().for_each(|item| item.refuse(reason));
+        self.drain().into_iter().for_each(|item| item.refuse(self, reason));
         self.changed.notify_one();
     }
 
     /// Refuses all items that are in the queue now, because the nodes deny access.
     pub(crate) fn deny_all(&self, reason: &str) {
-        self.drain().into_iter().for_each(|item| item.deny(reason));
+        self.drain().into_iter().for_each(|item| item.deny(self, reason));
     }
 
     fn drain(&self) -> VecDeque<T> {
         let mut state = self.state();
         state.weight = 0;
         std::mem::take(&mut state.items)
+    }
+
+    /// Calls `change` under the queue's lock. It must not run the user's code.
+    pub(crate) fn with_callers<R>(&self, change: impl FnOnce(&mut T::Callers) -> R) -> R {
+        change(&mut self.state().callers)
     }
 
     /// Sums a value over all items.

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::command::Command;
+use super::command::{Command, Numbering};
 use super::command_sender::CommandSender;
 use super::nodes::{KnownNode, Nodes};
 use super::options::ClientOptions;
@@ -14,6 +14,7 @@ use super::query::sender::QuerySender;
 use super::queue::{Queue, Queued};
 use crate::error::Cause;
 use crate::ports::runtime::{self, Task};
+use crate::ports::transport::ProposalKind;
 
 /// The part of a client that does not depend on the service's types.
 #[derive(Clone)]
@@ -52,7 +53,7 @@ pub(super) struct Channel<T: Queued> {
     task: Task,
 }
 
-impl<T: Queued + Send + 'static> Channel<T> {
+impl<T: Queued<Callers: Send> + Send + 'static> Channel<T> {
     fn open<F>(nodes: &Arc<Nodes>, send: impl FnOnce(Arc<Queue<T>>) -> F) -> Channel<T>
     where
         F: Future<Output = ()> + Send + 'static,
@@ -120,6 +121,11 @@ impl Core {
     /// The cause of a failure that is temporary unless this client has ended.
     pub(super) fn temporary_or_closed(&self) -> Cause {
         if self.nodes().ended().is_some() { Cause::Closed } else { Cause::Temporary }
+    }
+
+    pub(super) fn queue_for(&self, kind: ProposalKind, numbering: Numbering) -> &Arc<Queue<Command>> {
+        let Shared { commands, plain_commands, .. } = &*self.shared;
+        &if numbering.is_repeatable(kind) { commands } else { plain_commands }.waiting
     }
 
     pub(super) fn calling(&self) -> CallGuard<'_> {

@@ -76,21 +76,24 @@ pub(crate) fn push_answer_with<E: Display>(
 /// Returns the replies of a batch, in order. Ends early if the bytes are damaged. So callers must check the number of replies.
 pub fn replies(mut batch: Bytes) -> impl Iterator<Item = Reply> {
     std::iter::from_fn(move || {
-        if batch.len() < HEADER_BYTES {
-            return None;
-        }
-        let tag = batch.get_u8();
-        let length = batch.get_u32_le() as usize;
-        if batch.len() < length {
-            return None;
-        }
-        let bytes = batch.split_to(length);
-        match tag {
-            REPLY => Some(Reply::Reply(bytes)),
-            UNDECODABLE => Some(Reply::Undecodable(String::from_utf8_lossy(&bytes).into_owned())),
-            _ => None,
-        }
+        let reply = match first_reply(&batch)? {
+            Ok(bytes) => Reply::Reply(batch.slice_ref(bytes)),
+            Err(text) => Reply::Undecodable(text),
+        };
+        batch.advance(end_of_reply(&batch, 0)?);
+        Some(reply)
     })
+}
+
+/// Returns the first reply of a batch, or the error text in its place. Returns `None` if the bytes are damaged.
+#[inline]
+pub(crate) fn first_reply(batch: &[u8]) -> Option<Result<&[u8], String>> {
+    let bytes = batch.get(HEADER_BYTES..end_of_reply(batch, 0)?)?;
+    match batch[0] {
+        REPLY => Some(Ok(bytes)),
+        UNDECODABLE => Some(Err(String::from_utf8_lossy(bytes).into_owned())),
+        _ => None,
+    }
 }
 
 /// Returns how many of the first `count` replies fit into `bytes_max` bytes in total.
@@ -107,7 +110,8 @@ pub(crate) fn leading_replies(batch: &[u8], count: u32, bytes_max: usize) -> u32
 
 /// The end of the reply that begins at `start`. The length in the reply's header may be wrong, so this end may lie beyond the end of the
 /// batch.
-fn end_of_reply(batch: &[u8], start: usize) -> Option<usize> {
+#[inline]
+pub(crate) fn end_of_reply(batch: &[u8], start: usize) -> Option<usize> {
     let length = batch.get(start + 1..start + HEADER_BYTES)?.try_into().ok()?;
     Some(start + HEADER_BYTES + u32::from_le_bytes(length) as usize)
 }

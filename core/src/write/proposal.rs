@@ -35,6 +35,8 @@ pub(crate) struct Proposal {
 }
 
 impl Queued for Proposal {
+    type Callers = ();
+
     const FULL: &str = "the node's queue of proposals is full; try again later";
 
     fn bytes(&self) -> usize {
@@ -55,11 +57,11 @@ impl Queued for Proposal {
         self.codec == first.codec && self.kind == first.kind
     }
 
-    fn refuse(self, reason: &str) {
+    fn refuse(self, _: &Queue<Self>, reason: &str) {
         self.finish(not_committed(reason));
     }
 
-    fn expire(self) {
+    fn expire(self, _: &Queue<Self>) {
         self.finish(too_late());
     }
 }

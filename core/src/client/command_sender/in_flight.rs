@@ -92,7 +92,7 @@ mod tests {
 
     fn byte(command: &Command) -> u8 {
         match &command.content {
-            Content::One(payload) => payload[0],
+            Content::One(payload) => payload.as_slice()[0],
             Content::Batch(..) => panic!("a command of a session is one record"),
         }
     }

@@ -21,11 +21,14 @@
 mod in_flight;
 mod resend;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use smallvec::SmallVec;
 
+use super::callers::{CallerId, Delivery, SHORT_REPLY_BYTES_MAX};
 use super::command::{Command, Numbering, number, timeout_for};
 use super::{Denials, Nodes, millis, read_opened};
 use crate::client::queue::{Queue, Queued};
@@ -80,19 +83,36 @@ pub(super) struct CommandSender {
 }
 
 /// A part of a message in flight.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation for each command, and ranges are few"
+)]
 enum Slot {
-    /// The sequence number of a command in the client's own session.
-    Own(u64),
+    /// The sequence numbers of consecutive commands in the client's own session.
+    Own(Range<u64>),
     /// Any other command.
-    Other(Box<Command>),
+    Other(Command),
 }
 
 impl Slot {
     /// Number of records in this part.
     fn count(&self) -> u32 {
         match self {
-            Slot::Own(_) => 1,
+            Slot::Own(range) => (range.end - range.start) as u32,
             Slot::Other(command) => command.content.count(),
+        }
+    }
+
+    /// Number of callers that wait for this part.
+    fn callers(&self) -> usize {
+        if let Slot::Own(_) = self { self.count() as usize } else { 1 }
+    }
+
+    /// Adds a command of the client's own session to the parts of a message.
+    fn push_own(slots: &mut Vec<Slot>, sequence: u64) {
+        match slots.last_mut() {
+            Some(Slot::Own(range)) if range.end == sequence => range.end += 1,
+            _ => slots.push(Slot::Own(sequence..sequence + 1)),
         }
     }
 }
@@ -148,7 +168,7 @@ impl CommandSender {
             self.check_deadlines(None);
         }
         for command in self.take_in_flight() {
-            command.finish(unknown("the node stopped while the command was in flight"));
+            command.finish(&self.waiting, unknown("the node stopped while the command was in flight"));
         }
     }
 
@@ -195,14 +215,14 @@ impl CommandSender {
         let now = Instant::now();
         self.next_check = now + TICK;
         self.waiting.expire();
-        self.in_flight.iter().for_each(|(_, command)| command.wake_if_late(now));
+        self.in_flight.iter().for_each(|(_, command)| self.waiting.wake_if_late(command, now));
         for slot in stream
             .into_iter()
             .flat_map(|stream| stream.messages.in_flight.values())
             .flat_map(|sent| &sent.slots)
         {
             if let Slot::Other(command) = slot {
-                command.wake_if_late(now);
+                self.waiting.wake_if_late(command, now);
             }
         }
     }
@@ -237,7 +257,7 @@ impl CommandSender {
                 }
                 () = runtime::sleep(now.until(self.next_check)), if !stream.messages.in_flight.is_empty() => {
                     self.check_deadlines(Some(stream));
-                    if stream.messages.in_flight.values().any(|message| message.is_overdue(self.answer_timeout)) {
+                    if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout)) {
                         crate::sometimes!("a node does not answer a client in time");
                         self.answer_timeout = (self.answer_timeout * 2).min(ANSWER_TIMEOUT_MAX);
                         return Err(());
@@ -271,7 +291,7 @@ impl CommandSender {
         let time = timeout_for(&commands, self.answer_timeout);
         let mut batch = BytesMut::with_capacity(commands.iter().map(Command::bytes).sum());
         let lowest = self.in_flight.lowest();
-        let mut slots = Vec::with_capacity(commands.len());
+        let mut slots = Vec::new();
         for mut command in commands {
             let number = match command.numbering {
                 Numbering::None => Number::NONE,
@@ -286,9 +306,9 @@ impl CommandSender {
                 span.begin(number);
             }
             if command.numbering == Numbering::Own {
-                slots.push(Slot::Own(self.in_flight.push(command)));
+                Slot::push_own(&mut slots, self.in_flight.push(command));
             } else {
-                slots.push(Slot::Other(Box::new(command)));
+                slots.push(Slot::Other(command));
             }
         }
         stream.send(kind, batch, slots, time, false);
@@ -327,13 +347,23 @@ impl CommandSender {
             return;
         }
         let mut pieces = Pieces::new(reply.outcome, message.slots.iter().map(Slot::count).sum());
+        let mut finished = Vec::with_capacity(message.slots.iter().map(Slot::callers).sum());
         for slot in message.slots {
-            let outcome = pieces.take(slot.count());
             match slot {
-                Slot::Own(sequence) => self.finish_own(stream, sequence, outcome),
-                Slot::Other(command) => stream.finish_other(*command, outcome),
+                Slot::Own(range) => finished
+                    .extend(range.filter_map(|sequence| {
+                        self.finish_own(stream, sequence, take_delivery(&mut pieces))
+                    })),
+                Slot::Other(command) => {
+                    let delivery = match (command.kind, command.content.count()) {
+                        (ProposalKind::Commands, 1) => take_delivery(&mut pieces),
+                        (_, count) => Delivery::Outcome(pieces.take(count)),
+                    };
+                    finished.extend(self.finish_other(stream, command, delivery));
+                }
             }
         }
+        self.waiting.deliver(finished);
     }
 
     /// Refuses all queued commands that need a session, because the cluster opens none. These commands were never sent.
@@ -343,32 +373,65 @@ impl CommandSender {
             waiting.into_iter().partition(|command| command.numbering == Numbering::Own);
         self.waiting.put_back(others);
         for command in refused {
-            command.finish(refusal.clone());
+            command.finish(&self.waiting, refusal.clone());
         }
     }
 
-    fn finish_own(&mut self, stream: &mut Stream, sequence: u64, outcome: Outcome) {
-        match outcome {
-            Outcome::NotCommitted { retry: true, .. } => stream.failed = true,
-            Outcome::Unknown { .. } => {
-                stream.failed = true;
+    /// Returns the outcome for the caller, unless the command must be sent again.
+    fn finish_own(
+        &mut self,
+        stream: &mut Stream,
+        sequence: u64,
+        delivery: Delivery,
+    ) -> Option<(CallerId, Delivery)> {
+        match delivery {
+            Delivery::Outcome(Outcome::NotCommitted { retry: true, .. }) => {}
+            Delivery::Outcome(Outcome::Unknown { .. }) => {
                 if let Some(command) = self.in_flight.get_mut(sequence) {
                     command.in_doubt = true;
                 }
             }
-            Outcome::Expired => {
-                stream.failed = true;
-                self.lost_session = true;
-            }
-            outcome => {
-                if let Some(command) = self.in_flight.remove(sequence) {
-                    if command.in_doubt {
-                        self.used_up = self.used_up.max(sequence);
-                    }
-                    command.finish(outcome);
+            Delivery::Outcome(Outcome::Expired) => self.lost_session = true,
+            delivery => {
+                let command = self.in_flight.remove(sequence)?;
+                if command.in_doubt {
+                    self.used_up = self.used_up.max(sequence);
                 }
+                return Some(command.into_delivery(delivery));
             }
         }
+        stream.failed = true;
+        None
+    }
+
+    /// Returns the outcome for the caller, unless the command must be sent again.
+    fn finish_other(
+        &self,
+        stream: &mut Stream,
+        mut command: Command,
+        delivery: Delivery,
+    ) -> Option<(CallerId, Delivery)> {
+        let again = match delivery {
+            Delivery::Outcome(Outcome::NotCommitted { retry: true, .. }) => true,
+            Delivery::Outcome(Outcome::Unknown { .. }) if command.is_repeatable() => {
+                command.in_doubt = true;
+                true
+            }
+            _ => false,
+        };
+        if !again || self.waiting.is_forgotten(&command) {
+            return Some(command.into_delivery(delivery));
+        }
+        stream.failed = true;
+        stream.again.push(command);
+        None
+    }
+}
+
+/// The runtime may drop the task at any await, with commands in flight.
+impl Drop for CommandSender {
+    fn drop(&mut self) {
+        self.waiting.end_sent();
     }
 }
 
@@ -397,23 +460,14 @@ impl Stream {
             batch: batch.freeze(),
         });
     }
+}
 
-    fn finish_other(&mut self, mut command: Command, outcome: Outcome) {
-        let again = match outcome {
-            Outcome::NotCommitted { retry: true, .. } => true,
-            Outcome::Unknown { .. } if command.is_repeatable() => {
-                command.in_doubt = true;
-                true
-            }
-            _ => false,
-        };
-        if again && !command.done.is_closed() {
-            self.failed = true;
-            self.again.push(command);
-        } else {
-            command.finish(outcome);
-        }
-    }
+/// Takes the outcome of the next command.
+fn take_delivery(pieces: &mut Pieces) -> Delivery {
+    let short = pieces.take_reply(SHORT_REPLY_BYTES_MAX, |index, reply| {
+        Delivery::Short(index, SmallVec::from_slice(reply))
+    });
+    short.unwrap_or_else(|| Delivery::Outcome(pieces.take(1)))
 }
 
 /// The result of opening a session. `None` if the result is unknown.

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use super::in_flight::InFlight;
 use super::{CommandSender, MESSAGE_BYTES_MAX, Message, Slot, Stream, TICK};
 use crate::client::command::{Command, number};
-use crate::client::queue::Queued;
+use crate::client::queue::{Queue, Queued};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::unknown;
@@ -32,7 +32,7 @@ impl CommandSender {
                 stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout, false);
             }
             command.content.push(&mut batch, number(session, sequence, lowest));
-            slots.push(Slot::Own(sequence));
+            Slot::push_own(&mut slots, sequence);
         }
         stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout, false);
     }
@@ -49,20 +49,23 @@ impl CommandSender {
         let Stream { messages, mut again, .. } = stream;
         for slot in messages.in_flight.into_values().flat_map(|message| message.slots) {
             match slot {
-                Slot::Own(sequence) => {
-                    if let Some(command) = self.in_flight.get_mut(sequence) {
-                        command.in_doubt = !planted::is(Bug::ReuseNumbers);
+                Slot::Own(range) => {
+                    for sequence in range {
+                        if let Some(command) = self.in_flight.get_mut(sequence) {
+                            command.in_doubt = !planted::is(Bug::ReuseNumbers);
+                        }
                     }
                 }
                 Slot::Other(mut command) => {
                     command.in_doubt = true;
-                    if command.is_repeatable() && !command.done.is_closed() {
-                        again.push(*command);
+                    if command.is_repeatable() && !self.waiting.is_forgotten(&command) {
+                        again.push(command);
                     } else {
                         crate::sometimes!("a stream breaks with a plain command in flight");
-                        command.finish(unknown(
-                            "the connection to the leader broke while the command was in flight",
-                        ));
+                        command.finish(
+                            &self.waiting,
+                            unknown("the connection to the leader broke while the command was in flight"),
+                        );
                     }
                 }
             }
@@ -72,7 +75,7 @@ impl CommandSender {
             for command in self.take_in_flight() {
                 if command.in_doubt {
                     crate::sometimes!("a session expires while an outcome is unknown");
-                    command.finish(Outcome::Expired);
+                    command.finish(&self.waiting, Outcome::Expired);
                 } else {
                     crate::sometimes!("a command moves from an expired session to a new one");
                     again.push(command);
@@ -95,7 +98,7 @@ impl CommandSender {
     /// would block the client for ever. A late copy can take effect only before the session's next command, so the order is kept.
     pub(super) fn drop_abandoned(&mut self) {
         let now = Instant::now();
-        let is_abandoned = |command: &Command| command.deadline <= now && command.done.is_closed();
+        let is_abandoned = |command: &Command| command.deadline <= now && self.waiting.is_forgotten(command);
         let all: Vec<_> =
             self.in_flight.iter().map(|(sequence, command)| (sequence, is_abandoned(command))).collect();
         let gaps = all.chunk_by(|a, b| a.1 == b.1).filter(|commands| commands[0].1);
@@ -105,7 +108,9 @@ impl CommandSender {
             _ => usize::from(all[0].1),
         };
         for &(sequence, _) in gaps.take(count).flatten() {
-            self.in_flight.remove(sequence);
+            if let Some(command) = self.in_flight.remove(sequence) {
+                command.finish(&self.waiting, unknown("the caller no longer waits"));
+            }
             self.used_up = self.used_up.max(sequence);
         }
     }
@@ -113,10 +118,10 @@ impl CommandSender {
 
 impl Message {
     /// Whether the answer is overdue. The answer is never overdue while a caller waits for a command that must not be sent again.
-    pub(super) fn is_overdue(&self, answer_timeout: Duration) -> bool {
+    pub(super) fn is_overdue(&self, waiting: &Queue<Command>, answer_timeout: Duration) -> bool {
         let repeatable = |slot: &Slot| match slot {
             Slot::Own(_) => true,
-            Slot::Other(command) => command.is_repeatable() || command.done.is_closed(),
+            Slot::Other(command) => command.is_repeatable() || waiting.is_forgotten(command),
         };
         self.slots.iter().all(repeatable) && self.sent.until(Instant::now()) > answer_timeout + TICK
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::{Answered, Client};
-use crate::client::queue::Queued;
+use crate::client::queue::{Queue, Queued};
 use crate::error::{Cause, QueryError};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::query_batch::{QUERY_BYTES_MAX, QUERY_HEADER_BYTES};
@@ -124,6 +124,12 @@ impl PendingQuery {
         self.finish(Err(QueryError::Panicked { index }));
     }
 
+    /// Tells the caller why the last attempt has failed.
+    pub(super) fn give_up(self) {
+        let reason = self.failure.as_ref().map(|failure| failure.reason.clone());
+        self.fail(reason.as_deref().unwrap_or("no node can be reached"), Cause::Temporary);
+    }
+
     fn fail(self, reason: &str, cause: Cause) {
         let applied = self.failure.as_ref().and_then(|failure| failure.applied);
         self.finish(Err(QueryError::Unavailable { reason: reason.to_owned(), cause, applied }));
@@ -136,6 +142,8 @@ impl PendingQuery {
 }
 
 impl Queued for PendingQuery {
+    type Callers = ();
+
     const FULL: &str = "this client has more queries waiting than it accepts; try again later";
 
     fn bytes(&self) -> usize {
@@ -150,20 +158,19 @@ impl Queued for PendingQuery {
         true
     }
 
-    fn take_out(&self) -> bool {
+    fn take_out(&self, (): &mut ()) -> bool {
         !self.is_forgotten()
     }
 
-    fn refuse(self, reason: &str) {
+    fn refuse(self, _: &Queue<Self>, reason: &str) {
         self.fail(reason, Cause::Temporary);
     }
 
-    fn deny(self, reason: &str) {
+    fn deny(self, _: &Queue<Self>, reason: &str) {
         self.fail(reason, Cause::Denied);
     }
 
-    fn expire(self) {
-        let reason = self.failure.as_ref().map(|failure| failure.reason.clone());
-        self.fail(reason.as_deref().unwrap_or("no node can be reached"), Cause::Temporary);
+    fn expire(self, _: &Queue<Self>) {
+        self.give_up();
     }
 }

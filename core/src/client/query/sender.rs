@@ -276,7 +276,7 @@ impl Stream {
             let may_retry =
                 |pending: &PendingQuery| pending.failure.as_ref().is_some_and(|failure| failure.retry);
             let (again, over): (Vec<_>, Vec<_>) = failed.into_iter().partition(may_retry);
-            over.into_iter().for_each(PendingQuery::expire);
+            over.into_iter().for_each(PendingQuery::give_up);
             return if again.is_empty() { Ok(()) } else { Err(self.leave(again)) };
         }
         // Queries usually fail because their deadline has passed. The reason may be that this node is cut off from the cluster. So send new
@@ -306,13 +306,13 @@ impl Stream {
             for pending in messages.values_mut().flat_map(|message| &mut message.queries).flatten() {
                 pending.silence_max = pending.silence_max.saturating_mul(2);
             }
-            late.into_iter().for_each(PendingQuery::expire);
+            late.into_iter().for_each(PendingQuery::give_up);
             return Err(self.give_up("the node does not answer"));
         }
         if late.is_empty() {
             return Ok(());
         }
-        late.into_iter().for_each(PendingQuery::expire);
+        late.into_iter().for_each(PendingQuery::give_up);
         Err(self.leave(Vec::new()))
     }
 

@@ -70,6 +70,11 @@ pub trait Codec {
 pub struct Bincode;
 
 impl Bincode {
+    /// Encodes a value and writes it to `out`. After an error, `out` may hold a part of the value.
+    pub(crate) fn encode_to<T: Serialize>(value: &T, out: impl Write) -> Result<(), CodecError> {
+        value.serialize(&mut Encoder::new(out)).map_err(|error| CodecError(error.to_string()))
+    }
+
     /// Returns the value, and the sum of the variant numbers in `bytes`.
     fn decode_within<T: DeserializeOwned>(
         bytes: &[u8],
@@ -134,12 +139,12 @@ impl Codec for Bincode {
     fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
         // Most commands fit, so they need one allocation.
         let mut bytes = Vec::with_capacity(120);
-        value.serialize(&mut Encoder::new(&mut bytes)).map_err(|error| CodecError(error.to_string()))?;
+        Self::encode_to(value, &mut bytes)?;
         Ok(bytes)
     }
 
     fn encode_into<T: Serialize>(value: &T, out: &mut impl BufMut) -> Result<(), CodecError> {
-        value.serialize(&mut Encoder::new(out.writer())).map_err(|error| CodecError(error.to_string()))
+        Self::encode_to(value, out.writer())
     }
 
     fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::format::reply::split_replies;
+use bytes::Buf;
+
+use crate::format::reply::{end_of_reply, split_replies};
 use crate::ports::transport::{Outcome, Part};
 
 /// The leader's reason if the memory for sessions is full. The leader sends it without `retry`, so that the caller learns of the overload
@@ -41,6 +43,29 @@ impl Pieces {
         })
     }
 
+    /// Takes the next record if it is committed and its reply has at most `bytes_max` bytes. Calls `read` with its log index and its reply.
+    /// This is cheaper than [`Pieces::take`], because the reply is only borrowed.
+    #[inline]
+    pub(crate) fn take_reply<T>(
+        &mut self,
+        bytes_max: usize,
+        read: impl FnOnce(u64, &[u8]) -> T,
+    ) -> Option<T> {
+        let Part { count: count @ 1.., outcome: Outcome::Committed { first_index, replies } } =
+            self.0.front_mut()?
+        else {
+            return None;
+        };
+        let end = end_of_reply(replies, 0).filter(|end| *end <= bytes_max)?;
+        let value = read(*first_index, replies.get(..end)?);
+        replies.advance(end);
+        (*count, *first_index) = (*count - 1, first_index.saturating_add(1));
+        if *count == 0 {
+            self.0.pop_front();
+        }
+        Some(value)
+    }
+
     /// Takes the outcome of the next `count` records. `count` must be at least 1.
     pub(crate) fn take(&mut self, count: u32) -> Outcome {
         // Usually the whole batch has one outcome, and each caller takes the outcome of one record.
@@ -49,6 +74,9 @@ impl Pieces {
         {
             let rest = split(part, count);
             return std::mem::replace(part, rest).outcome;
+        }
+        if let Some(part) = self.0.pop_front_if(|part| part.count == count) {
+            return part.outcome;
         }
         let mut taken = Vec::new();
         let mut left = count;
