@@ -20,7 +20,7 @@ use crate::format::reply::push_reply;
 use crate::format::versions::{VersionEntry, unsupported_reason};
 use crate::monitoring::spans;
 use crate::planted::{self, Bug};
-use crate::ports::runtime::Instant;
+use crate::ports::runtime::TimeLimit;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
 use crate::service::panics::contain;
@@ -88,7 +88,7 @@ impl Backlog {
         applying: &AppliedState,
         machine: &mut dyn Machine,
     ) -> Vec<AppliedEntry> {
-        let mut job = Job { until: Instant::now() + JOB_TIME, steps: 0 };
+        let mut job = Job { limit: TimeLimit::new(JOB_TIME), steps: 0 };
         let mut applied = Vec::new();
         while !job.is_over() {
             let begun = self.begun.take();
@@ -108,14 +108,14 @@ impl Backlog {
 
 /// The time limit and the progress of one job.
 struct Job {
-    until: Instant,
+    limit: TimeLimit,
     /// The number of steps in this job so far. Each entry that the job begins is a step, and so is each record that the job applies.
     steps: u32,
 }
 
 impl Job {
-    fn is_over(&self) -> bool {
-        self.steps >= JOB_STEPS_MAX || (self.steps > 0 && Instant::now() >= self.until)
+    fn is_over(&mut self) -> bool {
+        self.steps >= JOB_STEPS_MAX || (self.steps > 0 && self.limit.is_over())
     }
 }
 

@@ -5,6 +5,7 @@
 //! type parameter for the runtime.
 
 mod sync;
+mod time_limit;
 pub mod trace;
 #[cfg(not(madsim))]
 mod ordinary;
@@ -23,6 +24,7 @@ use thiserror::Error;
 
 pub use chosen::{Instant, Task, Worker};
 pub(crate) use sync::lock;
+pub(crate) use time_limit::TimeLimit;
 // The runtime for openraft. It is public only because test suites check it.
 #[doc(hidden)]
 pub use chosen::Raft;

@@ -38,7 +38,7 @@ use crate::ports::budget::{Account, Reservation, held_until_sent};
 use crate::ports::limits::{ITEM_BYTES, REQUEST_BYTES};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, TimeLimit};
 use crate::ports::transport::{
     Answers, Confirm, QueryOutcome, QueryReply, QueryRequest, Replies, TransportError, TransportResult,
 };
@@ -383,7 +383,7 @@ fn answer_queries(
     parts: &[Part],
     mut cursor: Cursor,
 ) -> (Vec<Answers>, Cursor) {
-    let until = Instant::now() + JOB_LIMITS.time;
+    let mut limit = TimeLimit::new(JOB_LIMITS.time);
     let index = context.index();
     let (mut count, mut bytes) = (0, 0);
     // Each group holds the answers to consecutive queries: the position of the first query, the number of queries, and the answers.
@@ -392,8 +392,7 @@ fn answer_queries(
     'parts: while let Some(part) = parts.get(cursor.part) {
         let mut rest = part.batch.slice(cursor.byte..);
         while cursor.query < part.count {
-            let is_full = count >= JOB_LIMITS.queries || bytes >= JOB_LIMITS.bytes || Instant::now() >= until;
-            if count > 0 && is_full {
+            if count > 0 && (count >= JOB_LIMITS.queries || bytes >= JOB_LIMITS.bytes || limit.is_over()) {
                 crate::sometimes!("a message of queries takes several jobs");
                 cursor.byte = part.batch.len() - rest.len();
                 break 'parts;

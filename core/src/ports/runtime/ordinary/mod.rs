@@ -82,6 +82,18 @@ pub(super) fn unix_time() -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// A value that changes with each tick of the system's coarse clock. `None` if the system has no such clock.
+#[inline]
+pub(super) fn coarse_tick() -> Option<u64> {
+    cfg_select! {
+        target_os = "linux" => {
+            let now = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
+            Some((now.tv_sec as u64) << 30 | now.tv_nsec as u64)
+        }
+        _ => { None }
+    }
+}
+
 pub(super) fn random_u64() -> u64 {
     use openraft_rt::AsyncRuntime;
     use rand::Rng;

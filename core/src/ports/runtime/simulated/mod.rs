@@ -61,6 +61,10 @@ pub(super) fn unix_time() -> u64 {
     node::current().unix_time()
 }
 
+pub(super) fn coarse_tick() -> Option<u64> {
+    None
+}
+
 pub(super) fn random_u64() -> u64 {
     node::current().random_u64()
 }
