@@ -16,6 +16,9 @@ use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::Pieces;
 use crate::service::Service;
 
+/// Maximum memory that a batch reserves in advance, in bytes.
+const RESERVED_BYTES_MAX: usize = 256 << 10;
+
 impl<S: Service> Client<S> {
     /// Proposes many commands, in this order, and waits until the outcome of each is known. Returns the outcomes in the same order.
     ///
@@ -93,7 +96,11 @@ fn encode_batch<S: Service>(proposals: &[S::Proposal]) -> Result<(Vec<u8>, u32),
     let count =
         u32::try_from(count).ok().filter(|count| *count <= REQUEST_RECORDS_MAX).ok_or_else(too_many)?;
     let mut batch = Vec::new();
-    for proposal in proposals {
+    for (nth, proposal) in proposals.iter().enumerate() {
+        if nth == 1 {
+            // The commands of one call usually have similar sizes. This guess saves the copies of a growing buffer.
+            batch.reserve(batch.len().saturating_mul(proposals.len()).min(RESERVED_BYTES_MAX));
+        }
         let bytes = push_plain_record(&mut batch, |out| Bincode::encode_into(proposal, out))
             .map_err(|error| refused(format!("a command cannot be encoded: {error}")))?;
         if bytes > PAYLOAD_BYTES_MAX {

@@ -11,7 +11,7 @@
 //! | 16 | 4 | length of the payload |
 //! | 20 | … | payload, in the entry's codec |
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 /// Length of the header before a record's payload, in bytes.
@@ -125,10 +125,12 @@ pub fn push_record(batch: &mut BytesMut, number: Number, payload: &[u8]) {
     let Number { session, sequence, window } = number;
     assert!(sequence <= SEQUENCE_MAX, "a sequence of {sequence} exceeds the limit of {SEQUENCE_MAX}");
     batch.reserve(RECORD_HEADER_BYTES + payload.len());
-    batch.put_u64_le(session);
-    batch.put_u64_le(sequence | u64::from(window) << 48);
-    batch.put_u32_le(payload.len() as u32);
-    batch.put_slice(payload);
+    let mut header = [0; RECORD_HEADER_BYTES];
+    header[..8].copy_from_slice(&session.to_le_bytes());
+    header[8..16].copy_from_slice(&(sequence | u64::from(window) << 48).to_le_bytes());
+    header[16..].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+    batch.extend_from_slice(&header);
+    batch.extend_from_slice(payload);
 }
 
 /// Appends one record without a session. `encode` writes the payload directly into the batch. After an error, the batch is unchanged.
@@ -182,6 +184,7 @@ pub struct RecordRefs<'a> {
 
 impl<'a> RecordRefs<'a> {
     /// Takes the next record. Must not be called if `rest` is empty.
+    #[inline]
     fn take(&mut self) -> Result<RecordRef<'a>, RecordError> {
         let record = self.next;
         let Some((mut header, payload)) = self.rest.split_at_checked(RECORD_HEADER_BYTES) else {
@@ -202,6 +205,7 @@ impl<'a> RecordRefs<'a> {
 impl<'a> Iterator for RecordRefs<'a> {
     type Item = Result<RecordRef<'a>, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;
