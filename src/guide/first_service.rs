@@ -66,7 +66,7 @@
 //! ```
 //!
 //! [`listen`](crate::NodeBuilder::listen) sets this node's own address. [`member`](crate::NodeBuilder::member) names each initial node,
-//! including this one. You need `join` and `replace` only on [page 5](super::members).
+//! including this one. You need `join` and `replace` only on [page 7](super::members).
 //!
 //! # Run it
 //!

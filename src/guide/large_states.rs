@@ -1,4 +1,4 @@
-//! Page 11: take snapshots of a large state without stopping the writes.
+//! Page 9: take snapshots of a large state without stopping the writes.
 //!
 //! A snapshot has two steps. First, your [`snapshot`](crate::StateMachine::snapshot) captures the state. **All commands and queries of the
 //! node wait meanwhile.** Then another thread writes the captured state to disk, and commands continue. So only the first step must be
@@ -100,3 +100,5 @@
 //! - **Network.** Each snapshot crosses the network once.
 //!
 //! The metrics `lovebird_snapshot_fetches_total` and `lovebird_snapshot_fetch_failures_total` show whether the followers deliver.
+//!
+//! Next: [the limits](super::limits).

@@ -1,4 +1,4 @@
-//! Page 7: the limits, and what happens when you exceed a limit.
+//! Page 10: the limits, and what happens when you exceed a limit.
 //!
 //! If a limit is exceeded, the caller gets an error or has to wait. Acknowledged commands are never lost.
 //!
@@ -19,7 +19,7 @@
 //! |---|---|---|
 //! | commands that wait in one client | 131,072 commands, or 64 MiB | new commands are refused at once |
 //! | queries that wait in one client | 131,072 queries, or 64 MiB | new queries are refused at once |
-//! | time until a reply or an answer | the client's timeout, by default 5 s | the caller gets an error. [Page 4](super::retries) says what to do |
+//! | time until a reply or an answer | the client's timeout, by default 5 s | the caller gets an error. [Page 5](super::retries) says what to do |
 //! | memory that a node uses for its callers | [`Limits::held_bytes`](crate::Limits::held_bytes), by default 256 MiB | the node refuses new requests. Retrying is safe |
 //! | connections from clients | [`Limits::connections`](crate::Limits::connections), by default 1,024 | the node closes the connection that has been idle longest |
 //!

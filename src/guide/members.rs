@@ -1,4 +1,4 @@
-//! Page 5: add and remove nodes, replace a lost disk, and make backups.
+//! Page 7: add and remove nodes, replace a lost disk, and make backups.
 //!
 //! You can change the members while the cluster runs. A cluster needs a majority of its voting nodes:
 //!

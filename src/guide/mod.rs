@@ -1,22 +1,22 @@
 //! The guide: from an empty folder to a service that you can run, test, grow and upgrade.
 //!
-//! Read the pages in this order. Page 1 takes about ten minutes, and ends with a running service. The other pages use that service, a
+//! Read the pages in this order. Page 1 takes about ten minutes, and ends with a running service. Most other pages use that service, a
 //! queue of jobs.
 //!
 //! | page | you learn |
 //! |---|---|
 //! | 1. [Your first service](first_service) | to write a state machine, and to run it on three nodes |
 //! | 2. [Tests](testing) | to test the service alone, and in an in-memory cluster |
-//! | 2a. [The simulator](simulator) | to test the service under thousands of failures, and to repeat each one |
-//! | 3. [Reads](reads) | to choose between fresh and cheap reads |
-//! | 4. [Retries](retries) | to carry out every command once, also after a timeout |
-//! | 5. [Members](members) | to add and remove nodes, replace a lost disk, and make backups |
-//! | 6. [Upgrades](upgrades) | to change the service while it runs |
-//! | 7. [Limits](limits) | what happens when a limit is exceeded |
-//! | 8. [Security](crate::security) | to encrypt connections, and to decide who may do what |
-//! | 9. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
-//! | 10. [Timers](timers) | to let the service act at a time, for example when a lease ends |
-//! | 11. [Large states](large_states) | to take snapshots of gigabytes without stopping the writes |
+//! | 3. [The simulator](simulator) | to test the service under thousands of failures, and to repeat each one |
+//! | 4. [Reads](reads) | to choose between fresh and cheap reads |
+//! | 5. [Retries](retries) | to carry out every command once, also after a timeout |
+//! | 6. [Timers](timers) | to let the service act at a time, for example when a lease ends |
+//! | 7. [Members](members) | to add and remove nodes, replace a lost disk, and make backups |
+//! | 8. [Upgrades](upgrades) | to change the service while it runs |
+//! | 9. [Large states](large_states) | to take snapshots of gigabytes without stopping the writes |
+//! | 10. [Limits](limits) | what happens when a limit is exceeded |
+//! | 11. [Security](crate::security) | to encrypt connections, and to decide who may do what |
+//! | 12. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
 //!
 //! # The words
 //!
@@ -43,9 +43,9 @@ pub mod testing;
 pub mod simulator;
 pub mod reads;
 pub mod retries;
+pub mod timers;
 pub mod members;
 pub mod upgrades;
+pub mod large_states;
 pub mod limits;
 pub mod monitoring;
-pub mod timers;
-pub mod large_states;

@@ -1,4 +1,4 @@
-//! Page 3: choose how fresh a read must be, and what it may cost.
+//! Page 4: choose how fresh a read must be, and what it may cost.
 //!
 //! Any node can answer a query from its own state. But a node may be behind the others. So each query says how fresh the answer must be:
 //!

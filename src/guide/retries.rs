@@ -1,4 +1,4 @@
-//! Page 4: retry after a failure, and still carry out every command once.
+//! Page 5: retry after a failure, and still carry out every command once.
 //!
 //! A client proposes a command, and the connection breaks. Was the command carried out? If the client sends the command again, the command
 //! could run twice. If the client gives up, perhaps the command never runs. Lovebird solves this for you in most cases.
@@ -119,4 +119,4 @@
 //!
 //! If a repeated command does no harm, [`Client::without_session`](crate::Client::without_session) is slightly cheaper.
 //!
-//! Next: [add nodes, and replace broken ones](super::members).
+//! Next: [let the service act at a time](super::timers).

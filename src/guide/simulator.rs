@@ -1,4 +1,4 @@
-//! Page 2a: run your service in the simulator, under thousands of failures.
+//! Page 3: run your service in the simulator, under thousands of failures.
 //!
 //! With [`Cluster`](crate::testing::Cluster), you write each story yourself. The simulator invents the stories: it crashes nodes, cuts the
 //! network, breaks disks and moves clocks, in virtual time. You write only two things: the commands that clients may send, and what must

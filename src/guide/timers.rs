@@ -1,4 +1,4 @@
-//! Page 10: let the service act at a time.
+//! Page 6: let the service act at a time.
 //!
 //! Leases end, jobs time out, and orders expire. A state machine must not start a timer or a thread, because each node would run it at
 //! another moment. Instead, the service keeps its deadlines in its state, and implements two more methods:
@@ -118,6 +118,8 @@
 //!   that the cluster was stopped costs a wake.
 //! - If a command carries a duration, limit it. Adding a huge duration to a time panics.
 //!
-//! To add timers to a service that already runs, see [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) and [page 6](super::upgrades).
+//! To add timers to a service that already runs, see [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) and [page 8](super::upgrades).
 //!
 //! Next: [large states](super::large_states).
+//!
+//! Next: [add nodes, and replace broken ones](super::members).

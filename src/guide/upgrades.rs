@@ -1,4 +1,4 @@
-//! Page 6: change the service while it runs.
+//! Page 8: change the service while it runs.
 //!
 //! You upgrade a cluster node by node. For a while, some nodes run the old program and some the new one. All of them must still get the
 //! same result from each command. Also, a new program applies old commands again when it starts. So a service has a *version*:
@@ -172,4 +172,4 @@
 //! Until the switch, you can start the old program again on one node after the other. After the switch, there is no way back: the old
 //! program stops, and its error says "upgrade this node".
 //!
-//! Next: [the limits](super::limits).
+//! Next: [large states](super::large_states).
