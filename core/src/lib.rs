@@ -9,15 +9,15 @@
 //! | [`session`] | exactly-once commands: the rules and the table of sessions |
 //! | [`ports`] | interfaces to runtime, log, snapshots, metadata and network. A simulator replaces their implementations |
 //! | [`client`] | handles to propose commands, ask queries, subscribe to the log and operate a cluster |
-//! | `write` | the path of a command through a node: stream, queue, leader, log |
+//! | `write` | the path of a command through a node: stream, queue, leader, log. The leader also writes wakes |
 //! | `read` | the path of a query through a node, and subscriptions |
 //! | `replica` | the state machine, and how far it has applied the log |
 //! | `peers` | the other nodes: their addresses, their cluster, and the check for older copies of data directories |
-//! | `raft` | the adapters for openraft; log time; taking and receiving snapshots |
-//! | `members` | changes of the members, and handing over leadership |
+//! | `raft` | the adapters for openraft; log time; taking, fetching and receiving snapshots |
+//! | `members` | changes of the members and of the versions, and handing over leadership |
 //! | [`node`] | builds, starts and stops a node; forms a cluster |
 //! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
-//! | [`mod@error`] | the errors that users see |
+//! | [`mod@error`] | the errors that users see, with their HTTP statuses and gRPC codes |
 //!
 //! A folder imports only from folders that come earlier in the list in `tests/rules.rs`. This crate does not use files and sockets itself:
 //! see `lovebird-storage` and `lovebird-transport`.
@@ -38,6 +38,12 @@
 //! 6. The leader sends all replies of the batch in one message. Each caller learns the log index of its command. If anything fails on the
 //!    way, the client sends the command again.
 //! 7. Subscribers receive the same bytes once the node has applied them.
+//!
+//! # The path of a timer
+//!
+//! 1. After each entry, the replica asks the service for the time of its next wake.
+//! 2. When log time reaches this time, the leader waits until its entries in flight are applied. One of them may cancel the timer.
+//! 3. If the timer is still due, the leader writes a *wake*: a record without a command. Every replica calls `wake` at this record.
 //!
 //! # The path of a query
 //!
@@ -61,7 +67,8 @@
 //! - The log says which version of the rules applies to each record ([`versions`](mod@format::versions)). So replaying the log always gives
 //!   the same state.
 //! - Log time never goes back. It advances at the speed of real time, even if the wall clock of a node is wrong.
-//! - No timer ever delays a batch.
+//! - The log holds a wake only where a timer of the service is due.
+//! - A batch never waits for a fixed time to collect more commands.
 //! - After a node was shut down, it never writes to its directory again, even if the program still holds a handle to the node.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]

@@ -92,9 +92,9 @@
 //! *Log time* advances as fast as true time, even if wall clocks are wrong. If too many nodes restart at the same time, they may set log
 //! time again from their wall clocks. Then this check starts again.
 //!
-//! *Timers*: a wake is a record, so the rules for replicas, subscriptions and logs also hold for it. All replicas agree on the next wake. The
-//! log has a wake only where a timer is due. The first command of a leader does not overtake a due timer, and neither does the first command
-//! after a wake. The exception is a service whose wake leaves a timer due.
+//! *Timers*: a wake is a record, so the rules for replicas, subscriptions and logs also hold for it. All replicas agree on the next wake.
+//! The log has a wake only where a timer is due. The first command of a leader does not overtake a due timer, and neither does the first
+//! command after a wake. The exception is a service whose wake leaves a timer due.
 //!
 //! *Versions*: all replicas apply a record under the same version. No build meets a version that it does not support, and no command comes
 //! before its version. A snapshot keeps its version, and the build of this version can read it. No version above an acknowledged hold comes
@@ -135,7 +135,8 @@
 //! - **Clients** run outside the nodes. Each node also contains a client, but the simulator does not use this client.
 //! - **An older copy** of a disk is used only while all links work. The node must reach another node with newer data. Otherwise, the node
 //!   cannot detect that its own data is old.
-//! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the library.
+//! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the
+//!   library.
 //! - **A hold** is checked only until any request allows a higher version. No plan sets a hold again after a release.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.

@@ -195,7 +195,7 @@ impl<S: Service> NodeBuilder<S> {
 
     /// Takes a snapshot when the log has grown by this many records, or by this many bytes. The default is 100,000 records or 64 MiB.
     ///
-    /// Followers take their snapshots up to a third earlier, and so before the leader. While the node applies commands, it slows
+    /// Followers take their snapshots up to a third earlier than the leader. While the node applies commands, it slows
     /// the snapshot down. The snapshot then takes up to eight times as long.
     pub fn snapshot_every(mut self, records: u64, bytes: u64) -> Self {
         self.settings.options.snapshot_records = records;

@@ -80,7 +80,7 @@
 //! # Leave the snapshots to the followers
 //!
 //! A pause of the leader delays all writes. A pause of a follower delays only the queries on that follower. By default, the followers take
-//! their snapshots up to a third earlier than the leader. If your capture stays slow, the leader can skip it altogether:
+//! their snapshots up to a third earlier than the leader. If your `snapshot` stays slow, the leader need not call it:
 //!
 //! ```
 //! # fn configure<S: lovebird::Service>(builder: lovebird::NodeBuilder<S>) -> lovebird::NodeBuilder<S> {

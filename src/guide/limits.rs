@@ -12,6 +12,7 @@
 //! | the state | the memory of the node with the least memory | the operating system kills the process |
 //!
 //! Lovebird keeps the state in memory. If the method `snapshot` clones the state, the clone needs the same amount of memory again.
+//! [Page 9](super::large_states) shows how to make this clone cheap.
 //!
 //! # Load
 //!
@@ -37,10 +38,11 @@
 //!
 //! # Disk
 //!
-//! A node takes a snapshot after 100,000 commands, or after 64 MiB of commands; a follower up to a third earlier. Then the node
-//! deletes all but the last 10,000 commands from its log. You can change these numbers with the methods of
+//! A node takes a snapshot after 100,000 records, or after 64 MiB of records. Followers take theirs up to a third earlier. Then the node
+//! deletes all but the last 10,000 records from its log. You can change these numbers with the methods of
 //! [`NodeBuilder`](crate::NodeBuilder).
 //!
+//! - For a slow follower, the leader keeps up to 4 GiB of records. Beyond that, the follower receives a snapshot.
 //! - A node that was offline for a long time receives a snapshot instead of the missing commands.
 //! - A [subscriber](crate::Client::subscribe) that is too far behind gets [`SubscribeError::Purged`](crate::SubscribeError::Purged). The
 //!   subscriber can [continue with the state](crate::Subscription::or_state).

@@ -26,9 +26,10 @@
 //! | cluster | all nodes of one service |
 //! | command | a change that a client proposes |
 //! | query | a question about the state. It changes nothing |
-//! | log | all commands in one order, the same on every node |
-//! | record | a command in the log, or a wake for a timer |
-//! | log index | the number of a command in the log: 1, 2, 3, … |
+//! | log | all records in one order, the same on every node |
+//! | record | a command in the log, or a wake |
+//! | wake | a record that the leader writes when a [timer](timers) is due |
+//! | log index | the number of a record: 1, 2, 3, … |
 //! | member | a node that belongs to the cluster. A *voter* counts for the majority. A *learner* only receives the log |
 //! | majority | more than half of the nodes that vote: 2 of 3, 3 of 5 |
 //! | leader | the node that puts the commands in order. The others are followers. If the leader fails, the others elect a new one |

@@ -1,6 +1,6 @@
 //! Page 3: run your service in the simulator, under thousands of failures.
 //!
-//! With [`Cluster`](crate::testing::Cluster), you write each story yourself. The simulator invents the stories: it crashes nodes, cuts the
+//! With [`Cluster`](crate::testing::Cluster), you cause each failure yourself. The simulator invents failures: it crashes nodes, cuts the
 //! network, breaks disks and moves clocks, in virtual time. You write only two things: the commands that clients may send, and what must
 //! always be true. One number, the *seed*, decides everything else. So you can repeat every failure.
 //!
@@ -35,7 +35,7 @@
 //!
 //! # 2. Give that build its own `main`
 //!
-//! The simulated world has no sockets and no files. So it has no `NodeBuilder`, `connect`, `operate` and `lovebird::testing`. In
+//! The simulated world has no sockets and no files. So it lacks `NodeBuilder`, `connect`, `operate` and `lovebird::testing`. In
 //! `src/main.rs`, write `#[cfg(not(madsim))]` above each of these three lines:
 //!
 //! - `use lovebird::{NodeBuilder, Read};`
@@ -67,7 +67,7 @@
 //! ```
 //!
 //! - `next` and `query` create the clients' commands and queries. Take every choice from `rng`. Choose from few names and small numbers, so
-//!   that commands often meet the same item.
+//!   that commands often use the same item.
 //! - `check` is called once for each command, in the order of the log. It sees the reply and the new state, and can keep notes. If your
 //!   service has [timers](crate::StateMachine::next_wake), also write `check_wake`.
 //! - Commands need `Clone` and `Debug`. Replies, queries and answers need `Debug`.

@@ -99,10 +99,14 @@
 //! - A cancelled timer causes no wake. While no timer is due, nothing is written.
 //! - Timers survive restarts and changes of the leader, if the snapshot holds the deadlines.
 //! - A wake is late while the cluster has no leader. The next leader writes the wake before it takes commands.
+//! - A new cluster starts its timers only after every initial member has answered the leader once.
 //!
-//! A command with a log time after the deadline usually comes after the wake. But it can overtake the wake if the command that has set the
-//! timer is still in flight, or if `wake` has left timers due for a whole second. If a command must never count after a deadline, for
-//! example a bid in an auction, also compare `context.time()` in `apply`.
+//! A command with a log time after the deadline usually comes after the wake. It can come first in two cases:
+//!
+//! - The earlier command that sets the timer is still in flight.
+//! - `wake` does not catch up with its timers within a second.
+//!
+//! Some commands must never count after their deadline, for example a bid in an auction. For these, also check `context.time()` in `apply`.
 //!
 //! # Tell a client
 //!
@@ -114,12 +118,10 @@
 //!
 //! - Each wake is a write, and commands wait for it. One wake handles all timers that are due. If you have hundreds of deadlines a second,
 //!   round them up, for example to 100 ms.
-//! - For a periodic timer, compute the next time from `context.time()`. If you add the period to the old deadline instead, each period
-//!   that the cluster was stopped costs a wake.
+//! - For a periodic timer, compute the next time from `context.time()`. If you add the period to the old deadline instead, a cluster
+//!   that was stopped writes one wake for each missed period.
 //! - If a command carries a duration, limit it. Adding a huge duration to a time panics.
 //!
 //! To add timers to a service that already runs, see [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) and [page 8](super::upgrades).
-//!
-//! Next: [large states](super::large_states).
 //!
 //! Next: [add nodes, and replace broken ones](super::members).

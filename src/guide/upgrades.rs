@@ -96,14 +96,14 @@
 //!
 //! Commands, replies and snapshots are stored without the names of their fields. So their layout must stay the same:
 //!
-//! - Add new variants at the end of an enum. Only variants with `#[serde(skip)]` must stay after them.
+//! - Add new variants at the end of an enum. Variants with `#[serde(skip)]` are the exception: keep them last.
 //! - Never add, remove or reorder fields of a type that is in use, and never remove or reorder variants.
 //! - Make the snapshot an enum in the first version of your service. Later versions can then add variants.
 //! - Change a new part of the state only if `context.version()` is new enough. The old layout has no room for it, and old programs do not
 //!   have it.
 //! - If a version adds the first [timers](super::timers), set [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) to this version.
 //!
-//! # If the first snapshot was no enum
+//! # If the first snapshot was not an enum
 //!
 //! Each snapshot file records the version that was in force. So you can choose the layout by this version. Implement
 //! [`Snapshot`](crate::Snapshot) yourself, for a type that does not derive `Serialize`. Here, version 1 has stored a plain number:
@@ -148,7 +148,8 @@
 //! 1. Hold the present version, so that you can go back: `lovebird versions --hold 1 --node 127.0.0.1:7001`.
 //! 2. On one node after the other, end the old program with [`Node::shutdown`](crate::Node::shutdown), and start the new one. Before you go
 //!    on to the next node, wait until `lovebird members` shows that the restarted node has caught up.
-//! 3. Watch the new program for as long as you like. It still follows the rules of version 1. `lovebird versions` shows:
+//! 3. Watch the new program for as long as you like. It still follows the rules of version 1. Upgrade the subscribers now, because they
+//!    must decode every record of version 2. `lovebird versions` shows:
 //!
 //!    ```text
 //!    versions         service  library
@@ -160,8 +161,7 @@
 //!
 //! 4. Run `lovebird versions --release`. A moment later, the cluster switches to version 2. If a member does not answer, the switch waits
 //!    for it.
-//! 5. Upgrade the clients last. Old clients cannot decode new variants of the reply. So return new variants only for new commands.
-//!    Subscribers are different: they decode all commands, so upgrade them before step 4.
+//! 5. Upgrade the other clients last. Old clients cannot decode new variants of the reply. So return new variants only for new commands.
 //!
 //! Without a hold, the cluster switches as soon as the last node runs the new program.
 //!

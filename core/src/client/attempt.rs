@@ -59,9 +59,11 @@ impl<S: Service> Attempt<S> {
     /// | [`ProposeError::Unknown`] | continues to wait for the same command |
     /// | success, or any other error | returns [`ProposeError::Unknown`], because an earlier call has already returned the outcome |
     ///
-    /// An unknown outcome can also be final. This happens if the client has lost a connection, and the leader then refuses the retry, for
-    /// example because the command needs a later version. Then every later call returns at once. The same holds after the client or its
-    /// node has stopped. So if you call `outcome` in a loop, limit the number of calls. Otherwise, the loop may never end.
+    /// An unknown outcome can also be final. Then every later call returns at once. So if you call `outcome` in a loop, limit the number
+    /// of calls. Otherwise, the loop may never end. An unknown outcome is final in two cases:
+    ///
+    /// - The client or its node has stopped.
+    /// - The client has lost a connection, and the leader refuses the retry. For example, the command needs a later version.
     pub async fn outcome(&mut self) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = self.client.core.calling();
         let deadline = Instant::now() + self.client.timeout;

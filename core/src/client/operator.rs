@@ -1,4 +1,4 @@
-//! A handle for the operator of a cluster: shows the members, and changes them.
+//! A handle for the operator of a cluster: shows the members, changes them, and sets holds on versions.
 //!
 //! Create the handle with the addresses of some nodes. The handle finds the leader by itself. You can safely repeat every call, because the
 //! cluster makes no change twice. If the leader fails, the handle retries by itself until it times out.

@@ -61,8 +61,8 @@ pub struct Logged<C> {
 pub enum Event<S: Service> {
     /// The next record, which is a command.
     Record(Logged<S::Command>),
-    /// The next record, which is a wake: the replicas have called [`StateMachine::wake`](crate::service::state_machine::StateMachine::wake).
-    /// Only services with timers have such records.
+    /// The next record, which is a wake. Only services with timers have such records. See
+    /// [`StateMachine::wake`](crate::service::state_machine::StateMachine::wake).
     Wake {
         /// Log index of the record.
         index: u64,

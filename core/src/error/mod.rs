@@ -44,7 +44,7 @@ pub enum ProposeError {
     NotCommitted {
         /// The reason, as a sentence.
         reason: String,
-        /// The kind of the reason.
+        /// Says whether a retry can help.
         cause: Cause,
     },
     /// The command may already be in the log, or may enter the log later. A retry with the same [`crate::client::Attempt`] or the same
@@ -53,7 +53,7 @@ pub enum ProposeError {
     Unknown {
         /// The reason, as a sentence.
         reason: String,
-        /// The kind of the reason.
+        /// Says whether a retry can help.
         cause: Cause,
         /// Whether the command was proposed under a key.
         has_key: bool,
@@ -98,7 +98,7 @@ pub enum QueryError {
     Unavailable {
         /// The reason, as a sentence.
         reason: String,
-        /// The kind of the reason.
+        /// Says whether a retry can help.
         cause: Cause,
         /// The last log index that the replica had applied; `None` if no replica replied.
         applied: Option<u64>,
@@ -140,7 +140,7 @@ pub enum SubscribeError {
     Ended {
         /// The reason, as a sentence.
         reason: String,
-        /// The kind of the reason: [`Cause::Closed`] or [`Cause::Denied`].
+        /// Either [`Cause::Closed`] or [`Cause::Denied`].
         cause: Cause,
     },
     /// The cluster was created again during the subscription: from a backup, from one node's disk, or without data. The log of the new

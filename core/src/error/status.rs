@@ -37,7 +37,7 @@ impl Codes {
 
 impl ProposeError {
     /// Whether you should make the same call again, after a pause. If this is `true`, the repeated call may succeed, and the command still
-    /// takes effect at most once. Limit your retries anyway: the cluster may stay down for long.
+    /// takes effect at most once. Limit your retries anyway: the cluster may stay down for a long time.
     ///
     /// | error | retryable | HTTP | gRPC |
     /// |---|---|---|---|

@@ -1,4 +1,5 @@
 //! Records. A record holds one command. Its bytes are the same at the client, on the network, in the log and at subscribers.
+//! The record of a wake has no command, so its payload is empty.
 //!
 //! A *batch* is several records, one after the other. A client sends a batch. The body of the log entry is the same batch. The replicas
 //! decode the batch. A record is little-endian:
@@ -59,12 +60,12 @@ impl Number {
     }
 }
 
-/// One command in the log.
+/// One command or one wake in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The session and the sequence number of the command.
     pub number: Number,
-    /// The encoded command.
+    /// The encoded command. Empty for a wake.
     pub payload: Bytes,
 }
 

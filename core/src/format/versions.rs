@@ -9,7 +9,7 @@
 //!   Until then, all nodes follow the old rules, and you can go back to the old build.
 //! - `context.version()` tells the service which version of its rules applies to the current command. The leader refuses commands that need
 //!   a later version ([`crate::service::state_machine::StateMachine::version_needed`]).
-//! - An operator can set a *hold*, which keeps the versions from rising. So the way back stays open after all nodes run the new build.
+//! - An operator can set a *hold*, which keeps the versions from rising. So a rollback stays possible after all nodes run the new build.
 //! - If a node reads a version entry that it does not support, it stops with an error that asks for an upgrade. A new member must support
 //!   the versions in force.
 //!
@@ -19,7 +19,7 @@
 //! |---:|---|
 //! | 0 | the rules of release 0.1, which wrote no version entries |
 //! | 1 | a replica that cannot decode a committed command stops (in version 0, it skips the command); the cluster never removes a session before the session expires; each new leader uses new session ids ([`crate::session`]); a membership entry lists the members that were replaced |
-//! | 2 | the log may hold wakes; version entries and snapshots may hold a [`VersionEntry::hold`] |
+//! | 2 | the log may contain wakes; version entries and snapshots may contain a [`VersionEntry::hold`] |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -94,8 +94,8 @@ pub struct VersionEntry {
     /// The leader draws this random number for the first version entry. It distinguishes clusters that have the same name and the same
     /// members. Before the first version entry, this field is 0.
     pub cluster_key: u64,
-    /// The highest version of the service that an operator allows. During a hold, the library's version does not rise either. If there is
-    /// a hold, it follows the other fields in the encoding.
+    /// The highest version of the service that an operator allows. During a hold, the library's version does not rise either. The
+    /// encoding has this field at its end, and only if there is a hold.
     #[serde(skip)]
     pub hold: Option<u32>,
 }

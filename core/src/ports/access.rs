@@ -85,7 +85,7 @@ pub enum Action {
     Subscribe,
     /// Read a node's measurements and events.
     Monitor,
-    /// Add, remove or move members.
+    /// Add, remove or move members. Also set or release a hold on versions.
     ChangeMembers,
     /// Make another node the leader.
     HandOver,

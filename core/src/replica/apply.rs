@@ -68,7 +68,7 @@ impl Backlog {
     }
 
     /// The size of the job that applies all entries, which have `bytes` bytes. A barrier is large, because it may clone the state.
-    /// A wake is large, because any number of timers may be due.
+    /// A wake is large, too, because any number of timers may be due.
     pub(super) fn size(&self, bytes: u64) -> JobSize {
         let headers = || self.entries.as_slice().iter().map(|committed| &committed.entry.header);
         match headers().any(|header| matches!(header.kind, EntryKind::Barrier | EntryKind::Wake)) {

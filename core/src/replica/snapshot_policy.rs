@@ -19,11 +19,12 @@ pub(crate) struct SnapshotPolicy {
     pub(crate) catch_up_bytes: u64,
 }
 
-/// Says when a node acts on its next snapshot. All replicas apply the same records, so with equal limits they would all take their
+/// Says when a node takes or fetches its next snapshot. All replicas apply the same records. So without turns, they would all take their
 /// snapshots at the same moment. For small limits, all turns are equal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Turn {
-    /// A third below the limits. A leader that fetches its snapshots asks then, so that the follower does not take two in a row.
+    /// At two thirds of the limits. A leader that fetches its snapshots asks then, before the follower's own turn. Otherwise the follower
+    /// would take two snapshots in a row.
     First,
     /// At a random point from the first turn on, and before the last turn. Followers take their snapshots then.
     Random,

@@ -1,4 +1,4 @@
-//! The context of a command or a query: its place in the log. A command has the same context on every replica and in every replay.
+//! The context of a record or a query: its place in the log. A record has the same context on every replica and in every replay.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +11,8 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime;
 
 /// The place of a command in the log. A state machine must not read a clock or create random numbers itself. This context provides both.
+///
+/// A wake gets a context in the same way as a command.
 ///
 /// A query gets a context, too. The context of a query describes the state that the query reads. Its log index is the log index of the last
 /// applied record, or 0 if no record was applied yet.

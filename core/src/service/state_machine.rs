@@ -23,15 +23,15 @@
 //! | thread | what runs there |
 //! |---|---|
 //! | the replica's thread, `lovebird-apply` | `apply`, `query`, `next_wake`, `wake`, `snapshot` and `restore`, one call at a time |
-//! | a new thread for each snapshot, `lovebird-snapshot` | [`Snapshot::write`], then [`Snapshot::read`] as a check |
+//! | a new thread for each snapshot, `lovebird-snapshot` | [`Snapshot::write`], then [`Snapshot::read`] as a check. For a fetched snapshot, only the check |
 //! | a task of the leader, on the async runtime | `version_needed` |
 //! | the primary's thread, `lovebird-execute`, only in the primary-backup model | `execute`, and `apply` and `wake` on the working copy |
 //!
 //! A node encodes and decodes commands, replies, queries and answers on these threads. The three named threads have a stack of 64 MiB, so
 //! that a deeply nested state does not overflow the stack.
 //!
-//! With `NodeBuilder::apply_in_place`, `apply`, `next_wake` and `query` may also run on the async runtime. There is still only one call at a
-//! time.
+//! With `NodeBuilder::apply_in_place`, `apply`, `next_wake` and `query` may also run on the async runtime. There is still only one call at
+//! a time.
 //!
 //! # Panics
 //!
@@ -123,10 +123,10 @@ pub trait StateMachine: Send + 'static {
 
     /// The newest version of the service's rules that this build supports. At least 1.
     ///
-    /// Increase it by 1 in each build that has a new command, or that changes the effect of a command. Then upgrade one node after the
-    /// other. When every member supports the new version, the cluster switches to it. All replicas switch at the same record. Until then,
-    /// all nodes follow the old rules, and you can go back to the old build. An operator can hold the switch back with
-    /// `lovebird versions --hold`.
+    /// Increase it by 1 in each build that adds a command or a timer, changes the effect of a command, or changes the layout of the
+    /// snapshot. Then upgrade one node after the other. When every member supports the new version, the cluster switches to it. All
+    /// replicas switch at the same record. Until then, all nodes follow the old rules, and you can go back to the old build. An operator
+    /// can delay the switch with `lovebird versions --hold`.
     ///
     /// ```
     /// # use lovebird_core::service::{context::Context, state_machine::StateMachine};
@@ -229,13 +229,14 @@ pub trait StateMachine: Send + 'static {
     /// A wake never comes early, and never for a timer that was cancelled. It comes late if the cluster has no leader, or was stopped. So
     /// handle everything that is due, not only the first timer.
     ///
-    /// When a timer is due, the leader writes the wake before the next command. There are two exceptions. A command may overtake a timer
-    /// if the command that sets the timer is still in flight. And commands stop waiting if `wake` leaves timers due for a whole second.
+    /// When a timer is due, the leader writes the wake before the next command. There are two exceptions. First, a command can overtake a
+    /// timer while the earlier command that sets this timer is still in flight. Second, if `wake` does not catch up with its timers within
+    /// a second, commands no longer wait for it.
     ///
     /// - **Called** by every replica, once for each wake in the log. In the primary-backup model, also on the primary's working copy.
     /// - **Thread**: the replica's own thread. While `wake` runs, no other method uses this state.
     /// - **Panic**: as for [`StateMachine::apply`]. The rules for determinism are the same, too.
-    /// - **Do not** leave [`StateMachine::next_wake`] unchanged without getting any work done. The leader would write wakes for ever.
+    /// - **Do not** return without handling a due timer. Remove or move it in the state. Otherwise the leader writes wakes for ever.
     fn wake(&mut self, _context: &Context) {}
 
     /// Answers a question about the state.
@@ -258,10 +259,11 @@ pub trait StateMachine: Send + 'static {
     /// `version` is the version in force, and the snapshot file records it. Every build that supports this version must be able to read
     /// the snapshot. So if a version changes the layout, keep the old layout for older versions.
     ///
-    /// - **Called** by each replica when it has applied enough records or bytes since its own last snapshot. Also called when an operator
-    ///   or a subscriber asks for the state.
-    /// - **Thread**: the replica's own thread. All commands and queries of this node wait until `snapshot` returns. So return quickly: for
-    ///   example, only `clone` a state that shares its data (`lovebird::guide::large_states`). The node warns after 100 ms.
+    /// - **Called** by each replica when it has applied enough records or bytes since its own last snapshot. Also called when an operator,
+    ///   a subscriber or the leader asks for the state. With `NodeBuilder::leave_snapshots_to_followers`, the leader calls it only if no
+    ///   follower delivers a snapshot.
+    /// - **Thread**: the replica's own thread. All commands and queries of this node wait until `snapshot` returns. So return quickly. A
+    ///   `clone` is fast if the copies share their data (`lovebird::guide::large_states`). The node warns if a call takes 100 ms or more.
     /// - **Panic**: the node continues without this snapshot. It keeps its log, and tries again after a second or more.
     /// - **Do not** let the snapshot share data that `apply` changes in place, for example behind an `Arc<Mutex<_>>`. `apply` continues
     ///   while the snapshot is written.
@@ -296,9 +298,9 @@ pub trait Snapshot: Sized + Send + 'static {
     /// Reads the whole state that `write` has written. The node verifies checksums, so `read` gets exactly the bytes that `write` has
     /// written. `version` is the version that [`StateMachine::snapshot`] got, so `read` can choose the layout by it.
     ///
-    /// - **Called** in three situations. First, the node reads each new snapshot to check it, on the thread that has written it. Second,
-    ///   the node reads the snapshot before [`StateMachine::restore`], on the replica's thread. Third, a subscriber reads a state that it
-    ///   gets from [`Subscription::next`](crate::client::subscription::Subscription::next).
+    /// - **Called** in three situations. First, the node checks each snapshot that it has written or fetched, on a thread of its own.
+    ///   Second, the node reads the snapshot before [`StateMachine::restore`], on the replica's thread. Third, a subscriber reads a state
+    ///   that it gets from [`Subscription::next`](crate::client::subscription::Subscription::next).
     /// - **At the same time**, other calls of `read` may run. During the check, the node continues to apply commands and to answer queries.
     ///   During the read before `restore`, it does neither.
     /// - **Error or panic**: if the check fails, the node continues without this snapshot, as in [`Snapshot::write`]. If the read before

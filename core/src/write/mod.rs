@@ -6,6 +6,8 @@
 //! 3. On the leader, the [`proposer`] combines all queued proposals into one entry. The [`leader_state`] decides which commands may enter
 //!    the log. In the primary-backup model, the leader also executes the clients' requests, and the log gets the results. The [`planner`]
 //!    runs this work on the right thread.
+//!
+//! The leader's proposer also writes the wakes for the service's timers.
 
 pub(crate) mod propose_server;
 pub(crate) mod proposal;

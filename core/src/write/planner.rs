@@ -104,8 +104,8 @@ impl Planner {
         }
     }
 
-    /// Calls `make` on the right thread, and returns its plan with the state. If a panic occurs outside the user's code, the node stops, and this
-    /// function returns `None`.
+    /// Calls `make` on the right thread, and returns its plan with the state. If a panic occurs outside the user's code, the node stops,
+    /// and this function returns `None`.
     pub(crate) async fn plan(
         &self,
         mut state: LeaderState,

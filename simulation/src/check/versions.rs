@@ -76,7 +76,8 @@ impl Checker {
         self.state().versions.hold.is_some_and(|hold| hold <= version)
     }
 
-    /// Checks that a replica's build supports the version of a record or snapshot. Otherwise, the node must stop before it calls the service.
+    /// Checks that a replica's build supports the version of a record or snapshot. If not, the node must stop before it calls the
+    /// service.
     pub(crate) fn check_build(&self, Replica { node, newest, .. }: Replica, version: u32) {
         self.state().require(version <= newest, Invariant::Versions, || {
             format!(

@@ -59,8 +59,8 @@ impl Plan {
         }
     }
 
-    /// Adds a hold to an upgrade that lasts from `first` to `last`. The hold usually comes in time, but may race with the switch. Later, the
-    /// operator may allow one more version, and usually releases the hold.
+    /// Adds a hold to an upgrade that lasts from `first` to `last`. The hold usually comes in time, but may race with the switch. Later,
+    /// the operator may allow one more version, and usually releases the hold.
     fn hold_version(&mut self, first: u64, last: u64, rng: &mut Rng) {
         let held = rng.below(first + 2000);
         self.push(held, Fault::Hold { ahead: 0 });

@@ -74,8 +74,8 @@ pub(crate) fn snapshot_panics() -> bool {
     })
 }
 
-/// From the log index `index` on, the service asks for no more wakes. Otherwise, a periodic timer would keep the log growing during the final
-/// comparison. No replica may have reached this log index yet, so that all replicas agree.
+/// From the log index `index` on, the service asks for no more wakes. Otherwise, a periodic timer would keep the log growing during the
+/// final comparison. No replica may have reached this log index yet, so that all replicas agree.
 pub(crate) fn end_timers(index: u64) {
     TIMERS_END.set(index);
 }

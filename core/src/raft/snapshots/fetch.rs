@@ -47,13 +47,13 @@ impl SnapshotFetcher {
     /// Returns a durable snapshot that covers all entries that are applied now. Returns `None` if this node does not lead, or if no
     /// follower has delivered.
     pub(super) async fn fetch(&mut self) -> Option<Arc<dyn SnapshotFile>> {
-        // In this order, the snapshot covers at least the amount `applied`.
+        // Read the amount before the position, so that the snapshot covers at least `applied`.
         let applied = self.replica.applied_amount();
         let last = self.replica.position().last?;
         let members = self.consensus.membership().members;
         self.failed.retain(|id| members.contains_key(id));
         let mut followers: Vec<RaftId> = members.into_keys().filter(|id| *id != self.peers.local()).collect();
-        // The leader asks the same follower each time. That follower then takes no snapshots in between.
+        // The leader asks the same follower each time. So that follower needs no other snapshots between two requests.
         followers.sort_by_key(|id| self.failed.contains(id));
         for follower in followers {
             if !self.leads() {

@@ -5,8 +5,8 @@
 //! ([`crate::format::fence`]) lets no other entry come between. So these invariants hold:
 //!
 //! - The log holds a wake only where a timer is due. Each replica checks this.
-//! - Commands with log time `t` come after the wakes for all timers up to `t` that the leader's replica knows. So a new leader first
-//!   catches up. There is one exception: if the service stays behind for [`CATCH_UP_MAX`], commands and wakes take turns.
+//! - If the leader's replica knows a timer that is due, the wake comes before the next command. So a new leader first writes the overdue
+//!   wakes. There is one exception: if timers are still due after [`CATCH_UP_MAX`], commands and wakes take turns.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::ports::runtime::Instant;
 /// Longest time for which commands wait while each wake leaves another timer due.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
-/// After [`CATCH_UP_MAX`], a wake that does not move the next wake is followed by this pause. So a mistake in `wake` cannot flood the log.
+/// Pause after a wake that made no progress, once [`CATCH_UP_MAX`] is over. So a mistake in `wake` cannot flood the log.
 const STUCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The leader reads log time again at least at this interval, because log time may run 0.1 % faster than the node's own clock.
