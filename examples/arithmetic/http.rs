@@ -3,12 +3,12 @@
 //! | status | body | reason |
 //! |---|---|---|
 //! | 200 | `index`, `value` | success |
-//! | 400 | `error`; if a statement or a name is wrong, also `position` and `expected` | invalid request |
+//! | 400 | `error`; if a statement or a name is wrong, also `position` and `expected` | invalid request, or a command that the leader refuses for good |
 //! | 404, 405, 413 | `error` | unknown path, wrong method, body larger than [`BODY_BYTES_MAX`] |
 //! | 410 | `error`; `outcome`: `expired` or `settled` | the `Idempotency-Key` is too old: the reply is gone, and nothing is executed |
 //! | 410 | `error`, `first` | the log no longer holds the record (`log.rs`) |
 //! | 422 | `index`, `error` | the command is in the log, but the service refused it |
-//! | 500 | `error`, sometimes `index` | the client and the nodes use different types, or the service panicked during the query |
+//! | 500 | `error`, sometimes `index` | the client and the nodes use different types, the service panicked during the query, or a retry under a key was refused |
 //! | 503 | `error`; `outcome`: `not-committed`; if the request was a read, also `index` | no majority answered in time. The command never takes effect |
 //! | 504 | `error`; `outcome`: `unknown` | no majority answered in time. The command may take effect, so repeat it only with its `Idempotency-Key` |
 

@@ -57,8 +57,7 @@ impl Leader<'_> {
         if !self.working().ok()?.version_entry().versions.allow_wakes() {
             crate::throttled!(
                 warn,
-                "the service has set a timer, but timers start only when every member has answered with a build that knows them: \
-                 see `lovebird versions`"
+                "a timer is set, but timers are not enabled yet: every member must run a build with timers; see `lovebird versions`"
             );
             return None;
         }
@@ -83,7 +82,7 @@ impl Leader<'_> {
             if due(self).is_some_and(|next| !self.pace.is_catching_up(Instant::now(), before, next)) {
                 crate::throttled!(
                     warn,
-                    "the service stays behind its timers, so commands no longer wait for them: `wake` should handle all that is due"
+                    "`wake` has left timers due for a second, so commands no longer wait for them: handle all due timers in each call"
                 );
                 return Ok(());
             }
