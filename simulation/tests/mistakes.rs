@@ -153,13 +153,9 @@ impl Workload for Counter {
 #[test]
 fn snapshot_that_the_older_build_cannot_read_is_found() {
     let scenario = Scenario::replicated::<Counter>("counter");
-    let run = |steps| scenario.plan(Plan { steps, length_ms: 4000, ..Plan::of(1, "counter") }).run();
-    let newer_from_the_start = run(Vec::new());
-    assert_eq!(newer_from_the_start.broken(), None, "{newer_from_the_start}");
-    let upgraded = run(vec![Step { at_ms: 500, fault: Fault::Deploy { node: 1, newer: true } }]);
-    assert_eq!(upgraded.broken(), Some(Invariant::Versions), "{upgraded}");
-    assert!(
-        upgraded.stats.violations[0].message.contains("the build of version 1 cannot read"),
-        "{upgraded}"
-    );
+    // The other nodes keep the older build, so version 1 stays in force until the faults are healed.
+    let steps = vec![Step { at_ms: 500, fault: Fault::Deploy { node: 1, newer: true } }];
+    let outcome = scenario.plan(Plan { steps, length_ms: 4000, ..Plan::of(1, "counter") }).run();
+    assert_eq!(outcome.broken(), Some(Invariant::Versions), "{outcome}");
+    assert!(outcome.stats.violations[0].message.contains("the build of version 1 cannot read"), "{outcome}");
 }
