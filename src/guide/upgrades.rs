@@ -10,6 +10,8 @@
 //! - [`Context::version`](crate::Context::version) tells `apply` which version is in force for this command. `snapshot` and `restore` get
 //!   the version, too.
 //!
+//! Even a new cluster begins with version 1, until every initial member has answered the leader. So keep the code for old versions.
+//!
 //! # Version 2 of a service
 //!
 //! Version 1 of this account has only deposits. Version 2 adds withdrawals, and refuses empty deposits:

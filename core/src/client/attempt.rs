@@ -15,12 +15,12 @@ use crate::service::Service;
 /// One command that takes effect at most once, even if you ask for its outcome many times. Created by [`Client::attempt`].
 ///
 /// ```no_run
-/// # use lovebird_core::{client::Client, error::ProposeError, service::Service};
+/// # use lovebird_core::{client::Client, error::{Cause, ProposeError}, service::Service};
 /// # async fn example<S: Service<Proposal = u64>>(client: Client<S>) -> Result<(), ProposeError> {
 /// let mut attempt = client.attempt(5)?;
 /// let mut outcome = attempt.outcome().await;
 /// for _ in 0..10 {
-///     if !matches!(outcome, Err(ProposeError::Unknown { .. })) {
+///     if !matches!(outcome, Err(ProposeError::Unknown { cause: Cause::Temporary, .. })) {
 ///         break;
 ///     }
 ///     // Continues to wait for the same command.
@@ -59,11 +59,9 @@ impl<S: Service> Attempt<S> {
     /// | [`ProposeError::Unknown`] | continues to wait for the same command |
     /// | success, or any other error | returns [`ProposeError::Unknown`], because an earlier call has already returned the outcome |
     ///
-    /// An unknown outcome can also be final. Then every later call returns at once. So if you call `outcome` in a loop, limit the number
-    /// of calls. Otherwise, the loop may never end. An unknown outcome is final in two cases:
-    ///
-    /// - The client or its node has stopped.
-    /// - The client has lost a connection, and the leader refuses the retry. For example, the command needs a later version.
+    /// Call again only while the cause of an unknown outcome is [`Cause::Temporary`](crate::error::Cause::Temporary). With any other cause,
+    /// the outcome stays unknown, and every later call returns at once. This happens if the client or its node has stopped, or if the
+    /// leader refuses the retry after a lost connection.
     pub async fn outcome(&mut self) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = self.client.core.calling();
         let deadline = Instant::now() + self.client.timeout;

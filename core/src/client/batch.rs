@@ -50,8 +50,11 @@ impl<S: Service> Client<S> {
         let mut pending = self.send(Numbering::None, Content::Batch(batch, count), deadline, None);
         Ok(match pending.outcome(deadline).await {
             Delivery::Outcome(outcome) => self.read_outcomes(Pieces::new(outcome, count), count, &pending),
+            Delivery::UnknownForGood(reason) => (0..count)
+                .map(|_| self.read_outcome(Delivery::UnknownForGood(reason.clone()), &pending))
+                .collect(),
             // Only a batch of one command gets a short reply.
-            short => vec![self.read_outcome(short, &pending)],
+            short @ Delivery::Short(..) => vec![self.read_outcome(short, &pending)],
         })
     }
 

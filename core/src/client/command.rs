@@ -12,7 +12,7 @@ use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::{not_committed, unknown};
+use crate::ports::transport::outcome::{SESSIONS_FULL, not_committed, unknown};
 use crate::ports::transport::{Outcome, ProposalKind};
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
@@ -66,8 +66,16 @@ impl Command {
     pub(super) fn into_delivery(self, delivery: Delivery) -> (CallerId, Delivery) {
         match delivery {
             // This attempt certainly failed. But an earlier attempt may have put the command into the log, so the outcome is unknown.
-            Delivery::Outcome(Outcome::NotCommitted { reason, .. }) if self.in_doubt => {
-                (self.caller, Delivery::Outcome(unknown(reason)))
+            Delivery::Outcome(Outcome::NotCommitted { reason, retry }) if self.in_doubt => {
+                let may_pass = retry || reason == SESSIONS_FULL;
+                (
+                    self.caller,
+                    if may_pass {
+                        Delivery::Outcome(unknown(reason))
+                    } else {
+                        Delivery::UnknownForGood(reason)
+                    },
+                )
             }
             delivery => (self.caller, delivery),
         }
@@ -255,6 +263,20 @@ pub(super) mod tests {
         assert!(!ticket.abandon());
         waiting.close("gone");
         assert!(matches!(poll(&mut ticket), Some(Outcome::Unknown { .. })));
+    }
+
+    /// A caller that waits as long as the outcome may still come must not spin.
+    #[test]
+    fn a_refused_retry_and_a_second_call_are_unknown_for_good() {
+        let waiting = Queue::default();
+        let mut ticket = push_own(&waiting);
+        let command = Command { in_doubt: true, ..waiting.take(1 << 20, 100).remove(0) };
+        command
+            .finish(&waiting, Outcome::NotCommitted { reason: "needs version 2".to_owned(), retry: false });
+        for _ in 0..2 {
+            let delivery = ticket.poll_outcome(&mut Context::from_waker(Waker::noop()));
+            assert!(matches!(delivery, Poll::Ready(Delivery::UnknownForGood(_))), "{delivery:?}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::command::{Content, Numbering};
 use super::payload::Payload;
 use super::ticket::Ticket;
 use super::{Client, Committed, millis, read_opened, refused};
-use crate::error::ProposeError;
+use crate::error::{Cause, ProposeError};
 use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
@@ -99,6 +99,13 @@ impl<S: Service> Client<S> {
                 let cause = self.cause(failure, &pending);
                 return Err(ProposeError::Unknown { reason: reason.clone(), cause, has_key: true });
             }
+            Delivery::UnknownForGood(reason) => {
+                return Err(ProposeError::Unknown {
+                    reason: reason.clone(),
+                    cause: Cause::Refused,
+                    has_key: true,
+                });
+            }
             // The cluster knows the log index of each number that it remembers. It treats all older numbers alike, applied or not.
             Delivery::Outcome(Outcome::ReplyGone { index: 0 }) => return Err(ProposeError::KeyTooOld),
             Delivery::Outcome(Outcome::Expired) => {
@@ -132,6 +139,8 @@ impl<S: Service> Client<S> {
         );
         let outcome = match pending.outcome(deadline).await {
             Delivery::Outcome(outcome) => outcome,
+            // No command was sent yet, so it does not matter whether the opening is in the log.
+            Delivery::UnknownForGood(reason) => Outcome::NotCommitted { reason, retry: false },
             Delivery::Short(first_index, reply) => {
                 Outcome::Committed { first_index, replies: reply.into_vec().into() }
             }

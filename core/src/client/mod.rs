@@ -306,6 +306,7 @@ impl<S: Service> Client<S> {
                 self.observe(index);
                 return decode_reply::<S>(index, &reply);
             }
+            Delivery::UnknownForGood(reason) => return Err(unknown(&reason, Cause::Refused)),
             Delivery::Outcome(outcome) => outcome,
         };
         match outcome {

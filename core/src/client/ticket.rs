@@ -102,7 +102,9 @@ impl<Q: Deref<Target = Queue<Command>>> Ticket<Q> {
                 delivery
             }
             State::Refused(reason) => Delivery::Outcome(not_committed(std::mem::take(reason))),
-            State::Finished => Delivery::Outcome(unknown("an earlier call has already returned the outcome")),
+            State::Finished => {
+                Delivery::UnknownForGood("an earlier call has already returned the outcome".to_owned())
+            }
         };
         self.state = State::Finished;
         Poll::Ready(delivery)
