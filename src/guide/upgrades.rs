@@ -104,6 +104,8 @@
 //! - Change a new part of the state only if `context.version()` is new enough. The old layout has no room for it, and old programs do not
 //!   have it.
 //! - If a version adds the first [timers](super::timers), set [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) to this version.
+//! - Keep the result of `next_wake` the same for every state that an older version can have. It gets no version, and a node stops at a wake
+//!   that it does not expect, also in a replay. To change when timers are due, let `apply` store other deadlines.
 //!
 //! # If the first snapshot was not an enum
 //!

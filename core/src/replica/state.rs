@@ -147,6 +147,11 @@ impl Replica {
                         give_up(meta.numbering.last_index, panic)
                     }
                 }
+                applying.update_next_wake(
+                    machine.as_ref(),
+                    meta.numbering.last_index,
+                    meta.service_version(),
+                );
                 let last = meta.last_entry();
                 *lock(&applying.sessions) = sessions;
                 *lock(&applying.position) = Position {

@@ -22,7 +22,8 @@ pub(super) struct NextWake {
 }
 
 impl AppliedState {
-    /// Asks the service for its next wake, and publishes the answer. Called after each entry. `index` is the last applied log index.
+    /// Asks the service for its next wake, and publishes the answer. Called after each entry, and after a restore. `index` is the last
+    /// applied log index.
     pub(super) fn update_next_wake(&self, machine: &dyn Machine, index: u64, version: u32) {
         let time = ask_next_wake(machine, index, version);
         if std::mem::replace(&mut *lock(&self.next_wake.time), time) != time {

@@ -214,7 +214,7 @@ pub trait StateMachine: Send + 'static {
     /// Timers are a part of the state. To set, move or cancel one, change the state in `apply` or `wake`. So timers survive restarts and
     /// changes of the leader. While no timer is due, nothing is written to the log.
     ///
-    /// - **Called** by every replica after each batch of commands, and after each wake.
+    /// - **Called** by every replica after each batch of commands, after each wake, and after `restore`.
     /// - **Thread**: as for [`StateMachine::apply`].
     /// - **Panic**: the node stops.
     /// - **Do not** use anything but the state. If a replica finds no timer due where the leader found one, the replica stops.

@@ -133,6 +133,35 @@ async fn a_leader_asks_a_follower_that_has_failed_last() {
     assert_eq!(*asked.lock().unwrap(), ["node-2", "node-3", "node-3"]);
 }
 
+/// Node 2 fails late. By then, node 3 has a snapshot with ten more records than the leader has asked for.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_does_not_fetch_the_same_snapshot_twice() {
+    let (gate, asked) = (Gate::default(), Arc::new(AtomicUsize::new(0)));
+    let (shared, counter) = (gate.clone(), asked.clone());
+    let (captures, make) = counting(move |node| {
+        if node == 2 {
+            shared.pass();
+            panic!("node 2 takes no snapshots");
+        }
+    });
+    let network = faulty_network(move |message| {
+        counter.fetch_add(usize::from(message.kind == "fetch snapshot"), Ordering::SeqCst);
+        None
+    });
+    let cluster = Cluster::start_on(network, 3, fetching(LONG), make).await;
+    let closed = gate.close();
+    add(&cluster, 10).await;
+    until("the leader asks node 2", || (asked.load(Ordering::SeqCst) == 1).then_some(())).await;
+    add(&cluster, 10).await;
+    until("node 3 has applied all", || (cluster.node(3).status().applied == 20).then_some(())).await;
+    cluster.node(3).endpoint().take_snapshot(0).await.unwrap();
+    drop(closed);
+    until_purged(&cluster, 20).await;
+    // This gives a wrong leader time to ask again.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!((asked.load(Ordering::SeqCst), captures.load(Ordering::SeqCst)), (2, 0));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_refuses_a_damaged_snapshot() {
     let options = Options { snapshot_records: 1000, ..fetching(LONG) };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use lovebird::{
     Client, Context, Event, Options, Primary, PrimaryBackup, Read, Service, StateMachine, Stopped,
 };
@@ -139,8 +139,10 @@ in_both_models!(
     an_idle_cluster_wakes_once_and_never_early,
     commands_and_wakes_have_the_order_of_their_times,
     a_command_in_flight_cancels_a_due_timer,
+    timers_that_are_set_and_cancelled_in_flight_stop_no_replica,
     a_late_leader_catches_up_before_it_takes_commands,
     timers_survive_a_restart_from_snapshots,
+    a_restored_follower_knows_its_next_wake,
     a_wake_that_changes_nothing_does_not_block_commands,
     a_panic_in_wake_names_its_record,
 );
@@ -226,6 +228,23 @@ async fn a_command_in_flight_cancels_a_due_timer<S: AlarmService>() {
     assert_eq!(rung(&client).await, [None, None, None]);
 }
 
+/// The replica's thread changes the next wake while the leader looks at it. One needless wake would stop all replicas for good.
+async fn timers_that_are_set_and_cancelled_in_flight_stop_no_replica<S: AlarmService>() {
+    let (cluster, _) = start::<S>(steady(), Gate::default()).await;
+    let repeat = async |command| {
+        let client = cluster.client();
+        for _ in 0..100 {
+            client.propose(command).await.unwrap();
+        }
+    };
+    let (set, cancel) = (Command::Set(1, Duration::ZERO), Command::Cancel(1));
+    tokio::select! {
+        (reason, ..) = select_all(ALL.map(|id| Box::pin(cluster.node(id).stopped()))) => panic!("{reason}"),
+        _ = join_all([set, cancel, set, cancel, set, cancel].map(|command| repeat(command))) => {}
+    }
+    cluster.assert_equal_states().await;
+}
+
 async fn a_late_leader_catches_up_before_it_takes_commands<S: AlarmService>() {
     let (mut cluster, client) = start::<S>(quick(), Gate::default()).await;
     for name in 1..=2 {
@@ -256,6 +275,21 @@ async fn timers_survive_a_restart_from_snapshots<S: AlarmService>() {
     client.propose(Command::Note(0)).await.unwrap();
     assert_eq!(rung(&client).await, [None, Some(1), None]);
     cluster.assert_equal_states().await;
+}
+
+/// `advance_time` may ask any node whether a timer is still due.
+async fn a_restored_follower_knows_its_next_wake<S: AlarmService>() {
+    let (mut cluster, client) = start::<S>(steady(), Gate::default()).await;
+    client.propose(Command::Set(1, HOUR)).await.unwrap();
+    cluster.applied(1).await;
+    let follower = cluster.others(cluster.leader().await)[0];
+    cluster.node(follower).endpoint().take_snapshot(0).await.unwrap();
+    let wake = cluster.node(follower).next_wake_ns();
+    cluster.kill(follower).await;
+    cluster.restart(follower).await;
+    cluster.applied(1).await;
+    assert!(wake.is_some());
+    assert_eq!(cluster.node(follower).next_wake_ns(), wake);
 }
 
 async fn a_wake_that_changes_nothing_does_not_block_commands<S: AlarmService>() {

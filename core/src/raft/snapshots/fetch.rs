@@ -64,7 +64,10 @@ impl SnapshotFetcher {
                     crate::sometimes!("a leader fetches a snapshot from a follower");
                     self.failed.remove(&follower);
                     let index = file.meta().numbering.last_index;
-                    self.replica.snapshot_taken(index, applied);
+                    // The file may cover much more than the leader has asked for. The leader must not fetch the same file again.
+                    let applied_now = self.replica.applied_amount();
+                    let covers_all = self.replica.position().last == Some(file.meta().last_entry());
+                    self.replica.snapshot_taken(index, if covers_all { applied_now } else { applied });
                     self.replica.telemetry().snapshot_fetched(index, file.id().length, follower.node);
                     return Some(file);
                 }

@@ -67,15 +67,19 @@ impl Leader<'_> {
     /// Writes the wakes for all timers up to log time `now`, and waits until they are applied.
     pub(super) async fn wake_until(&mut self, now: u64) -> Result<(), Ended> {
         let due = |leader: &Self| leader.next_wake().filter(|wake| *wake <= now);
-        if due(self).is_some() {
-            if !self.pace.pause_left(Instant::now()).is_zero() {
-                return Ok(());
-            }
-            if !planted::is(Bug::WakeWithoutDrain) {
-                self.drain().await?;
-            }
-            crate::sometimes!(due(self).is_none(), "a command in flight cancels a timer that is due");
+        if due(self).is_none() {
+            // Do not look again without a drain. The replica's thread may apply an entry that sets a timer at any moment, and the next
+            // entry in flight may cancel it.
+            self.pace = WakePace::default();
+            return Ok(());
         }
+        if !self.pace.pause_left(Instant::now()).is_zero() {
+            return Ok(());
+        }
+        if !planted::is(Bug::WakeWithoutDrain) {
+            self.drain().await?;
+        }
+        crate::sometimes!(due(self).is_none(), "a command in flight cancels a timer that is due");
         while let Some(before) = due(self) {
             self.propose(move |working, executing| working.wake(now, executing)).await?;
             self.drain().await?;
