@@ -202,6 +202,7 @@ impl Facts {
                     },
                 }),
             ),
+            _ if input.yes() => Request::FetchSnapshot(route, self.entry_id(input).unwrap_or_default()),
             _ => Request::ReadIndex(route, input.one_of(&[Confirm::Quorum, Confirm::Lease])),
         }
     }

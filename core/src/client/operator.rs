@@ -175,7 +175,7 @@ impl Operator {
     /// Changes the members, and waits until the change is committed. Calls `progress` while a node catches up.
     ///
     /// `expected` protects against a change by somebody else at the same time. Pass the version that you have seen in [`Status::version`].
-    /// If the members have changed since then, the cluster refuses your change.
+    /// If the members have changed since then, the cluster refuses your change. [`Change::Hold`] and [`Change::Release`] ignore `expected`.
     ///
     /// If you drop the future while a node catches up, this node stays a learner. If no node is catching up, the cluster may still make the
     /// change.

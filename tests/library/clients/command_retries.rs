@@ -301,6 +301,23 @@ async fn a_caller_without_a_session_times_out_in_time() {
     assert_eq!(sent.1, 1);
 }
 
+/// The client retries a refused command only after all other messages of its stream have an answer. The caller must not wait that long.
+#[tokio::test]
+async fn a_refused_caller_times_out_in_time_while_another_message_has_no_answer() {
+    let (client, mut streams) = client();
+    let plain = client.without_session();
+    let _unanswered = enqueue(&plain, 1);
+    let mut stream = streams.recv().await.unwrap();
+    stream.next().await;
+    let refusing = tokio::spawn(async move {
+        let (message, _) = stream.next().await;
+        stream.answer(message, refused(true));
+        std::future::pending::<()>().await;
+    });
+    propose_unanswered(&plain.with_timeout(Duration::from_millis(300)), 2).await;
+    refusing.abort();
+}
+
 #[tokio::test]
 async fn a_short_timeout_does_not_shorten_the_timeout_of_another_caller() {
     let (client, mut streams) = client();

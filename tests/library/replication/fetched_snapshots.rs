@@ -7,6 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird::{Context, Options, Read, Service, Snapshot, StateMachine};
+use lovebird_core::format::entry::EntryId;
+use lovebird_core::format::identity::RaftId;
+use lovebird_core::ports::transport::{Route, TransportError};
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, steady, until};
 use lovebird_tests::network::{Fault, faulty_network};
@@ -203,6 +206,30 @@ async fn a_leader_keeps_no_snapshot_beyond_its_applied_records() {
     drop(closed);
     proposal.await.unwrap().unwrap();
     assert_eq!(snapshot.await.unwrap(), Ok(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_serves_only_its_leader_and_captures_no_state_twice() {
+    let (captures, make) = counting(|_| {});
+    let cluster = Cluster::start_with(3, Options { snapshot_records: 1000, ..fetching(LONG) }, make).await;
+    cluster.make_leader(2).await;
+    cluster.client().propose(1).await.unwrap();
+    cluster.applied(1).await;
+    let (follower, status) = (cluster.node(1).endpoint(), cluster.node(1).status());
+    let id = |node: u64| RaftId::new(node, status.members[node as usize - 1].incarnation);
+    let (cluster_id, cluster_key) = (status.cluster.id, status.cluster.key);
+    let route = |from| Route { cluster: cluster_id, cluster_key, group: 0, from: id(from), to: id(1) };
+    let last = EntryId::new(u64::MAX, 1);
+
+    let refused = follower.fetch_snapshot(route(3), last).await.map(drop);
+    assert!(matches!(refused, Err(TransportError::Refused(_))), "{refused:?}");
+    assert_eq!(captures.load(Ordering::SeqCst), 0);
+    for _ in 0..10 {
+        drop(follower.fetch_snapshot(route(2), last).await.unwrap());
+    }
+    // A late version entry may cause a second snapshot.
+    let captures = captures.load(Ordering::SeqCst);
+    assert!((1..=2).contains(&captures), "{captures} snapshots of the same state");
 }
 
 /// Stands in for two builds whose snapshots differ. Each node can read only the snapshots that it has written itself.

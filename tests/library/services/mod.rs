@@ -7,6 +7,7 @@ mod primary_backup;
 mod skipped_variants;
 mod slow;
 mod state_with_lock;
+mod timer_race;
 mod timers;
 mod undecodable_state;
 mod in_place;

@@ -267,7 +267,12 @@ async fn timers_survive_a_restart_from_snapshots<S: AlarmService>() {
         ALL.iter().all(|id| cluster.node(*id).status().snapshot == 1).then_some(())
     })
     .await;
-    restart_all(&mut cluster).await;
+    cluster.kill_all().await;
+    cluster.restart(1).await;
+    until("node 1 has restored its snapshot", || (cluster.node(1).status().applied == 1).then_some(())).await;
+    assert!(cluster.node(1).next_wake_ns().is_some(), "`advance_time` would not wait for the wake");
+    cluster.restart(2).await;
+    cluster.restart(3).await;
     assert_eq!(rung(&client).await, [None]);
     cluster.advance_time(HOUR).await;
     assert_eq!(rung(&client).await, [None, Some(1)]);

@@ -10,6 +10,7 @@ mod failures;
 mod script;
 mod script_replies;
 mod streams;
+mod fetches;
 mod queries;
 mod subscriptions;
 mod operators;
@@ -30,6 +31,7 @@ use lovebird_core::ports::transport::{AppendRequest, Endpoint, Route, Transport,
 
 pub use calls::*;
 pub use failures::*;
+pub use fetches::*;
 pub use operators::*;
 pub use queries::*;
 pub use script::{Behavior, Event, Events, ScriptedNode};
@@ -72,6 +74,11 @@ macro_rules! transport_conformance {
             appends_are_pipelined
             an_append_of_20_mib_arrives
             a_snapshot_resumes_at_the_receivers_offset
+            a_fetched_snapshot_arrives_whole
+            a_fetch_may_be_refused_at_once_or_later
+            a_fetch_that_is_not_read_does_not_hold_up_calls
+            dropping_an_unaccepted_fetch_cancels_its_handler
+            a_node_stops_in_the_middle_of_a_fetch
             outcomes_come_in_any_order
             outcomes_come_in_parts
             a_stream_ends_when_its_requests_do

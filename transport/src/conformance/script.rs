@@ -5,20 +5,21 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, RaftId};
 use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
     HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Route, SnapshotChunk, SnapshotOffer, SnapshotReply, Status,
-    SubscribeReply, SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply,
+    QueryRequest, ReadIndex, Replies, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply,
+    Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply,
     VoteRequest,
 };
 use tokio::sync::mpsc;
 
 use super::script_replies::{
-    CLUSTER_NAME, NOT_LEADER, change_replies, export_pieces, outcome, query_replies, status,
-    subscription_replies,
+    CLUSTER_NAME, NOT_LEADER, change_replies, export_pieces, fetched_id, fetched_pieces, outcome,
+    query_replies, status, subscription_replies,
 };
 use super::{in_time, text};
 use crate::sync::lock;
@@ -30,8 +31,8 @@ pub enum Behavior {
     Answer,
     /// On streams, collects this many requests, and then answers them in reverse order.
     Gather(usize),
-    /// Sends large data. The cluster name and each query answer have this many bytes. Subscriptions and exports never end, and each of
-    /// their pieces has this many bytes.
+    /// Sends large data. The cluster name and each query answer have this many bytes. Subscriptions, fetches and exports never end,
+    /// and each of their pieces has this many bytes.
     Large(usize),
     /// Refuses every call and every stream with this error.
     Fail(TransportError),
@@ -51,7 +52,7 @@ pub enum Event {
     Request(String),
     /// The requests of a stream have ended.
     EndOfRequests,
-    /// The transport has taken a message from the node: a reply to a subscription, or a piece of an export.
+    /// The transport has taken a message from the node: a reply to a subscription, or a piece of a snapshot.
     ReplySent,
     /// The transport dropped a handler that never answers, or the replies of a stream.
     Dropped,
@@ -251,6 +252,17 @@ impl Endpoint for ScriptedNode {
                 end => SnapshotReply::Received(end),
             }
         }))
+    }
+
+    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        let behavior = self.receive("fetch_snapshot", &(route, last)).await?;
+        let answers = match behavior {
+            Behavior::Large(bytes) => {
+                stream::repeat(SnapshotPiece { id: fetched_id(last), bytes: vec![0; bytes].into() }).boxed()
+            }
+            _ => stream::iter(fetched_pieces(last)).boxed(),
+        };
+        Ok(self.perform(behavior, None, self.report_each(answers)))
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
+use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, GroupId};
 use lovebird_core::format::versions::Versions;
+use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::{
     Answers, Change, ChangeReply, ChangeRequest, ClockReading, ClusterInfo, ExportPiece, FollowerProgress,
     IfPurged, Member, MembershipVersion, Outcome, Part, ProposalKind, ProposeRequest, QueryOutcome,
-    QueryPart, QueryReply, QueryRequest, Role, SnapshotProgress, Standing, Status, SubscribeReply,
-    SubscribeRequest,
+    QueryPart, QueryReply, QueryRequest, Role, SnapshotPiece, SnapshotProgress, Standing, Status,
+    SubscribeReply, SubscribeRequest,
 };
 use lovebird_core::service::Model;
 
@@ -173,6 +175,17 @@ pub(super) fn export_pieces() -> Vec<ExportPiece> {
     let piece =
         |bytes: &[u8]| ExportPiece { index: 7, length: EXPORTED_BYTES as u64, bytes: whole.slice_ref(bytes) };
     whole.chunks(1 << 20).map(piece).collect()
+}
+
+/// The id of the snapshot that a leader fetches.
+pub(super) fn fetched_id(last: EntryId) -> SnapshotId {
+    SnapshotId { last, length: EXPORTED_BYTES as u64, checksum: u32::MAX }
+}
+
+/// Pieces of the snapshot that a leader fetches.
+pub(super) fn fetched_pieces(last: EntryId) -> Vec<SnapshotPiece> {
+    let piece = |piece: ExportPiece| SnapshotPiece { id: fetched_id(last), bytes: piece.bytes };
+    export_pieces().into_iter().map(piece).collect()
 }
 
 /// Returns bytes that follow a pattern, so that a test notices lost or reordered bytes.

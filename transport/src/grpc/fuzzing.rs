@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body::Body as HttpBody;
+use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::transport::{
     AppendRequest, ChangeRequest, Confirm, Endpoint, HandOverRequest, Hello, ProposeOpen, ProposeRequest,
@@ -30,6 +31,7 @@ pub enum Request {
     Vote(Route, VoteRequest),
     PreVote(Route, VoteRequest),
     Snapshot(Route, SnapshotOffer, Vec<SnapshotChunk>),
+    FetchSnapshot(Route, EntryId),
     Transfer(Route, TransferRequest),
     Hello(Hello),
     ReadIndex(Route, Confirm),
@@ -52,6 +54,7 @@ impl Request {
             Request::Vote(route, request) => ("Peers/Vote", one((route, request))),
             Request::PreVote(route, request) => ("Peers/PreVote", one((route, request))),
             Request::Snapshot(route, offer, chunks) => ("Peers/Snapshot", many((route, offer), chunks)),
+            Request::FetchSnapshot(route, last) => ("Peers/FetchSnapshot", one((route, last))),
             Request::Transfer(route, request) => ("Peers/Transfer", one((route, request))),
             Request::Hello(hello) => ("Peers/Hello", one(hello)),
             Request::ReadIndex(route, confirm) => {

@@ -216,15 +216,13 @@ impl CommandSender {
         self.next_check = now + TICK;
         self.waiting.expire();
         self.in_flight.iter().for_each(|(_, command)| self.waiting.wake_if_late(command, now));
-        for slot in stream
-            .into_iter()
-            .flat_map(|stream| stream.messages.in_flight.values())
-            .flat_map(|sent| &sent.slots)
-        {
+        let Some(stream) = stream else { return };
+        for slot in stream.messages.in_flight.values().flat_map(|sent| &sent.slots) {
             if let Slot::Other(command) = slot {
                 self.waiting.wake_if_late(command, now);
             }
         }
+        stream.again.iter().for_each(|command| self.waiting.wake_if_late(command, now));
     }
 
     async fn exchange(&mut self, stream: &mut Stream) -> Result<(), ()> {

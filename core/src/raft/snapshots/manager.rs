@@ -306,7 +306,8 @@ impl SnapshotManagerHandle {
             return Err(refused("this node follows another leader"));
         }
         self.replica.wait_applied(last.raft_index).await;
-        self.cover(last).await?;
+        // No snapshot ever covers an entry with a false term. Each such request would cost a new snapshot.
+        self.cover(self.replica.position().last.map_or(last, |applied| applied.min(last))).await?;
         let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
         let file = self.newest().await?;
         let id = file.id();

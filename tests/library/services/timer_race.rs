@@ -1,0 +1,90 @@
+//! The replica publishes a timer just while the leader looks for one, and the next entry in flight cancels that timer. A wake after the
+//! cancellation would stop every node for good.
+//!
+//! The leader reads the wall clock shortly before it looks. So the test's clock releases the replica, each time with a longer delay.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant, SystemTime};
+
+use futures_util::FutureExt;
+use lovebird::{Context, Options, StateMachine};
+use lovebird_tests::in_memory::{Cluster, LONG, steady, until};
+
+/// Whether the next read of the clock releases the replica.
+static IS_ARMED: AtomicBool = AtomicBool::new(false);
+/// Whether the replica waits in `next_wake`.
+static IS_HELD: AtomicBool = AtomicBool::new(false);
+static DELAY_NS: AtomicU64 = AtomicU64::new(0);
+
+fn releasing_clock() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
+    if IS_ARMED.swap(false, SeqCst) {
+        IS_HELD.store(false, SeqCst);
+    }
+    now
+}
+
+/// The command `true` sets a timer that is due at once, and `false` cancels it.
+#[derive(Default)]
+struct Switch(bool);
+
+impl StateMachine for Switch {
+    type Command = bool;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = bool;
+
+    fn apply(&mut self, _: &Context, is_set: bool) {
+        if std::mem::replace(&mut self.0, is_set) {
+            // The timer stays visible for a while.
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    fn next_wake(&self) -> Option<SystemTime> {
+        if self.0 {
+            IS_HELD.store(true, SeqCst);
+            let held = Instant::now();
+            while IS_HELD.load(SeqCst) && held.elapsed() < LONG {}
+            let (released, delay) = (Instant::now(), Duration::from_nanos(DELAY_NS.load(SeqCst)));
+            while released.elapsed() < delay {}
+        }
+        self.0.then_some(SystemTime::UNIX_EPOCH)
+    }
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self, _version: u32) -> bool {
+        self.0
+    }
+
+    fn restore(&mut self, _version: u32, is_set: bool) {
+        self.0 = is_set;
+    }
+}
+
+#[tokio::test]
+async fn a_timer_that_appears_while_the_leader_looks_gets_no_wake_after_its_cancellation() {
+    let options = Options { wall_clock: releasing_clock, ..steady() };
+    let cluster = Cluster::start_with(1, options, |_| Switch::default()).await;
+    let (node, client) = (cluster.node(1), cluster.node(1).client().with_timeout(LONG));
+    until("timers are in force", || (node.status().versions.library >= 2).then_some(())).await;
+    let race = async {
+        for round in 0..200 {
+            DELAY_NS.store(round * 40, SeqCst);
+            for (index, is_set) in [(3 * round + 1, true), (3 * round + 2, false)] {
+                assert!(client.propose(is_set).now_or_never().is_none());
+                let is_in_flight = || IS_HELD.load(SeqCst) && node.status().last == index;
+                until("the command is in flight", || is_in_flight().then_some(())).await;
+            }
+            IS_ARMED.store(true, SeqCst);
+            assert_eq!(client.propose(false).await.unwrap().index, 3 * round + 3, "the log holds a wake");
+        }
+    };
+    tokio::select! {
+        biased;
+        reason = node.stopped() => panic!("the node has stopped: {reason}"),
+        () = race => {}
+    }
+}
