@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::{join_all, select_all};
+use futures_util::future::select_all;
 use lovebird::{
     Client, Context, Event, Options, Primary, PrimaryBackup, Read, Service, StateMachine, Stopped,
 };
@@ -41,6 +41,8 @@ struct Alarms {
     lines: Vec<Line>,
     /// `Cancel` passes this gate, except in a primary's `execute`.
     gate: Gate,
+    /// The same for `Set`.
+    set_gate: Gate,
 }
 
 impl StateMachine for Alarms {
@@ -51,10 +53,16 @@ impl StateMachine for Alarms {
     type Snapshot = (BTreeSet<(SystemTime, u64)>, Vec<Line>);
 
     fn apply(&mut self, context: &Context, command: Command) -> Command {
+        let is_replica = std::thread::current().name() == Some("lovebird-apply");
         match command {
-            Command::Set(name, delay) => drop(self.alarms.insert((context.time() + delay, name))),
+            Command::Set(name, delay) => {
+                if is_replica {
+                    self.set_gate.pass();
+                }
+                self.alarms.insert((context.time() + delay, name));
+            }
             Command::Cancel(name) => {
-                if std::thread::current().name() == Some("lovebird-apply") {
+                if is_replica {
                     self.gate.pass();
                 }
                 self.alarms.retain(|(_, other)| *other != name);
@@ -148,7 +156,11 @@ in_both_models!(
 );
 
 async fn start<S: AlarmService>(options: Options, gate: Gate) -> (Cluster<S>, Client<S>) {
-    let make = move |_| S::of(Alarms { gate: gate.clone(), ..Alarms::default() });
+    start_from(options, Alarms { gate, ..Alarms::default() }).await
+}
+
+async fn start_from<S: AlarmService>(options: Options, alarms: Alarms) -> (Cluster<S>, Client<S>) {
+    let make = move |_| S::of(alarms.clone());
     let cluster = Cluster::start_with(3, options, make).await;
     let leader = cluster.leader().await;
     until("timers are in force", || (cluster.node(leader).status().versions.library >= 2).then_some(()))
@@ -228,21 +240,36 @@ async fn a_command_in_flight_cancels_a_due_timer<S: AlarmService>() {
     assert_eq!(rung(&client).await, [None, None, None]);
 }
 
-/// The replica's thread changes the next wake while the leader looks at it. One needless wake would stop all replicas for good.
+/// The replicas apply `Set` while the leader plans a later command. A wake after the `Cancel` would stop all replicas for good.
 async fn timers_that_are_set_and_cancelled_in_flight_stop_no_replica<S: AlarmService>() {
-    let (cluster, _) = start::<S>(steady(), Gate::default()).await;
-    let repeat = async |command| {
-        let client = cluster.client();
-        for _ in 0..100 {
-            client.propose(command).await.unwrap();
-        }
+    let alarms = Alarms::default();
+    let (cluster, client) = start_from::<S>(steady(), alarms.clone()).await;
+    let leader = cluster.node(cluster.leader().await);
+    let logged = |index| until("the leader logs it", move || (leader.status().last >= index).then_some(()));
+    let (sets, cancels) = (alarms.set_gate.close(), alarms.gate.close());
+    let cancel = async {
+        logged(1).await;
+        client.propose(Command::Cancel(1)).await
     };
-    let (set, cancel) = (Command::Set(1, Duration::ZERO), Command::Cancel(1));
+    let note = async {
+        logged(2).await;
+        client.propose(Command::Note(0)).await
+    };
+    let release = async {
+        logged(2).await;
+        // The pauses give a wrong leader time to write its wake. The result does not depend on them.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        drop(sets);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        drop(cancels);
+    };
+    let story =
+        async { tokio::join!(client.propose(Command::Set(1, Duration::ZERO)), cancel, note, release) };
     tokio::select! {
-        (reason, ..) = select_all(ALL.map(|id| Box::pin(cluster.node(id).stopped()))) => panic!("{reason}"),
-        _ = join_all([set, cancel, set, cancel, set, cancel].map(|command| repeat(command))) => {}
+        reason = leader.stopped() => panic!("{reason}"),
+        (_, _, note, ()) = story => assert_eq!(note.unwrap().index, 3),
     }
-    cluster.assert_equal_states().await;
+    assert_eq!(rung(&client).await, [None, None, None]);
 }
 
 async fn a_late_leader_catches_up_before_it_takes_commands<S: AlarmService>() {
