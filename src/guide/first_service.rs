@@ -71,7 +71,7 @@
 //! # Run it
 //!
 //! Open three terminals in the folder `jobs`, and start one node in each: `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`. They
-//! form the cluster by themselves. Add a job on node 1:
+//! form the cluster by themselves. The first build takes a few minutes. Add a job on node 1:
 //!
 //! ```text
 //! add send the invoice
@@ -124,6 +124,7 @@
 //!   another node, so clients notice only a short delay.
 //! - Give the nodes [certificates](crate::security). Without them, a node listens only on loopback.
 //!
-//! `examples/arithmetic` in the repository shows how to do all three, and how to serve HTTP.
+//! `examples/arithmetic` in the repository shows how to do all three, and how to serve HTTP. Before you store real data, also read
+//! [what a later version may change](super::upgrades#what-you-may-change).
 //!
 //! Next: [test the service](super::testing).

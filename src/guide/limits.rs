@@ -39,8 +39,8 @@
 //! # Disk
 //!
 //! A node takes a snapshot after 100,000 records, or after 64 MiB of records. Followers take theirs up to a third earlier. Then the node
-//! deletes all but the last 10,000 records from its log. You can change these numbers with the methods of
-//! [`NodeBuilder`](crate::NodeBuilder).
+//! deletes all but the last 10,000 records from its log. You can change these numbers with
+//! [`snapshot_every`](crate::NodeBuilder::snapshot_every) and [`keep_records`](crate::NodeBuilder::keep_records).
 //!
 //! - For a slow follower, the leader keeps up to 4 GiB of records. Beyond that, the follower receives a snapshot.
 //! - A node that was offline for a long time receives a snapshot instead of the missing commands.

@@ -20,6 +20,13 @@
 //! 3     7ce601d22bad3004  voter, leads  127.0.0.1:7003  -       -       -
 //! ```
 //!
+//! | column | meaning |
+//! |---|---|
+//! | `incarnation` | identifies the node's data directory. It changes when you replace the disk |
+//! | `behind` | how far the node's log is behind the leader's |
+//! | `silent` | the time since the node last answered the leader |
+//! | `snapshot` | the progress of a snapshot that the leader is sending to the node. It is `-` at all other times |
+//!
 //! # Add a node
 //!
 //! 1. Start the new node with [`NodeBuilder::join`](crate::NodeBuilder::join) and the address of a running node. For the program of page 1,

@@ -68,12 +68,26 @@
 //!
 //! - `next` and `query` create the clients' commands and queries. Take every choice from `rng`. Choose from few names and small numbers, so
 //!   that commands often use the same item.
-//! - `check` is called once for each command, in the order of the log. It sees the reply and the new state, and can keep notes. If your
-//!   service has [timers](crate::StateMachine::next_wake), also write `check_wake`.
+//! - `check` is called once for each command, in the order of the log. It sees the `context`, the `reply` and the new state, `machine`.
+//!   It does not see the command. To find out what a command has changed, keep a copy of the previous state in the notes.
 //! - Commands need `Clone` and `Debug`. Replies, queries and answers need `Debug`.
 //!
 //! The simulator checks the rest by itself: all replicas have the same state, also after a restore or a replay. No acknowledged command is
 //! lost or applied twice. Every read is as fresh as it promises.
+//!
+//! If your service has [timers](super::timers), add `check_wake` to the workload. It is called once for each wake, with the same notes.
+//! Import `lovebird_simulation::workload::WakeInput`. This example also needs `lovebird::StateMachine`:
+//!
+//! ```ignore
+//! fn check_wake(input: &WakeInput<'_, Self>, _notes: &mut Self::Notes) -> Result<(), String> {
+//!     match input.machine.next_wake() {
+//!         Some(due) if due <= input.context.time() => Err("the wake has left a timer due".to_owned()),
+//!         _ => Ok(()),
+//!     }
+//! }
+//! ```
+//!
+//! If your service has several versions, see [how to test an upgrade](super::upgrades#test-the-upgrade).
 //!
 //! # 4. Run it
 //!
@@ -82,7 +96,8 @@
 //! ```
 //!
 //! The first build takes a few minutes. Then a seed takes about a second of one core. Each call tries new seeds. The exit code is 1 if a
-//! seed breaks a promise, so the same command works in your CI.
+//! seed breaks a promise, so the same command works in your CI. Add `--from 1` to run the same seeds each time, and `--keep-going` to
+//! continue after a failure.
 //!
 //! # 5. Make a mistake, and find it
 //!

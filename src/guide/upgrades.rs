@@ -96,11 +96,13 @@
 //!
 //! # What you may change
 //!
-//! Commands, replies and snapshots are stored without the names of their fields. So their layout must stay the same:
+//! Commands, replies, queries, answers and snapshots are encoded without the names of their fields. So their layout must stay the same:
 //!
 //! - Add new variants at the end of an enum. Variants with `#[serde(skip)]` are the exception: keep them last.
 //! - Never add, remove or reorder fields of a type that is in use, and never remove or reorder variants.
-//! - Make the snapshot an enum in the first version of your service. Later versions can then add variants.
+//! - Make the snapshot an enum in the first version of your service. Later versions can then add variants. Do the same for the query and
+//!   the answer.
+//! - If the snapshot holds a struct that needs a new field, keep a copy of the old struct for the old variant. You may rename the copy.
 //! - Change a new part of the state only if `context.version()` is new enough. The old layout has no room for it, and old programs do not
 //!   have it.
 //! - If a version adds the first [timers](super::timers), set [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) to this version.
@@ -145,13 +147,32 @@
 //! # io::Result::Ok(())
 //! ```
 //!
+//! # Test the upgrade
+//!
+//! [The simulator](super::simulator) upgrades your service in about four runs of ten, and sometimes goes back. Let `next` also create the
+//! new commands. In `check`, `input.context.version()` tells you which rules are in force.
+//!
+//! The simulator does not have your old program. It runs your new code with version 1 in force. To check that the old program can read the
+//! snapshots, copy its snapshot type, here as `OldSaved`. Then add this function to the workload, and import `lovebird::Snapshot`:
+//!
+//! ```ignore
+//! fn read_snapshot(version: u32, input: &mut dyn std::io::Read) -> std::io::Result<()> {
+//!     if version < 2 { OldSaved::read(version, input).map(drop) } else { Saved::read(version, input).map(drop) }
+//! }
+//! ```
+//!
+//! Also rehearse the steps below with the real old program. Run `lovebird snapshot` for each node before you go back. Then the old program
+//! must load a snapshot that the new program has written.
+//!
 //! # Upgrade the cluster
 //!
-//! The commands need [the tool `lovebird`](super::members), and the address of any node.
+//! Keep the old program, so that you can go back. The commands need [the tool `lovebird`](super::members). Give each command the address
+//! of a running node with `--node`.
 //!
 //! 1. Hold the present version, so that you can go back: `lovebird versions --hold 1 --node 127.0.0.1:7001`.
 //! 2. On one node after the other, end the old program with [`Node::shutdown`](crate::Node::shutdown), and start the new one. Before you go
-//!    on to the next node, wait until `lovebird members` shows that the restarted node has caught up.
+//!    on to the next node, wait until `lovebird members` shows that the restarted node has caught up. `silent` must be well under a
+//!    second, and `behind` must be small. Under load, `behind` may never be 0.
 //! 3. Watch the new program for as long as you like. It still follows the rules of version 1. Upgrade the subscribers now, because they
 //!    must decode every record of version 2. `lovebird versions` shows:
 //!
@@ -167,6 +188,8 @@
 //!    for it.
 //! 5. Upgrade the other clients last. Old clients cannot decode new variants of the reply. So return new variants only for new commands.
 //!
+//! Until the switch, a new command fails with [`NotCommitted`](crate::ProposeError::NotCommitted), and the error is not retryable.
+//!
 //! Without a hold, the cluster switches as soon as the last node runs the new program.
 //!
 //! A newer Lovebird may bring new rules and formats of its own. They come into force in the same step, and a hold stops them, too.
@@ -174,6 +197,8 @@
 //! # Go back
 //!
 //! Until the switch, you can start the old program again on one node after the other. After the switch, there is no way back: the old
-//! program stops, and its error says "upgrade this node".
+//! program stops, and its error says "upgrade this node". Start the new program on the same directory, and the node continues.
+//!
+//! The hold stays when you go back. For the next attempt, continue at step 2.
 //!
 //! Next: [large states](super::large_states).
