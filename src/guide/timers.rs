@@ -120,6 +120,7 @@
 //!   round them up, for example to 100 ms.
 //! - For a periodic timer, compute the next time from `context.time()`. If you add the period to the old deadline instead, a cluster
 //!   that was stopped writes one wake for each missed period.
+//! - A timer that is always due again at once makes the leader write wakes as fast as it can. Choose a period of at least some milliseconds.
 //! - If a command carries a duration, limit it. Adding a huge duration to a time panics.
 //!
 //! To add timers to a service that already runs, see [`TIMERS_SINCE`](crate::StateMachine::TIMERS_SINCE) and [page 8](super::upgrades).

@@ -276,7 +276,7 @@ pub(crate) fn check_version(needed: u32, in_force: u32) -> Result<(), CodecError
     if needed > in_force {
         return Err(CodecError(format!(
             "the command needs version {needed} of the service, and version {in_force} is in force until every member runs a build \
-             that supports {needed}"
+             that supports {needed}, and no hold keeps it back"
         )));
     }
     Ok(())

@@ -296,7 +296,8 @@ pub trait Snapshot: Sized + Send + 'static {
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
 
     /// Reads the whole state that `write` has written. The node verifies checksums, so `read` gets exactly the bytes that `write` has
-    /// written. `version` is the version that [`StateMachine::snapshot`] got, so `read` can choose the layout by it.
+    /// written. `version` is the version that [`StateMachine::snapshot`] got, so `read` can choose the layout by it. Only in a
+    /// subscriber with an older build, the version can be higher than [`StateMachine::VERSION`].
     ///
     /// - **Called** in three situations. First, the node checks each snapshot that it has written or fetched, on a thread of its own.
     ///   Second, the node reads the snapshot before [`StateMachine::restore`], on the replica's thread. Third, a subscriber reads a state
