@@ -83,10 +83,6 @@ pub(super) struct CommandSender {
 }
 
 /// A part of a message in flight.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost an allocation for each command, and ranges are few"
-)]
 enum Slot {
     /// The sequence numbers of consecutive commands in the client's own session.
     Own(Range<u64>),
