@@ -128,12 +128,14 @@ async fn older_copy_of_the_leader_is_refused_even_if_it_lacks_only_the_last_writ
     let known = || cluster.remembers(witness, leader).and(cluster.remembers(behind, leader));
     until("the others know of the leader's start", known).await;
     let copy = cluster.disk(leader).copy();
-    // A copy from the leader's last 25 ms may go unnoticed, because the leader holds back commit indexes while writes follow each other
-    // closely.
-    tokio::time::sleep(Duration::from_millis(25)).await;
     cluster.isolate(behind);
     // The leader and the witness store one more write. Then the leader's machine fails.
-    client.propose(10).await.unwrap();
+    let index = client.propose(10).await.unwrap().index;
+    // Only the leader's next message tells the witness that the leader has this write on disk. Without it, the copy goes unnoticed.
+    until("the witness knows of the commit", || {
+        (cluster.node(witness).status().applied == index).then_some(())
+    })
+    .await;
     cluster.kill(leader).await;
     cluster.rejoin(behind);
     cluster.put_disk(leader, copy);

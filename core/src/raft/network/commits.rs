@@ -5,7 +5,7 @@
 //!
 //! The leader holds requests back only while entries follow each other closely. Otherwise no entry would come in time. There is a second
 //! reason: the request also says which entry the leader has on disk. Followers use this to detect an older copy of the leader's directory.
-//! So a held request can hide only a copy that was made just before the leader failed.
+//! So a held request can hide a copy only if the copy lacks nothing but the writes just before the leader failed.
 
 use std::sync::Arc;
 use std::time::Duration;
