@@ -51,15 +51,7 @@ impl<S: Subject> Cluster<S> {
             }
             Fault::DiskFull { node } => self.with_state(*node, |state| state.set_space(Space::Full)),
             Fault::FreeSpace { node } => self.with_state(*node, |state| state.set_space(Space::Free)),
-            Fault::FlipBit { node, choice } => self.damage(*node, |disk| {
-                // The log never reads a spare, so damage there would test nothing.
-                let is_spare = |path: &Path| path.extension().is_some_and(|extension| extension == "spare");
-                let is_target = |path: &Path| path.starts_with(damaged_path(*choice)) && !is_spare(path);
-                match choice / 8 % 4 {
-                    0 => disk.lose_sector(choice / 32, LostSector::Garbage, is_target),
-                    _ => disk.flip_bit(choice / 32, is_target),
-                };
-            }),
+            Fault::FlipBit { node, choice } => self.damage(*node, |disk| flip_bit(disk, *choice)),
             Fault::Wipe { node } => self.damage(*node, MemoryDisk::wipe),
             Fault::Join { node } => self.join(*node),
             Fault::ReplaceDisk { node } => self.replace_disk(*node),
@@ -282,6 +274,17 @@ impl<S: Subject> NodeState<S> {
         }
         self.disk.set_space(space);
     }
+}
+
+/// Flips one bit of a file. For one choice in four, fills a whole sector with garbage instead.
+fn flip_bit(disk: &MemoryDisk, choice: u64) {
+    // The log never reads a spare, so damage there would test nothing.
+    let is_spare = |path: &Path| path.extension().is_some_and(|extension| extension == "spare");
+    let is_target = |path: &Path| path.starts_with(damaged_path(choice)) && !is_spare(path);
+    match choice / 8 % 4 {
+        0 => disk.lose_sector(choice / 32, LostSector::Garbage, is_target),
+        _ => disk.flip_bit(choice / 32, is_target),
+    };
 }
 
 /// Selects the part of a data directory that is damaged. Snapshots fill most of the disk. But the log is more important than the snapshots,
