@@ -46,7 +46,9 @@ impl StateMachine for Switch {
         if self.0 {
             IS_HELD.store(true, SeqCst);
             let held = Instant::now();
-            while IS_HELD.load(SeqCst) && held.elapsed() < LONG {}
+            while IS_HELD.load(SeqCst) && held.elapsed() < LONG {
+                std::hint::spin_loop();
+            }
             let (released, delay) = (Instant::now(), Duration::from_nanos(DELAY_NS.load(SeqCst)));
             while released.elapsed() < delay {}
         }
