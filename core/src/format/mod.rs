@@ -9,5 +9,6 @@ pub mod record;
 pub mod entry;
 pub mod fence;
 pub mod versions;
+pub mod directory;
 pub mod reply;
 pub mod query_batch;

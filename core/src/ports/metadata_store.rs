@@ -1,7 +1,7 @@
 //! The interface for storing a node's metadata: facts that are not in its log.
 //!
 //! The log holds raft's entries and raft's vote. [`Metadata`] holds facts about this node's data directory and its peers. The metadata is
-//! small, and changes only when nodes start or when a cluster forms.
+//! small, and changes only when nodes start, when a cluster forms, or when groups move.
 //!
 //! # Runs: how a cluster detects an older copy of a data directory
 //!
@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use crate::format::identity::RaftId;
+use crate::format::identity::{GroupId, RaftId};
 
 /// Maximum number of runs that a directory lists.
 ///
@@ -55,6 +55,12 @@ pub struct Metadata {
     /// The founder's claim that this node has accepted. Until the node's log has an entry, the node follows only the founder with this
     /// claim.
     pub claim: Option<Claim>,
+    /// The groups of [names](crate::format::directory) that this node holds, each with the incarnation of its replica. A node lists a
+    /// group here before it writes to the group's log, and removes it here before it erases the group.
+    pub replicas: BTreeMap<GroupId, u64>,
+    /// The [index](crate::format::directory::Directory::index) of the directory from which the node has taken `replicas`. The node
+    /// ignores older states of the directory.
+    pub directory_index: u64,
 }
 
 impl Metadata {

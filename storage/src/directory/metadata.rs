@@ -80,7 +80,7 @@ impl MetadataStore for MetadataFile {
 }
 
 fn encode(metadata: &Metadata) -> String {
-    let Metadata { runs, is_old_copy, peers, cluster_key, claim } = metadata;
+    let Metadata { runs, is_old_copy, peers, cluster_key, claim, .. } = metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{line}").expect("writing to a string cannot fail");

@@ -13,6 +13,7 @@
 //! - One proxy is one connection, which all calls share. If the connection is lost, the next call connects again.
 
 mod clients;
+mod groups;
 mod operators;
 mod report;
 pub(crate) mod outcome;
@@ -41,6 +42,7 @@ pub use clients::{
     QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, Read, Role, Status, SubscribeReply,
     SubscribeRequest,
 };
+pub use groups::{GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus};
 pub use operators::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, Member, MembershipVersion, SnapshotProgress,

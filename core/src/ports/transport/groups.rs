@@ -1,0 +1,76 @@
+//! Messages about the many groups of a cluster ([`crate::format::directory`]).
+
+use super::Role;
+use crate::format::directory::Directory;
+use crate::format::identity::{ClusterName, GroupId, NodeId};
+
+/// A node's sign of life. It replaces the heartbeats of all quiet groups of this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pulse {
+    /// The token of the node's current [`Run`](crate::ports::metadata_store::Run). After a restart, the node no longer leads any group.
+    pub run: u64,
+    /// The node's term in group 0.
+    pub term: u64,
+    /// The raft index of the node's latest membership of group 0.
+    pub members_at: u64,
+    /// Whether the node's replica of the directory has an entry, or is about to get its first one.
+    pub has_directory: bool,
+    /// Whether the node has started its groups, and is not shutting down.
+    pub takes_leaders: bool,
+    /// The names under which the node's program has registered state machines.
+    pub machines: Vec<String>,
+    /// The groups that have stopped on this node.
+    pub stopped: Vec<GroupId>,
+}
+
+/// Asks a node about its groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupsRequest {
+    /// The name of the caller's cluster.
+    pub cluster: ClusterName,
+    /// The reply contains the directory only if its index is higher than this.
+    pub newer_than: u64,
+    /// Whether the reply lists the node's replicas.
+    pub with_replicas: bool,
+}
+
+/// A node's view of the groups. It may be out of date.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupsReport {
+    /// The node.
+    pub node: NodeId,
+    /// The names under which the node's program has registered state machines. Empty if the program has no groups.
+    pub machines: Vec<String>,
+    /// The node's replica of the directory.
+    pub directory: Option<Directory>,
+    /// The node's replicas, by group id. The directory's own replica comes first.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+/// The state of one group on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaStatus {
+    /// The group.
+    pub group: GroupId,
+    /// The node's role in this group.
+    pub role: Role,
+    /// Its term.
+    pub term: u64,
+    /// The leader, if the node knows it.
+    pub leader: Option<NodeId>,
+    /// The log index of the last applied record.
+    pub applied: u64,
+    /// Whether the replica runs.
+    pub activity: ReplicaActivity,
+}
+
+/// Says whether a replica runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaActivity {
+    /// The replica has work, or its group needs a leader.
+    Awake,
+    /// The replica sends no messages and has no timers. The next request wakes it.
+    Asleep,
+    /// The replica has stopped for this reason. The other groups of its node continue.
+    Stopped(String),
+}
