@@ -10,6 +10,8 @@
 //! - [`snapshot`]: one file for each snapshot, in chunks with checksums. A file gets its final name only when it is complete.
 //! - [`MetadataFile`]: a small file with the few facts that a node stores outside its log.
 //!
+//! [`GroupFiles`] opens and erases the logs and snapshots of a node's further groups.
+//!
 //! [`DataDirectory`] is the directory in which one node has all three stores. Opening this directory locks it, and fails if it belongs to
 //! another node. [`MemoryStorage`] runs the same log on a disk in memory. Tests can make this disk return errors, and can simulate crashes.
 //!
@@ -58,6 +60,8 @@ pub mod log;
 
 pub mod snapshot;
 
+mod group_files;
+
 mod directory;
 
 pub mod rescue;
@@ -70,6 +74,7 @@ pub mod conformance;
 pub use directory::metadata::MetadataFile;
 pub use directory::{DataDirectory, ExpectedIdentity, Origin};
 pub use disk::{Disk, DiskFile, MemoryDisk, ReadOnlyDisk, RealDisk};
+pub use group_files::GroupFiles;
 pub use log::{Log, Options as LogOptions};
 pub use memory::MemoryStorage;
 pub use snapshot::{Compression, SnapshotDirectory, SnapshotOptions};

@@ -19,7 +19,8 @@
 //!   then gets an error. Nothing more reaches the disk, and the store never retries a sync. Reads from memory may still work. If the store
 //!   cannot write a footer or remove an old segment, the log is not poisoned.
 //! - **Closed for good.** [`LogStore::close`] ends the log for all handles. After this call nothing reaches the disk, no file is open, and
-//!   every read and write returns an error.
+//!   every read and write returns an error. A log from [`GroupStores::open`](super::group_stores::GroupStores::open) is an exception:
+//!   there, `close` ends only this handle.
 //! - **Blocking.** Only `read` and `close` may wait for the disk. All other methods work in memory and queue their writes.
 //!
 //! The consensus adapters call a store from any thread. One task writes, and many tasks read.
@@ -117,5 +118,8 @@ pub trait LogStore: Send + Sync + 'static {
     ///
     /// A node calls this when it ends, on a thread that may block, and never from a [`Completion`]. Other threads may still use their
     /// handles at that time.
+    ///
+    /// For a log from [`GroupStores::open`](super::group_stores::GroupStores::open), closes only this handle and does not wait. Later
+    /// reads and writes of the handle fail. Writes that are already queued still reach the disk in order, and call their completions.
     fn close(&self);
 }

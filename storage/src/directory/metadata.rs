@@ -17,6 +17,8 @@
 //! | `claim` | the claim that this node has accepted from the founder of the cluster: number of the claim, and incarnation of the founder |
 //! | `cluster-key` | the key of the cluster that this node was told to join |
 //! | `peer` | the last run that this node has seen of another member: the member's id and incarnation, and the run's number and token |
+//! | `directory-index` | the index of the directory of groups from which this node has taken its `replica` lines; missing if it is 0 |
+//! | `replica` | a group that this node holds: the group's id, and the incarnation of the node's replica |
 //! | `checksum` | CRC-32C of all lines before it |
 //!
 //! Incarnations, tokens and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it. So this build
@@ -80,7 +82,7 @@ impl MetadataStore for MetadataFile {
 }
 
 fn encode(metadata: &Metadata) -> String {
-    let Metadata { runs, is_old_copy, peers, cluster_key, claim, .. } = metadata;
+    let Metadata { runs, is_old_copy, peers, cluster_key, claim, replicas, directory_index } = metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{line}").expect("writing to a string cannot fail");
@@ -99,6 +101,12 @@ fn encode(metadata: &Metadata) -> String {
     }
     for (RaftId { node, incarnation }, Run { number, token }) in peers {
         line(format_args!("peer {node} {incarnation:016x} {number} {token:016x}"));
+    }
+    if *directory_index != 0 {
+        line(format_args!("directory-index {directory_index}"));
+    }
+    for (group, incarnation) in replicas {
+        line(format_args!("replica {group} {incarnation:016x}"));
     }
     text_file::seal(text)
 }
@@ -141,6 +149,10 @@ fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
                 .peers
                 .insert(RaftId::new(decimal(node)?, hexadecimal(incarnation)?), run(number, token)?);
         }
+        ["directory-index", index] => metadata.directory_index = decimal(index)?,
+        ["replica", group, incarnation] => {
+            metadata.replicas.insert(group.parse().ok()?, hexadecimal(incarnation)?);
+        }
         _ => return None,
     }
     Some(())
@@ -175,7 +187,18 @@ mod tests {
             ]),
             cluster_key: 0xcafe,
             claim: Some(Claim { number: 2, incarnation: 0xfeed }),
+            ..Metadata::default()
         }
+    }
+
+    #[test]
+    fn groups_have_lines_of_their_own() {
+        let replicas = BTreeMap::from([(2, 7), (4097, u64::MAX)]);
+        let metadata = Metadata { replicas, directory_index: 12, ..Metadata::default() };
+        let lines = "directory-index 12\nreplica 2 0000000000000007\nreplica 4097 ffffffffffffffff\n";
+        let text = text_file::seal(format!("{TITLE}\n{FORMAT}\n{lines}"));
+        assert_eq!(encode(&metadata), text);
+        assert_eq!(decode(&text).unwrap(), metadata);
     }
 
     #[test]

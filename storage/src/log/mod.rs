@@ -76,9 +76,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::ports::log_store::LogStore;
+use lovebird_core::ports::log_store::{Completion, LogState, LogStore};
 
 use crate::disk::Disk;
+use crate::sync::lock;
 use store::GroupLog;
 use write::driver::Driver;
 use write::queue::SharedState;
@@ -239,14 +240,36 @@ impl Log {
 
     /// Returns the log of one group. You do not have to create the group first. The log of a new group is empty.
     pub fn group(&self, group: GroupId) -> Arc<dyn LogStore> {
+        Arc::new(self.handle(group))
+    }
+
+    /// Like [`Log::group`], but [`LogStore::close`] closes only the returned handle.
+    pub(crate) fn further_group(&self, group: GroupId) -> Arc<dyn LogStore> {
+        Arc::new(GroupLog { is_closed: Some(false.into()), ..self.handle(group) })
+    }
+
+    /// Makes the log of a group empty, including its vote. Calls `done` when the change is durable or has failed.
+    pub(crate) fn erase(&self, group: GroupId, done: Completion) {
+        self.handle(group).erase(done);
+    }
+
+    /// All groups whose log is not empty.
+    pub(crate) fn stored_groups(&self) -> Vec<GroupId> {
+        let groups = self.0.shared.groups();
+        let is_stored =
+            |state: LogState| state.last.is_some() || state.vote.is_some() || state.committed.is_some();
+        groups.iter().filter(|group| is_stored(lock(&group.state).state())).map(|group| group.id).collect()
+    }
+
+    fn handle(&self, group: GroupId) -> GroupLog {
         let group = self.0.shared.group(group, self.0.cache_bytes);
-        Arc::new(GroupLog { inner: self.0.clone(), group })
+        GroupLog { inner: self.0.clone(), group, is_closed: None }
     }
 
     /// Closes the log permanently, for all groups and all handles. Writes the queued operations, then stops the writer and waits until it
     /// has ended. After that, the directory may be opened again. Every later operation fails with "the log is closed".
     ///
-    /// This method waits for the disk. A [`Completion`](lovebird_core::ports::log_store::Completion) must not call it.
+    /// This method waits for the disk. A [`Completion`] must not call it.
     pub fn close(&self) {
         self.0.close();
     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::fence::FenceState;
@@ -19,9 +20,34 @@ use crate::sync::{lock, read};
 pub(super) struct GroupLog {
     pub(super) inner: Arc<Inner>,
     pub(super) group: Arc<Group>,
+    /// Whether this handle is closed. `None` if [`LogStore::close`] closes the whole log.
+    pub(super) is_closed: Option<AtomicBool>,
 }
 
 impl GroupLog {
+    /// Makes the group empty. Writes nothing if the group is durably empty.
+    pub(super) fn erase(&self, done: Completion) {
+        let Some(number) = lock(&self.group.state).next_erase() else {
+            return done(self.inner.shared.check_writable());
+        };
+        let group = self.group.clone();
+        let done = move |result: io::Result<()>| {
+            if result.is_ok() {
+                lock(&group.state).mark_erased(number);
+            }
+            done(result);
+        };
+        // The completion gets the error, too.
+        self.change(Some(Box::new(done)), |_| Ok(Some(Operation::Erase))).ok();
+    }
+
+    fn check_open(&self) -> io::Result<()> {
+        if self.is_closed.as_ref().is_some_and(|is_closed| is_closed.load(Ordering::Acquire)) {
+            return Err(io::Error::other(format!("the log is closed for group {}", self.group.id)));
+        }
+        Ok(())
+    }
+
     /// Makes one change under the group's lock. `decide` returns the operation for this change. This method queues the operation and then
     /// applies it to the state in memory. If there is an error, this method calls `done` with the error.
     fn change(
@@ -32,7 +58,7 @@ impl GroupLog {
         let shared = &self.inner.shared;
         let outcome = {
             let mut state = lock(&self.group.state);
-            match shared.check_writable().and_then(|()| decide(&mut state)) {
+            match self.check_open().and_then(|()| shared.check_writable()).and_then(|()| decide(&mut state)) {
                 Err(e) => Err((done, e)),
                 Ok(None) => Ok(()),
                 Ok(Some(operation)) => {
@@ -193,6 +219,7 @@ impl LogStore for GroupLog {
         loop {
             let entries = self.read_once(raft_indexes.clone(), bytes_max.max(1));
             self.inner.shared.check_readable()?;
+            self.check_open()?;
             if let Some(entries) = entries? {
                 return Ok(entries);
             }
@@ -201,6 +228,7 @@ impl LogStore for GroupLog {
 
     fn read_cached(&self, raft_indexes: Range<u64>, bytes_max: usize) -> Option<Vec<Entry>> {
         let state = lock(&self.group.state);
+        self.check_open().ok()?;
         let mut entries = Vec::new();
         let from = raft_indexes.start.max(state.first());
         state.read_tail(from..raft_indexes.end, bytes_max, &mut entries)?;
@@ -224,6 +252,9 @@ impl LogStore for GroupLog {
     }
 
     fn close(&self) {
-        self.inner.close();
+        let Some(is_closed) = &self.is_closed else { return self.inner.close() };
+        // With this lock, a concurrent write is either queued before this method returns, or fails.
+        let _state = lock(&self.group.state);
+        is_closed.store(true, Ordering::Release);
     }
 }

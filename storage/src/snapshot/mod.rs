@@ -42,7 +42,7 @@ pub mod inspect;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use lovebird_core::format::entry::EntryId;
@@ -64,6 +64,7 @@ use write::ChunkWriter;
 /// Number of finished snapshots to keep. These are the newest one and the one before it. A peer may still be receiving the older one.
 const RETAINED_SNAPSHOTS: usize = 2;
 
+const GROUP_PREFIX: &str = "group-";
 const SUFFIX: &str = ".snapshot";
 const PARTIAL_SUFFIX: &str = ".partial";
 
@@ -83,6 +84,10 @@ struct Files {
     dir: PathBuf,
     group: GroupId,
     options: SnapshotOptions,
+    /// Whether [`SnapshotDirectory::open_lazily`] has opened the directory.
+    is_lazy: bool,
+    /// Whether the first write has created a lazily opened directory and made its name durable.
+    is_created: AtomicBool,
     /// Every change of the directory needs the permission of this gate.
     gate: Arc<CloseGate>,
     /// Finished files, oldest first.
@@ -112,18 +117,61 @@ impl SnapshotDirectory {
         group: GroupId,
         options: SnapshotOptions,
     ) -> io::Result<Arc<dyn SnapshotStore>> {
-        let dir = dir.join(format!("group-{group}"));
+        let dir = group_dir(dir, group);
         disk.create_dir(&dir)?;
-        let unfinished = unfinished(&*disk, &dir)?;
-        for path in &unfinished {
+        let mut files = Files::new(disk, dir, group, options);
+        files.load()?;
+        Ok(Arc::new(SnapshotDirectory(Arc::new(files))))
+    }
+
+    /// Like [`SnapshotDirectory::open`], but for one of thousands of groups. The first snapshot creates the group's subdirectory.
+    pub(crate) fn open_lazily(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        group: GroupId,
+        options: SnapshotOptions,
+    ) -> io::Result<Arc<dyn SnapshotStore>> {
+        let mut files = Files::new(disk, group_dir(dir, group), group, options);
+        files.is_lazy = true;
+        // The name of the subdirectory needs no sync here. It was durable before the first file in it was created.
+        if files.disk.exists(&files.dir)? {
+            files.load()?;
+        }
+        Ok(Arc::new(SnapshotDirectory(Arc::new(files))))
+    }
+}
+
+impl Files {
+    fn new(disk: Arc<dyn Disk>, dir: PathBuf, group: GroupId, options: SnapshotOptions) -> Files {
+        let (gate, finished, transfer, next_partial, is_created) = Default::default();
+        let (name_prefix, is_lazy) = (runtime::random_u64(), false);
+        Files {
+            disk,
+            dir,
+            group,
+            options,
+            is_lazy,
+            is_created,
+            gate,
+            finished,
+            transfer,
+            name_prefix,
+            next_partial,
+        }
+    }
+
+    /// Removes unfinished files, and opens the finished ones.
+    fn load(&mut self) -> io::Result<()> {
+        let (disk, dir, group) = (&self.disk, &self.dir, self.group);
+        for path in &unfinished(&**disk, dir)? {
             lovebird_core::sometimes!("a snapshot that was left unfinished is removed at open");
             disk.remove(path)?;
         }
         // An earlier process may have ended between the rename of a snapshot and the sync. The node will purge its log up to this snapshot.
-        disk.sync_dir(&dir)?;
+        disk.sync_dir(dir)?;
         let mut finished: Vec<Arc<OpenSnapshot>> = Vec::new();
         // The list of names begins with the oldest snapshot. Reverse it to begin with the newest one.
-        for name in disk.list(&dir)?.iter().rev() {
+        for name in disk.list(dir)?.iter().rev() {
             let path = dir.join(name);
             if !name.ends_with(SUFFIX) {
                 let text = "it is not a snapshot; move it out of this directory".to_owned();
@@ -133,17 +181,14 @@ impl SnapshotDirectory {
                 Err(error) if !finished.is_empty() && error.kind() != io::ErrorKind::Unsupported => {
                     lovebird_core::sometimes!("an older snapshot is damaged, and removed at open");
                     tracing::warn!(%error, "removing an old snapshot that cannot be read; a newer one exists");
-                    remove_old(&*disk, &path);
+                    remove_old(&**disk, &path);
                 }
                 opened => finished.push(Arc::new(check_location(opened.map_err(damaged)?, &path, group)?)),
             }
         }
         finished.sort_by_key(|snapshot| sort_key(snapshot));
-        let finished = Mutex::new(finished);
-        let (gate, transfer, next_partial) = Default::default();
-        let name_prefix = runtime::random_u64();
-        let files = Files { disk, dir, group, options, gate, finished, transfer, name_prefix, next_partial };
-        Ok(Arc::new(SnapshotDirectory(Arc::new(files))))
+        self.finished = Mutex::new(finished);
+        Ok(())
     }
 }
 
@@ -182,6 +227,11 @@ impl fmt::Debug for SnapshotDirectory {
 impl Files {
     /// Creates a file with a temporary name.
     fn begin(&self) -> io::Result<PartialFile> {
+        if self.is_lazy && !self.is_created.load(Ordering::Acquire) {
+            let _permit = self.gate.permit()?;
+            self.disk.create_dir(&self.dir)?;
+            self.is_created.store(true, Ordering::Release);
+        }
         let number = self.next_partial.fetch_add(1, Ordering::Relaxed);
         let name = format!("{:016x}-{number:08}{PARTIAL_SUFFIX}", self.name_prefix);
         PartialFile::create(self.disk.clone(), self.gate.clone(), self.dir.join(name))
@@ -231,6 +281,10 @@ impl Files {
     }
 
     fn remove_unfinished(&self) -> io::Result<()> {
+        // After the first close, the group may be opened again. A second close must not remove the files of the new handle.
+        if self.is_lazy && !self.is_created.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
         for path in unfinished(&*self.disk, &self.dir)? {
             // A writer may still have the file open. In that case, removing the file does not free the disk space. So set the length to 0
             // first.
@@ -239,6 +293,41 @@ impl Files {
         }
         Ok(())
     }
+}
+
+/// The subdirectory of `dir` for the snapshots of a group.
+fn group_dir(dir: &Path, group: GroupId) -> PathBuf {
+    dir.join(format!("{GROUP_PREFIX}{group}"))
+}
+
+/// All groups that have a finished snapshot in `dir`.
+pub(crate) fn stored_groups(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<GroupId>> {
+    let mut groups = Vec::new();
+    let names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
+    for group in names.iter().filter_map(|name| name.strip_prefix(GROUP_PREFIX)?.parse().ok()) {
+        match disk.list(&group_dir(dir, group)) {
+            Ok(files) => groups.extend(files.iter().any(|name| name.ends_with(SUFFIX)).then_some(group)),
+            // Another thread has just erased this group.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(groups)
+}
+
+/// Deletes all snapshots of a group durably.
+pub(crate) fn erase(disk: &dyn Disk, dir: &Path, group: GroupId) -> io::Result<()> {
+    let group_dir = group_dir(dir, group);
+    if !disk.exists(&group_dir)? {
+        return Ok(());
+    }
+    // First make the directory durably empty. So if the directory is missing, no power loss can bring a snapshot back.
+    for name in disk.list(&group_dir)? {
+        disk.remove(&group_dir.join(name))?;
+    }
+    disk.sync_dir(&group_dir)?;
+    disk.remove_dir(&group_dir)?;
+    disk.sync_dir(dir)
 }
 
 /// Paths of the files with temporary names.

@@ -264,6 +264,7 @@ fn describe(change: &Change) -> (&'static str, String, Value) {
             let text = format!("up to entry {last}, log index {}", render::or_dash(*last_index));
             ("purge", text, json!({ "last": render::entry(*last), "last_log_index": last_index }))
         }
+        Change::Erase => ("erase", "the whole group".to_owned(), json!({})),
         Change::Vote(vote) => ("vote", render::vote_text(*vote), json!({ "vote": render::vote(*vote) })),
         Change::Committed(committed) => {
             let text = committed.map_or("nothing".to_owned(), |id| format!("entry {id}"));

@@ -66,6 +66,10 @@ impl Truncations {
                 let kept = last.map(|last| last.raft_index).or(group.purged);
                 group.truncations.push((at, kept.map_or(0, |kept| kept + 1)));
             }
+            Change::Erase => {
+                group.purged = None;
+                group.truncations.push((at, 0));
+            }
             _ => {}
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! | offset | bytes | field |
 //! |---:|---:|---|
-//! | 0 | 1 | kind: 1 append, 2 truncate after, 3 purge up to, 4 vote, 5 committed, 6 checkpoint |
+//! | 0 | 1 | kind: 1 append, 2 truncate after, 3 purge up to, 4 vote, 5 committed, 6 checkpoint, 7 erase |
 //! | 1 | 3 | 0 |
 //! | 4 | 4 | group |
 //! | 8 | 4 | length of the rest |
@@ -16,6 +16,7 @@
 //! - *committed*: an optional entry id.
 //! - *checkpoint*: the last purged entry (optional point), the last entry (optional point), the vote (optional), the commit index (optional
 //!   entry id).
+//! - *erase*: nothing. The group becomes empty, as if it had never existed.
 //!
 //! An *entry id* is term (8) and raft index (8). A *point* is an entry id and the optional numbering after that entry: token (24), term
 //! (8), position (8), last log index (8), time (8). An *optional* value begins with one byte. This byte is 0 if there is no value, and 1 if
@@ -59,6 +60,7 @@ pub(crate) enum Operation {
     Vote(Vote),
     Committed(Option<EntryId>),
     Checkpoint(Checkpoint),
+    Erase,
 }
 
 /// Reason why an operation cannot be read although the checksum of its frame is right.
@@ -79,7 +81,13 @@ impl Operation {
             Operation::Vote(_) => 4,
             Operation::Committed(_) => 5,
             Operation::Checkpoint(_) => 6,
+            Operation::Erase => 7,
         }
+    }
+
+    /// Whether builds without groups refuse this operation. A log with only one group never contains such an operation.
+    pub(crate) fn needs_groups(&self) -> bool {
+        self.kind() > 6
     }
 
     /// Size of the encoded operation in bytes. The size is exact for an append. All other operations are small, and their size is only an
@@ -117,6 +125,7 @@ impl Operation {
                 put_option(out, &checkpoint.vote, put_vote);
                 put_option(out, &checkpoint.committed, put_id);
             }
+            Operation::Erase => {}
         }
         let length = out.len() - length_at - 4;
         let length = u32::try_from(length).expect("operations are held far below 4 GiB when they are queued");
@@ -130,7 +139,7 @@ impl Operation {
         match Operation::take(payload) {
             Ok(Some(taken)) => Ok(taken),
             Ok(None) => Err(DecodeError::Unknown(match kind {
-                1..=6 => format!("an operation of kind {kind} in a new form"),
+                1..=7 => format!("an operation of kind {kind} in a new form"),
                 _ => format!("an operation of kind {kind}"),
             })),
             Err(error) => Err(error.unknown().map_or(DecodeError::Entry(error), DecodeError::Unknown)),
@@ -175,6 +184,7 @@ impl Operation {
                 vote: get_option(bytes, get_vote)?,
                 committed: get_option(bytes, get_id)?,
             }),
+            7 => Operation::Erase,
             _ => return None,
         })
     }

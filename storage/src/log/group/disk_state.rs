@@ -22,12 +22,19 @@ pub(crate) struct DiskState {
     /// if the group had no entries at that time, or if a later truncation has removed all entries of the group. With `None`, the log may
     /// begin at any raft index.
     floor: Option<Point>,
+    /// Whether the stream has an operation of this group since the group was last erased.
+    exists: bool,
 }
 
 impl DiskState {
     /// The group's state after the last operation on disk.
     pub(crate) fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
+    }
+
+    /// Whether heads and footers must list this group.
+    pub(crate) fn exists(&self) -> bool {
+        self.exists
     }
 
     /// Positions of the entries. The index may still begin with some purged entries.
@@ -50,7 +57,9 @@ impl DiskState {
         segment: &Arc<Segment>,
         mut offset: u64,
     ) -> Result<(), String> {
+        self.exists = true;
         match operation {
+            Operation::Erase => *self = DiskState::default(),
             Operation::Append(entries) => {
                 for entry in entries {
                     let before = match self.checkpoint.last {
@@ -100,6 +109,7 @@ impl DiskState {
     /// Applies a whole segment at once. The footer of the segment provides the group's state at the segment's end, and the positions of its
     /// entries.
     pub(crate) fn apply_footer(&mut self, checkpoint: Checkpoint, segment_index: Option<SegmentIndex>) {
+        self.exists = true;
         match segment_index {
             Some(segment_index) => self.index.push_segment(segment_index),
             None => self.index.truncate(checkpoint.last.map_or(0, |last| last.id.raft_index + 1)),

@@ -105,6 +105,10 @@ pub(crate) struct GroupState {
     installed: Option<(EntryId, FenceState)>,
     vote: Option<Vote>,
     committed: Option<EntryId>,
+    /// Number of operations since the log was opened.
+    operations: u64,
+    /// The value of `operations` when the group was last known to be durably absent from the stream.
+    absent_at: Option<u64>,
 }
 
 impl Group {
@@ -118,6 +122,7 @@ impl Group {
         };
         let (purged, last) = (checkpoint.purged, checkpoint.last);
         let (vote, committed) = (checkpoint.vote, checkpoint.committed);
+        let absent_at = (!disk_state.exists()).then_some(0);
         let (disk_state, bounds) = (Arc::new(RwLock::new(disk_state)), Arc::<Bounds>::default());
         let state = GroupState {
             disk_state: disk_state.clone(),
@@ -133,6 +138,8 @@ impl Group {
             installed: None,
             vote,
             committed,
+            operations: 0,
+            absent_at,
         };
         state.publish();
         Group { id, state: Mutex::new(state), disk_state, bounds }
@@ -370,6 +377,23 @@ impl GroupState {
         }
     }
 
+    fn erase(&mut self) {
+        (self.tail, self.tail_bytes, self.first, self.written_end) = (VecDeque::new(), 0, 0, 0);
+        (self.purged, self.last, self.installed, self.vote, self.committed) = Default::default();
+        self.bounds.truncations.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Returns the number that the next operation gets. Returns `None` if an erase would change nothing, even after a crash.
+    pub(crate) fn next_erase(&mut self) -> Option<u64> {
+        self.installed = None;
+        (self.absent_at != Some(self.operations)).then_some(self.operations + 1)
+    }
+
+    /// Notes that the erase with this number is durable.
+    pub(crate) fn mark_erased(&mut self, number: u64) {
+        self.absent_at = Some(number);
+    }
+
     /// Accepts a numbering from a snapshot. `last` is the last entry in the snapshot, and `numbering` is the numbering after this entry. If
     /// the log is already purged up to `last`, the log may not know this numbering yet. In this case, returns an operation that stores the
     /// numbering on disk.
@@ -396,7 +420,9 @@ impl GroupState {
 
     /// Applies an operation to the state in memory. Before an append, call [`GroupState::assign_log_indexes`] for the new entries.
     pub(crate) fn apply(&mut self, operation: &Arc<Operation>) {
+        self.operations += 1;
         match &**operation {
+            Operation::Erase => self.erase(),
             Operation::Append(entries) => self.append(operation, entries),
             Operation::TruncateAfter(last) => self.truncate_after(*last),
             Operation::PurgeUpTo(point) => self.purge(*point),

@@ -58,6 +58,8 @@ pub enum Change {
     Vote(Vote),
     /// Saves this commit index.
     Committed(Option<EntryId>),
+    /// Makes the group empty, as if it had never existed.
+    Erase,
     /// State of the group at the head of a segment.
     Checkpoint {
         /// The last purged entry.
@@ -160,6 +162,7 @@ fn change(operation: Operation, mut offset: u64) -> Change {
         }
         Operation::TruncateAfter(last) => Change::TruncateAfter(last.map(|point| point.id)),
         Operation::PurgeUpTo(point) => Change::PurgeUpTo { last: point.id, last_index: last_index(point) },
+        Operation::Erase => Change::Erase,
         Operation::Vote(vote) => Change::Vote(vote),
         Operation::Committed(committed) => Change::Committed(committed),
         Operation::Checkpoint(checkpoint) => Change::Checkpoint {

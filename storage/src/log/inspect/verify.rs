@@ -115,8 +115,10 @@ fn operations(mut payload: Bytes, control_entries: &mut BTreeMap<GroupId, Contro
         && let Ok((group, operation)) = Operation::decode(&mut payload)
     {
         operations += 1;
-        if let Operation::Append(entries) = operation {
-            control_entries.entry(group).or_default().keep(entries);
+        match operation {
+            Operation::Append(entries) => control_entries.entry(group).or_default().keep(entries),
+            Operation::Erase => drop(control_entries.remove(&group)),
+            _ => {}
         }
     }
     operations

@@ -67,6 +67,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
         log: replay.log,
         capacity: segment.file.len()?,
         is_reused: header(segment)?.reused,
+        needs_groups: replay.needs_groups,
         segments: replay.segments,
         end: last.end,
         stream: replay.stream,

@@ -184,6 +184,8 @@ pub(crate) struct Replay {
     /// Stream offset and sequence of the next frame.
     pub(crate) stream: u64,
     pub(crate) sequence: u64,
+    /// Whether the last segment contains an operation that [needs groups](Operation::needs_groups).
+    pub(crate) needs_groups: bool,
 }
 
 impl Replay {
@@ -205,6 +207,7 @@ impl Replay {
             header => header?,
         };
         self.check_continuity(&segment, &header)?;
+        self.needs_groups = false;
         Ok((segment, header))
     }
 
@@ -324,6 +327,10 @@ impl Replay {
                 operation => disk_state
                     .apply(operation, segment, at + OPERATION_HEADER_BYTES as u64)
                     .map_err(contradiction)?,
+            }
+            self.needs_groups |= operation.needs_groups();
+            if operation == Operation::Erase {
+                self.disk_states.remove(&group);
             }
         }
         Ok(())

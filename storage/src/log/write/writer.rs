@@ -47,6 +47,8 @@ pub(crate) struct Writer {
     marked: bool,
     /// Whether the last segment has old content after its frames.
     is_reused: bool,
+    /// Whether the last segment contains an operation that [needs groups](Operation::needs_groups).
+    needs_groups: bool,
     spares: SparePool,
     removal: SegmentRemover,
     /// The segment before the last one, if its footer is not written yet.
@@ -105,6 +107,8 @@ pub(crate) struct StreamEnd {
     pub(crate) marked: bool,
     /// Whether the last segment has old content after its frames.
     pub(crate) is_reused: bool,
+    /// Whether the last segment contains an operation that [needs groups](Operation::needs_groups).
+    pub(crate) needs_groups: bool,
 }
 
 impl Writer {
@@ -126,6 +130,7 @@ impl Writer {
             durable: end.stream,
             marked: end.marked,
             is_reused: end.is_reused,
+            needs_groups: end.needs_groups,
             pending_footer: None,
             frame: BytesMut::new(),
             operations_at: Vec::new(),
@@ -143,6 +148,7 @@ impl Writer {
             sequence: 1,
             marked: false,
             is_reused: false,
+            needs_groups: false,
         };
         let mut writer = Writer::new(disk, dir, options, end);
         writer.rotate(&[], 0)?;
@@ -263,7 +269,9 @@ impl Writer {
         }
         let bytes = frame::padded(frame.len()) as u64;
         if self.end + bytes > self.capacity {
-            self.rotate(&shared.groups(), bytes)?;
+            let mut groups = shared.groups();
+            groups.retain(|group| group.id == 0 || read(&group.disk_state).exists());
+            self.rotate(&groups, bytes)?;
         }
         let frame_at = self.end;
         let segment = self.active_segment().clone();
@@ -277,6 +285,7 @@ impl Writer {
                 .apply(operation, &segment, entries_at)
                 .expect("queued operations were checked against the same numbering");
             group.mark_written(*append, operation);
+            self.needs_groups |= operation.needs_groups();
         }
         Ok(())
     }
@@ -348,7 +357,8 @@ impl Writer {
         self.disk.sync_dir(&self.dir).map_err(|e| failed("named", &segment, e))?;
         self.durable = self.stream;
         self.segments.push_back(segment);
-        self.pending_footer = pending_footer;
+        self.pending_footer = pending_footer.filter(|_| !self.needs_groups);
+        self.needs_groups = false;
         Ok(())
     }
 
@@ -405,8 +415,9 @@ fn encode(group: &Group, operation: &Operation, frame: &mut BytesMut) {
 
 /// Whether this batch contains a purge or a truncation. After such an operation, the log may be able to remove some segments.
 fn purges(batch: &[QueuedOperation]) -> bool {
-    let frees =
-        |operation: &Operation| matches!(operation, Operation::PurgeUpTo(_) | Operation::TruncateAfter(_));
+    let frees = |operation: &Operation| {
+        matches!(operation, Operation::PurgeUpTo(_) | Operation::TruncateAfter(_) | Operation::Erase)
+    };
     batch.iter().any(|pending| frees(&pending.operation))
 }
 
