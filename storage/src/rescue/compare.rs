@@ -1,19 +1,21 @@
 //! Compares the survivors of a cluster. Chooses the survivor for the rescue, and says which data may be lost. This module uses only the
 //! surveys, not the disks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use lovebird_core::format::entry::EntryId;
-use lovebird_core::format::identity::{ClusterId, RaftId};
+use lovebird_core::format::identity::{ClusterId, GroupId, RaftId};
 use lovebird_core::service::Model;
 use thiserror::Error;
 
+use super::compare_groups::{self, GroupComparison, Standing, describe};
 use super::survey::Survey;
 
-/// The chosen survivor, and the data that may be lost. Displayed as text, this value tells the operator what to do.
+/// The chosen survivor, and the data that may be lost. Displayed as text, this value tells the operator what to do. The entries, log
+/// indexes and voters in the fields belong to group 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// Position of the chosen survey in the input. The first survey has position 0.
@@ -37,6 +39,8 @@ pub struct Comparison {
     /// Whether `voters_present` are a majority. If they are, no acknowledged data is lost. These voters can elect a leader, so no rescue is
     /// necessary.
     pub is_majority: bool,
+    /// The further groups that at least one usable survivor holds. A group that no survivor holds is lost, and is not listed.
+    pub groups: BTreeMap<GroupId, GroupComparison>,
 }
 
 impl Comparison {
@@ -139,7 +143,8 @@ pub enum CompareError {
     },
 }
 
-/// Chooses the survey with the greatest last entry. Compares the terms first, and then the raft indexes. Ignores directories that cannot be
+/// Chooses the survey with the greatest last entry in group 0. Compares the terms first, and then the raft indexes. Among equals, prefers
+/// the survivor that holds the most further groups, and then the one that is behind in the fewest. Ignores directories that cannot be
 /// rescued.
 ///
 /// # Errors
@@ -150,19 +155,21 @@ pub enum CompareError {
 pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
     check(surveys)?;
     let sound = surveys.iter().enumerate().filter(|(_, survey)| survey.is_usable());
-    let ended = sound.clone().filter_map(|(at, survey)| Some((at, survey, survey.last?)));
-    // If several surveys have the same last entry, choose the first of them. `max_by_key` would return the last of them, so the iterator is
-    // reversed.
-    let best = ended.rev().max_by_key(|(_, _, last)| *last);
-    let Some((chosen, best, last)) = best else { return Err(CompareError::Nothing) };
-    // The chosen log contains every entry that an undamaged survivor reports as committed. A damaged survivor may report an entry that the
-    // chosen log does not contain, so ignore damaged survivors.
-    let committed_index = sound.clone().map(|(_, survey)| survey.committed_index).max().unwrap_or(0);
     let ids = |may_vote: bool| {
         let selected = sound.clone().filter(|(_, survey)| is_current(survey, surveys) == may_vote);
         selected.map(|(_, survey)| survey.identity.id).collect::<BTreeSet<RaftId>>()
     };
     let (here, not_counted) = (ids(true), ids(false));
+    let groups = compare_groups::compare(surveys, &here);
+    let newest = |at| groups.values().filter(|group| group.standing(at) == Standing::Newest).count();
+    let ended = sound.clone().filter_map(|(at, survey)| Some((at, survey, survey.last?)));
+    // If several surveys are equally good, choose the first of them. `max_by_key` would return the last of them, so the iterator is
+    // reversed.
+    let best = ended.rev().max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at)));
+    let Some((chosen, best, last)) = best else { return Err(CompareError::Nothing) };
+    // The chosen log contains every entry that an undamaged survivor reports as committed. A damaged survivor may report an entry that the
+    // chosen log does not contain, so ignore damaged survivors.
+    let committed_index = sound.clone().map(|(_, survey)| survey.committed_index).max().unwrap_or(0);
     let voters: BTreeSet<RaftId> = best.membership.voters.iter().flatten().copied().collect();
     Ok(Comparison {
         chosen,
@@ -175,6 +182,7 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         voters_missing: voters.difference(&here).copied().collect(),
         not_counted,
         is_majority: best.membership.is_majority(|id| here.contains(&id)),
+        groups,
     })
 }
 
@@ -220,6 +228,35 @@ fn check(surveys: &[Survey]) -> Result<(), CompareError> {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe_first_group(f)?;
+        if self.groups.is_empty() {
+            return Ok(());
+        }
+        write!(
+            f,
+            ". This applies to group 0. The survivors hold {} further groups, and any others are lost",
+            self.groups.len()
+        )?;
+        let sentence = "These groups have no majority here, so acknowledged records may be lost";
+        describe(f, &self.groups, sentence, |group| !group.is_majority)?;
+        for (standing, sentence) in [
+            (
+                Standing::Behind,
+                "In these groups, a rescue of the chosen node loses entries that another survivor has",
+            ),
+            (
+                Standing::Missing,
+                "The chosen node does not hold these groups, so a rescue loses them completely",
+            ),
+        ] {
+            describe(f, &self.groups, sentence, |group| group.standing(self.chosen) == standing)?;
+        }
+        Ok(())
+    }
+}
+
+impl Comparison {
+    fn describe_first_group(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Comparison { node, last, last_index, .. } = self;
         let (here, missing) = (self.voters_present.len(), self.voters_missing.len());
         let (all, directory) = (here + missing, self.directory.display());

@@ -1,35 +1,40 @@
-//! Creates a data directory from a snapshot file. The directory is for the first node of a new cluster.
+//! Creates a data directory from snapshot files, one for each group. The directory is for the first node of a new cluster.
 //!
 //! # Steps
 //!
-//! 1. Read and verify the whole file. Check that the new directory can be created. Create nothing before both checks have passed.
+//! 1. Read and verify all files. Check that the new directory can be created. Create nothing before both checks have passed.
 //! 2. Create and lock the directory. Mark the directory as unfinished in the identity file, so that no node starts from it.
-//! 3. Write a snapshot with the same content. Its metadata has the new cluster's id, and the node as the only member.
-//! 4. Create an empty log that continues after the snapshot's last entry. Write a vote of the node for itself, in a term that is higher
-//!    than the snapshot's term.
+//! 3. For each file, write a snapshot with the same content. Its metadata has the new cluster's id, and the node as the only member.
+//! 4. For each group, create an empty log that continues after the snapshot's last entry. Write a vote of the node for itself, in a term
+//!    that is higher than the snapshot's term. List the groups of names in the metadata file.
 //! 5. Write the final identity file. The directory is no longer marked as unfinished, and its number of starts is 1. A node creates a new
 //!    log only if this number is 0. So if the log is lost later, the node refuses the directory.
 //!
 //! Each step is durable before the next one begins. After a crash, the next import deletes all results of steps 3 and 4 and begins again.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
-use lovebird_core::format::identity::{ClusterId, Identity, Membership, NodeId, RaftId};
+use lovebird_core::format::identity::{ClusterId, GroupId, Identity, Membership, NodeId, RaftId};
 use lovebird_core::format::versions::VersionEntry;
+use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotMeta};
 use lovebird_core::service::Model;
 
 use super::error::{RescueError, unusable};
-use super::single_node::{self, write_and_wait};
-use super::{GROUP, open_log};
+use super::group_survey::SnapshotPoint;
+use super::log_batch::{self, unchecked};
+use super::{FIRST_GROUP, single_node};
 use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
+use crate::directory::metadata::{METADATA, MetadataFile};
 use crate::directory::{self, SNAPSHOTS};
 use crate::disk::Disk;
 use crate::log::IfMissing;
-use crate::snapshot::inspect::{Depth, open_file};
+use crate::snapshot::inspect::{Depth, FileView, inspect_file, open_file};
 use crate::snapshot::{SnapshotDirectory, SnapshotOptions};
 
 /// The first node of the new cluster.
@@ -49,7 +54,7 @@ pub struct Import {
     pub model: Model,
 }
 
-/// Result of an import.
+/// Result of an import. All fields except `groups` describe group 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportReport {
     /// The identity of the new directory. Its node is the only initial member.
@@ -62,6 +67,8 @@ pub struct ImportReport {
     pub entry: EntryId,
     /// The old cluster's id, and its membership when the snapshot was taken.
     pub old_cluster: (ClusterId, Membership),
+    /// The snapshots from which the further groups continue. Empty if only group 0 was imported.
+    pub groups: BTreeMap<GroupId, SnapshotPoint>,
 }
 
 /// Creates a data directory at `path` from the snapshot `file` on the disk `from`. `path` must not exist, or it must be an empty directory.
@@ -71,8 +78,8 @@ pub struct ImportReport {
 /// If this function fails, or if the machine stops before it returns, call it again or delete the directory.
 ///
 /// # Errors
-/// Fails if the file is not a valid snapshot, if `path` is in use, or if `import` is invalid. In these cases, nothing was created. After
-/// [`RescueError::Disk`], the import may be unfinished.
+/// Fails if the file is not a valid snapshot of group 0, if `path` is in use, or if `import` is invalid. In these cases, nothing was
+/// created. After [`RescueError::Disk`], the import may be unfinished.
 pub fn import(
     from: &dyn Disk,
     file: &Path,
@@ -80,9 +87,26 @@ pub fn import(
     path: &Path,
     import: &Import,
 ) -> Result<ImportReport, RescueError> {
-    let snapshot = open_file(from, file, Depth::Everything).map_err(RescueError::Snapshot)?;
-    let old = snapshot.meta();
-    check(import, old)?;
+    import_groups(from, &[file], disk, path, import)
+}
+
+/// Like [`import()`], but takes one snapshot file for each group, in any order. The header of each file says to which group it belongs.
+///
+/// The files must come from the same cluster, and one of them must belong to group 0. If there are groups of names, the directory of groups
+/// (group 1) is necessary, too. The node becomes the only member of each group. A group without a file is lost.
+///
+/// # Errors
+/// Returns the same errors as [`import()`]. Returns [`RescueError::Config`] if the files do not fit together.
+pub fn import_groups(
+    from: &dyn Disk,
+    files: &[impl AsRef<Path>],
+    disk: Arc<dyn Disk>,
+    path: &Path,
+    import: &Import,
+) -> Result<ImportReport, RescueError> {
+    let files = verify(from, files)?;
+    files.values().try_for_each(|file| check(import, &file.meta))?;
+    let old = &files[&FIRST_GROUP].meta;
     check_target(&*disk, path)?;
     disk.create_dir(path).map_err(RescueError::Disk)?;
     let _lock = directory::lock(&*disk, path)?;
@@ -98,12 +122,12 @@ pub fn import(
     };
     let done = IdentityFile { identity: identity.clone(), unfinished: None };
     let unfinished_file = IdentityFile { unfinished: Some(UnfinishedTask::Import), ..done.clone() };
-    let meta = meta(import, old);
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
         directory::remove_stores(&*disk, path)?;
-        copy(&snapshot, &disk, path, &meta)?;
-        begin_log(&disk, path, &meta, identity.id)?;
+        files.values().try_for_each(|file| copy(from, file, &disk, path, &meta(import, &file.meta)))?;
+        begin_logs(&disk, path, &files, identity.id)?;
+        list_groups(&disk, path, &files, identity.id)?;
         identity::write(&*disk, path, &done)
     };
     write_all().map_err(RescueError::Disk)?;
@@ -115,7 +139,50 @@ pub fn import(
         time: old.numbering.time,
         entry: old.last_entry(),
         old_cluster: (old.cluster, old.membership.clone()),
+        groups: files
+            .range(DIRECTORY_GROUP..)
+            .map(|(group, file)| (*group, SnapshotPoint::of(&file.meta)))
+            .collect(),
     })
+}
+
+/// Verifies every byte of the files, and checks that they fit together. Leaves no file open, because there may be thousands.
+fn verify(from: &dyn Disk, paths: &[impl AsRef<Path>]) -> Result<BTreeMap<GroupId, FileView>, RescueError> {
+    let refuse = |text| Err(RescueError::Config(text));
+    let mut files = BTreeMap::new();
+    for path in paths.iter().map(AsRef::as_ref) {
+        let file = inspect_file(from, path, Depth::Everything).map_err(RescueError::Snapshot)?;
+        if let Some(other) = files.insert(file.meta.group, file) {
+            let (path, group, other) = (path.display(), other.meta.group, other.path.display());
+            return refuse(format!(
+                "{other} and {path} are both snapshots of group {group}: leave out the older one"
+            ));
+        }
+    }
+    let Some((_, last)) = files.last_key_value() else {
+        return refuse("there is no snapshot to import: name at least one file".to_owned());
+    };
+    let needed = [(FIRST_GROUP, "the first state machine"), (DIRECTORY_GROUP, "the directory of groups")];
+    if let Some((group, what)) =
+        needed.iter().find(|(group, _)| *group < last.meta.group && !files.contains_key(group))
+    {
+        return refuse(format!(
+            "{} is a snapshot of group {}, which needs a snapshot of group {group} ({what}): import all files of the \
+             backup together",
+            last.path.display(),
+            last.meta.group
+        ));
+    }
+    if let Some(other) = files.values().find(|file| file.meta.cluster != last.meta.cluster) {
+        return refuse(format!(
+            "{} belongs to the cluster {}, and {} to the cluster {}: import the files of one backup",
+            other.path.display(),
+            other.meta.cluster,
+            last.path.display(),
+            last.meta.cluster
+        ));
+    }
+    Ok(files)
 }
 
 fn check(import: &Import, old: &SnapshotMeta) -> Result<(), RescueError> {
@@ -162,13 +229,13 @@ fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
         0 => 0,
         _ => import.incarnation.max(1),
     };
+    let address = if old.group == FIRST_GROUP { &import.address } else { "" };
     SnapshotMeta {
         cluster: import.cluster,
-        group: GROUP,
         // This field normally contains the id of the entry that set the membership. Here, the log has no such entry, so use the id of the
         // snapshot's last entry.
         membership_at: Some(old.last),
-        membership: single_node::membership(RaftId::new(import.node, import.incarnation), &import.address),
+        membership: single_node::membership(RaftId::new(import.node, import.incarnation), address),
         version_entry: VersionEntry { cluster_key, ..old.version_entry },
         ..old.clone()
     }
@@ -176,13 +243,18 @@ fn meta(import: &Import, old: &SnapshotMeta) -> SnapshotMeta {
 
 /// Copies the content of the old snapshot to a new one. Reading the old snapshot verifies every byte again.
 fn copy(
-    snapshot: &dyn SnapshotFile,
+    from: &dyn Disk,
+    file: &FileView,
     disk: &Arc<dyn Disk>,
     path: &Path,
     meta: &SnapshotMeta,
 ) -> io::Result<()> {
+    let snapshot = open_file(from, &file.path, Depth::Ends)?;
+    if snapshot.id() != file.id {
+        return Err(io::Error::other(format!("{} has changed during the import", file.path.display())));
+    }
     let store =
-        SnapshotDirectory::open(disk.clone(), &path.join(SNAPSHOTS), GROUP, SnapshotOptions::default())?;
+        SnapshotDirectory::open(disk.clone(), &path.join(SNAPSHOTS), meta.group, SnapshotOptions::default())?;
     let mut writer = store.create(meta)?;
     let mut content: Box<dyn Read + Send> = snapshot.open()?;
     io::copy(&mut content, &mut writer)?;
@@ -190,13 +262,37 @@ fn copy(
     Ok(())
 }
 
-/// Creates a log without entries. Its first entry will have the raft index after the snapshot's last entry.
-fn begin_log(disk: &Arc<dyn Disk>, path: &Path, meta: &SnapshotMeta, id: RaftId) -> io::Result<()> {
-    let log = open_log(disk, path, IfMissing::Create)?;
-    log.install(meta.last_entry(), meta.numbering)?;
-    log.purge(meta.last_entry())?;
-    let vote =
-        single_node::vote(id, meta.last.0).ok_or_else(|| io::Error::other("there is no later term"))?;
-    // The log writes the purge before the vote. So when the vote is durable, the purge is durable, too.
-    write_and_wait(|done| log.save_vote(vote, done))
+/// Creates a log without entries for each group. Its first entry will have the raft index after the snapshot's last entry.
+fn begin_logs(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    files: &BTreeMap<GroupId, FileView>,
+    id: RaftId,
+) -> io::Result<()> {
+    log_batch::write(disk, path, IfMissing::Create, |log| {
+        for FileView { meta, .. } in files.values() {
+            let log = log.group(meta.group);
+            log.install(meta.last_entry(), meta.numbering)?;
+            log.purge(meta.last_entry())?;
+            let vote = single_node::vote(id, meta.last.0)
+                .ok_or_else(|| io::Error::other("there is no later term"))?;
+            log.save_vote(vote, unchecked())?;
+        }
+        Ok(())
+    })
+}
+
+/// Lists the groups of names in the metadata file. Replaces the list of an unfinished import, which may have had other files.
+fn list_groups(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    files: &BTreeMap<GroupId, FileView>,
+    id: RaftId,
+) -> io::Result<()> {
+    let replicas: BTreeMap<_, _> =
+        files.range(DIRECTORY_GROUP + 1..).map(|(group, _)| (*group, id.incarnation)).collect();
+    if replicas.is_empty() && !disk.exists(&path.join(METADATA))? {
+        return Ok(());
+    }
+    MetadataFile::new(disk.clone(), path).save(&Metadata { replicas, ..Metadata::default() })
 }

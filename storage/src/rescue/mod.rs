@@ -14,6 +14,14 @@
 //! directory is the only member of a new cluster. The new cluster begins with the state and the sessions of the snapshot. Its first record
 //! gets the log index after the snapshot's last record.
 //!
+//! # With many groups
+//!
+//! A node may hold further groups: the directory of groups (group 1), and the groups that its metadata lists. Other stored groups are
+//! leftovers, which these tools ignore. [`Survey::groups`] describes the further groups of a survivor, and [`Comparison::groups`] says where
+//! it is behind another survivor. [`rescue`] makes the node the only member of each group that it holds. [`import_groups`] does the same
+//! with one snapshot file for each group. All other groups are lost. The tools do not change the content of the directory of groups: the
+//! running node does that when it finds the new cluster id.
+//!
 //! # What is kept, and what may be lost
 //!
 //! - All entries of the chosen log are kept. Perhaps some of these entries were never acknowledged, but nobody can check this without the
@@ -30,8 +38,8 @@
 //! 2. At every moment, even after a crash, the directory is in one of three states: unchanged, finished, or marked as unfinished in its
 //!    identity file. No node of any version starts from an unfinished directory. So no node can take part in the old cluster with a log
 //!    that a rescue has changed. To finish the work, run the same call again.
-//! 3. A rescue changes nothing before it has verified the whole directory. An import creates nothing before it has verified the whole
-//!    snapshot file.
+//! 3. A rescue changes nothing before it has verified the whole directory. An import creates nothing before it has verified all
+//!    snapshot files.
 //! 4. A state machine that replays the log after a rescue gets the same inputs as before. Its random numbers depend on the first identity
 //!    of the cluster ([`Identity::origin`](lovebird_core::format::identity::Identity::origin)). A rescue does not change this identity. A
 //!    node that is added later needs the same random numbers, so it needs the original name and the original initial members of the
@@ -39,54 +47,34 @@
 //!
 //! # What is not here
 //!
-//! These tools do not merge logs. They do not make decisions for the operator. They do not contact other members, so the operator must know
-//! that all other members are stopped or lost. The tools support only group 0, because a node has only this group today. They refuse a
-//! directory with other groups. After a rescue, the metadata of old snapshots still has the old cluster's id. This is harmless, because no
-//! code compares this id.
+//! These tools do not merge logs, and do not collect groups from several survivors.
+//! They do not make decisions for the operator. They do not contact other members, so the operator must know
+//! that all other members are stopped or lost. After a rescue, the metadata of old snapshots still has the old cluster's id.
+//! A node does not compare this id. But [`import_groups`] refuses a mix of snapshots from before and after a rescue.
 
 // Examining directories.
+mod group_survey;
 mod survey;
+mod compare_groups;
 mod compare;
 
 // Changing and creating directories.
 mod single_node;
+mod log_batch;
 mod force_new_cluster;
 mod import;
 
 mod error;
 
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
-
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::ports::log_store::LogStore;
 
-use crate::directory::LOG;
-use crate::disk::Disk;
-use crate::log::{Drive, IfMissing, Log, Options, Prepare};
 pub use compare::{CompareError, Comparison, compare};
+pub use compare_groups::{GroupComparison, Standing};
 pub use error::RescueError;
 pub use force_new_cluster::{RescueReport, rescue};
-pub use import::{Import, ImportReport, import};
-pub use survey::{SnapshotPoint, Survey, survey};
+pub use group_survey::{GroupSurvey, SnapshotPoint};
+pub use import::{Import, ImportReport, import, import_groups};
+pub use survey::{Survey, survey};
 
-/// The only group of a node.
-const GROUP: GroupId = 0;
-
-/// Size of a new log segment in bytes. It is small, because a rescue writes little data and the disk may be almost full. The node chooses
-/// the size of later segments.
-const SEGMENT_BYTES: u64 = 1 << 20;
-
-/// Opens the log of the data directory at `path` for a few writes. Dropping the result closes the log.
-fn open_log(disk: &Arc<dyn Disk>, path: &Path, missing: IfMissing) -> io::Result<Arc<dyn LogStore>> {
-    let options = Options {
-        segment_bytes: SEGMENT_BYTES,
-        missing,
-        // Use no threads, because the caller waits for each write anyway.
-        drive: Drive::InPlace,
-        prepare: Prepare::Reserve,
-        ..Options::default()
-    };
-    Ok(Log::open(disk.clone(), &path.join(LOG), &options)?.group(GROUP))
-}
+/// The group of the first state machine. Its members are the nodes of the cluster.
+const FIRST_GROUP: GroupId = 0;

@@ -1,17 +1,13 @@
 //! Creates the membership of a cluster with only one node, and a log entry with this membership. Also creates the node's vote for itself.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::sync::mpsc;
 
 use lovebird_core::format::codec::{Bincode, Codec, CodecError};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
-use lovebird_core::format::identity::{Membership, RaftId};
-use lovebird_core::ports::log_store::{Completion, Vote};
+use lovebird_core::format::identity::{GroupId, Membership, RaftId};
+use lovebird_core::ports::log_store::Vote;
 
-use super::GROUP;
-
-/// Returns a membership with one voter and no other member.
+/// Returns a membership with one voter and no other member. In all groups except group 0, the address is empty.
 pub(super) fn membership(id: RaftId, address: &str) -> Membership {
     let members = BTreeMap::from([(id, address.to_owned())]);
     Membership { voters: vec![BTreeSet::from([id])], members, ..Membership::default() }
@@ -26,19 +22,9 @@ pub(super) fn vote(id: RaftId, term: u64) -> Option<Vote> {
 }
 
 /// Returns a log entry that sets the membership. The entry has the same format as the membership entries that consensus writes.
-pub(super) fn entry(at: EntryId, membership: &Membership) -> Result<Entry, CodecError> {
+pub(super) fn entry(group: GroupId, at: EntryId, membership: &Membership) -> Result<Entry, CodecError> {
     let mut entry = Entry::new(EntryKind::Membership, membership.encode()?.into());
-    (entry.header.codec, entry.header.group) = (Bincode::ID, GROUP);
+    (entry.header.codec, entry.header.group) = (Bincode::ID, group);
     (entry.header.term, entry.header.raft_index) = (at.term, at.raft_index);
     Ok(entry)
-}
-
-/// Writes to a log and waits until the write is durable.
-pub(super) fn write_and_wait(write: impl FnOnce(Completion) -> io::Result<()>) -> io::Result<()> {
-    let (done, result) = mpsc::channel();
-    write(Box::new(move |written| {
-        // Sending cannot fail, because the receiver waits for this result.
-        let _ = done.send(written);
-    }))?;
-    result.recv().map_err(|_| io::Error::other("the log was closed before a write was durable"))?
 }

@@ -1,27 +1,29 @@
 //! Reports the content of a data directory. After the loss of a quorum, this helps an operator to choose one of the remaining nodes. The
 //! report needs no lock and changes no file.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use lovebird_core::format::codec::{Bincode, Codec};
-use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
-use lovebird_core::format::identity::{ClusterId, Identity, Membership, RaftId};
+use lovebird_core::format::directory::DIRECTORY_GROUP;
+use lovebird_core::format::entry::{EntryId, EntryKind};
+use lovebird_core::format::identity::{ClusterId, GroupId, Identity, Membership, RaftId};
 use lovebird_core::format::versions::VersionEntry;
-use lovebird_core::ports::log_store::{LogState, Vote};
+use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::metadata_store::Metadata;
 use lovebird_core::ports::snapshot_store::SnapshotMeta;
 
-use super::GROUP;
+use super::FIRST_GROUP;
 use super::error::{RescueError, unusable};
+use super::group_survey::{GroupState, GroupSurvey, SnapshotPoint};
 use crate::directory::identity::{self, IDENTITY, UnfinishedTask};
 use crate::directory::{LOG, SNAPSHOTS, metadata};
 use crate::disk::Disk;
 use crate::log::OpenError;
 use crate::log::inspect::{self, GroupView, Inspection, Report, Verdict};
-use crate::snapshot::inspect::{Depth, SnapshotView, State, inspect_directory};
+use crate::snapshot::inspect::{Depth, SnapshotView, inspect_directory};
 
-/// The content of a data directory.
+/// The content of a data directory. The fields from `vote` to `address` describe group 0.
 ///
 /// If the log or a snapshot is damaged, the fields describe only the undamaged part. [`Survey::problems`] then describes the
 /// damage.
@@ -57,20 +59,12 @@ pub struct Survey {
     pub membership_at: Option<EntryId>,
     /// The address at which other members reach this node. It comes from the newest membership that contains the node.
     pub address: Option<String>,
-    /// The starts of this node and of its peers. `None` if the metadata file is damaged: then no node starts from this directory, but it
-    /// can be rescued.
+    /// The starts of this node and of its peers. `None` if the metadata file is damaged: then no node starts from this directory. It can
+    /// still be rescued, unless it stores groups of names.
     pub metadata: Option<Metadata>,
-}
-
-/// Position of a snapshot in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotPoint {
-    /// The last entry that the snapshot includes.
-    pub last: EntryId,
-    /// Log index of the last record that the snapshot includes.
-    pub last_index: u64,
-    /// Log time at this entry, in nanoseconds since the Unix epoch.
-    pub time: u64,
+    /// The further groups that this node holds: the directory of groups, and the groups in [`Metadata::replicas`]. Leaves out a group
+    /// that has not received a membership yet.
+    pub groups: BTreeMap<GroupId, GroupSurvey>,
 }
 
 impl Survey {
@@ -93,20 +87,8 @@ pub fn survey(disk: &dyn Disk, path: &Path) -> Result<Survey, RescueError> {
 /// A survey with additional data that a rescue needs.
 pub(super) struct DirectoryState {
     pub(super) survey: Survey,
-    pub(super) snapshot: Option<Box<SnapshotMeta>>,
-    pub(super) newest: Newest,
-}
-
-/// Says whether the log or the newest snapshot is more recent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Newest {
-    /// The log is more recent. The log still contains the snapshot's last entry, or has already purged this entry.
-    Log,
-    /// The snapshot is more recent. The node received the snapshot, but stopped before it purged its log.
-    Snapshot,
-    /// The log and the snapshot contradict each other. At the raft index of the snapshot's last entry, the log has a different entry. So
-    /// this entry of the log and all later ones were never committed.
-    ConflictingSnapshot,
+    /// Group 0, and the groups in [`Survey::groups`].
+    pub(super) groups: BTreeMap<GroupId, GroupState>,
 }
 
 pub(super) fn read_directory(disk: &dyn Disk, path: &Path) -> Result<DirectoryState, RescueError> {
@@ -163,41 +145,70 @@ fn summarize(
     inspection: &Inspection,
     snapshots: &[SnapshotView],
 ) -> DirectoryState {
-    let log = inspection.views.iter().find(|log| log.group() == GROUP);
-    let state = log.map(GroupView::state).unwrap_or_default();
-    let snapshot = newest_snapshot(snapshots);
-    let newest = newest(&state, log, snapshot);
-    let (memberships, decode_error) = memberships(log.filter(|_| newest == Newest::Log), snapshot);
-    let (last, last_index) = match snapshot.filter(|_| newest != Newest::Log) {
-        Some(snapshot) => (Some(snapshot.last_entry()), snapshot.numbering.last_index),
-        None => (state.last, state.last_index),
+    let logs: BTreeMap<GroupId, &GroupView> = inspection.views.iter().map(|log| (log.group(), log)).collect();
+    let files = snapshots.chunk_by(|a, b| a.group == b.group);
+    let files: BTreeMap<GroupId, &[SnapshotView]> = files.map(|files| (files[0].group, files)).collect();
+    let state_of = |group, replica| {
+        GroupState::new(replica, logs.get(&group).copied(), files.get(&group).copied().unwrap_or_default())
     };
-    let (committed, committed_index) = committed(&state, log, snapshot, newest);
-    let current = memberships.first();
+    let listed = metadata.iter().flat_map(|metadata| &metadata.replicas);
+    let replicas = listed.map(|(group, incarnation)| (*group, RaftId::new(identity.id.node, *incarnation)));
+    let replicas = replicas.chain([(DIRECTORY_GROUP, identity.id)]);
+    let mut groups: BTreeMap<_, _> = replicas.map(|(group, id)| (group, state_of(group, id))).collect();
+    let first = state_of(FIRST_GROUP, identity.id);
+
+    let mut problems = problems(&inspection.report.verdict, &first, &groups);
+    if metadata.is_none() && logs.keys().chain(files.keys()).any(|group| *group > DIRECTORY_GROUP) {
+        let text = "the metadata file is damaged, so it is unknown which of the stored groups this node holds: \
+                    choose another survivor, or import snapshots of the groups";
+        problems.push(text.to_owned());
+    }
+    groups.retain(|_, state| state.has_membership());
+    let GroupSurvey { vote, last, last_index, committed, committed_index, snapshot, membership_at, .. } =
+        first.survey;
     let survey = Survey {
         directory: path.into(),
         identity: identity.clone(),
         unfinished,
-        cluster_key: cluster_key(log, snapshot)
+        cluster_key: cluster_key(logs.get(&FIRST_GROUP).copied(), first.snapshot.as_deref())
             .or(metadata.as_ref().map(|metadata| metadata.cluster_key).filter(|key| *key != 0)),
         verdict: inspection.report.verdict.clone(),
-        problems: problems(inspection, &state, snapshots, snapshot, last, decode_error),
-        vote: state.vote,
+        problems,
+        vote,
         last,
         last_index,
         committed,
         committed_index,
-        snapshot: snapshot.map(|meta| SnapshotPoint {
-            last: meta.last_entry(),
-            last_index: meta.numbering.last_index,
-            time: meta.numbering.time,
-        }),
-        membership: current.map(|(_, membership)| membership.clone()).unwrap_or_default(),
-        membership_at: current.map(|(at, _)| *at),
-        address: address(&memberships, identity.id),
+        snapshot,
+        membership: first.survey.membership.clone(),
+        membership_at,
+        address: first.address.clone(),
         metadata,
+        groups: groups.iter().map(|(group, state)| (*group, state.survey.clone())).collect(),
     };
-    DirectoryState { survey, snapshot: snapshot.cloned().map(Box::new), newest }
+    groups.insert(FIRST_GROUP, first);
+    DirectoryState { survey, groups }
+}
+
+/// Lists the reasons why this directory cannot be rescued. `further` contains the directory of groups, and all groups in the metadata.
+fn problems(verdict: &Verdict, first: &GroupState, further: &BTreeMap<GroupId, GroupState>) -> Vec<String> {
+    let mut problems = Vec::new();
+    if let Verdict::Refused(error) = verdict {
+        problems.push(error.to_string());
+    } else if first.survey.last.is_none() {
+        problems.push("the log is empty: its node was never in a working cluster".to_owned());
+    } else if further.len() > 1 && !further[&DIRECTORY_GROUP].has_membership() {
+        problems.push(format!(
+            "it lists {} groups, but has no copy of the directory of groups (group {DIRECTORY_GROUP}), which says what \
+             they are: choose another survivor, or import a backup",
+            further.len() - 1
+        ));
+    }
+    problems.extend(first.problems.iter().cloned());
+    for (group, state) in further {
+        problems.extend(state.problems.iter().map(|problem| format!("in group {group}, {problem}")));
+    }
+    problems
 }
 
 /// Finds the cluster's key in the snapshot, or in a version entry that is committed and valid.
@@ -216,114 +227,4 @@ fn cluster_key(log: Option<&GroupView>, snapshot: Option<&SnapshotMeta>) -> Opti
         Some(VersionEntry::decode(&entry.body).ok()?.cluster_key)
     };
     snapshot.map(|meta| meta.version_entry.cluster_key).filter(|key| *key != 0).or_else(of_log)
-}
-
-fn newest_snapshot(snapshots: &[SnapshotView]) -> Option<&SnapshotMeta> {
-    // The list begins with the oldest snapshot.
-    snapshots.iter().rev().find_map(|view| match &view.state {
-        State::Finished { meta, .. } if view.group == GROUP => Some(&**meta),
-        _ => None,
-    })
-}
-
-fn newest(state: &LogState, log: Option<&GroupView>, snapshot: Option<&SnapshotMeta>) -> Newest {
-    let Some(end) = snapshot.map(SnapshotMeta::last_entry) else { return Newest::Log };
-    if state.last.is_none_or(|last| last.raft_index < end.raft_index) {
-        return Newest::Snapshot;
-    }
-    let there = log.and_then(|log| log.at(end.raft_index));
-    match there {
-        Some((id, _)) if id != end => Newest::ConflictingSnapshot,
-        _ => Newest::Log,
-    }
-}
-
-/// Returns the known memberships, newest first. If a membership cannot be read, returns an empty list and the reason.
-fn memberships(
-    log: Option<&GroupView>,
-    snapshot: Option<&SnapshotMeta>,
-) -> (Vec<(EntryId, Membership)>, Option<String>) {
-    let mut known = Vec::new();
-    for entry in log.iter().flat_map(|log| log.entries_of(EntryKind::Membership)) {
-        match decode(entry) {
-            Ok(membership) => known.push((entry.id(), membership)),
-            Err(problem) => return (Vec::new(), Some(problem)),
-        }
-    }
-    if let Some((meta, (term, raft_index))) = snapshot.and_then(|meta| Some((meta, meta.membership_at?))) {
-        known.push((EntryId::new(term, raft_index), meta.membership.clone()));
-        known.sort_by_key(|(at, _)| std::cmp::Reverse(at.raft_index));
-    }
-    (known, None)
-}
-
-fn decode(entry: &Entry) -> Result<Membership, String> {
-    let id = entry.id();
-    if entry.header.codec != Bincode::ID {
-        let codec = entry.header.codec;
-        return Err(format!("entry {id} uses codec {codec}, which this build does not know: upgrade it"));
-    }
-    Membership::decode(&entry.body)
-        .map_err(|error| format!("cannot read the membership in entry {id}: {error}"))
-}
-
-fn address(memberships: &[(EntryId, Membership)], id: RaftId) -> Option<String> {
-    memberships.iter().find_map(|(_, membership)| membership.members.get(&id).cloned())
-}
-
-/// Returns the last entry that is certainly committed. Also returns the log index of the last record up to this entry. After a crash, the
-/// saved commit index may be greater than the last entry of the log. Such a commit index is ignored.
-fn committed(
-    state: &LogState,
-    log: Option<&GroupView>,
-    snapshot: Option<&SnapshotMeta>,
-    newest: Newest,
-) -> (Option<EntryId>, u64) {
-    let of_snapshot = snapshot.map(|meta| (meta.last_entry(), meta.numbering.last_index));
-    let at = |id: EntryId| {
-        let (there, numbering) = log?.at(id.raft_index)?;
-        (there == id).then(|| (id, numbering.map_or(0, |numbering| numbering.last_index)))
-    };
-    // All purged entries were committed.
-    let of_log = [state.committed, state.purged].map(|id| id.filter(|_| newest == Newest::Log).and_then(at));
-    let known = of_log.into_iter().chain([of_snapshot]).flatten().max_by_key(|(id, _)| id.raft_index);
-    known.map_or((None, 0), |(id, last_index)| (Some(id), last_index))
-}
-
-/// Lists the reasons why this directory cannot be rescued.
-fn problems(
-    inspection: &Inspection,
-    state: &LogState,
-    snapshots: &[SnapshotView],
-    snapshot: Option<&SnapshotMeta>,
-    last: Option<EntryId>,
-    decode_error: Option<String>,
-) -> Vec<String> {
-    let mut problems = Vec::new();
-    if let Verdict::Refused(error) = &inspection.report.verdict {
-        problems.push(error.to_string());
-    } else if last.is_none() {
-        problems.push("the log is empty: its node was never in a working cluster".to_owned());
-    }
-    problems.extend(snapshots.iter().filter_map(|view| match &view.state {
-        State::Refused(_) if view.is_superseded(snapshots) => None,
-        State::Refused(sentence) | State::Newer(sentence) => Some(sentence.clone()),
-        _ => None,
-    }));
-    let covered = snapshot.map(SnapshotMeta::last_entry);
-    if let Some(purged) =
-        state.purged.filter(|purged| covered.is_none_or(|end| end.raft_index < purged.raft_index))
-    {
-        let covered = covered
-            .map_or("there is no snapshot".to_owned(), |end| format!("the newest snapshot ends at {end}"));
-        problems.push(format!(
-            "the log is purged up to entry {purged} and {covered}: newer snapshots are missing"
-        ));
-    }
-    problems.extend(decode_error);
-    let others = inspection.views.iter().map(GroupView::group).chain(snapshots.iter().map(|view| view.group));
-    if let Some(other) = others.filter(|group| *group != GROUP).min() {
-        problems.push(format!("it holds group {other} too, but this build can rescue only group {GROUP}"));
-    }
-    problems
 }

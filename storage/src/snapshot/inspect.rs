@@ -130,7 +130,7 @@ pub(crate) fn directory_of(group: GroupId) -> String {
     format!("group-{group}")
 }
 
-fn group_of(name: &str) -> Option<GroupId> {
+pub(super) fn group_of(name: &str) -> Option<GroupId> {
     let group = name.strip_prefix("group-")?.parse().ok()?;
     (directory_of(group) == name).then_some(group)
 }

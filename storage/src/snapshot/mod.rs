@@ -64,7 +64,6 @@ use write::ChunkWriter;
 /// Number of finished snapshots to keep. These are the newest one and the one before it. A peer may still be receiving the older one.
 const RETAINED_SNAPSHOTS: usize = 2;
 
-const GROUP_PREFIX: &str = "group-";
 const SUFFIX: &str = ".snapshot";
 const PARTIAL_SUFFIX: &str = ".partial";
 
@@ -297,14 +296,14 @@ impl Files {
 
 /// The subdirectory of `dir` for the snapshots of a group.
 fn group_dir(dir: &Path, group: GroupId) -> PathBuf {
-    dir.join(format!("{GROUP_PREFIX}{group}"))
+    dir.join(inspect::directory_of(group))
 }
 
 /// All groups that have a finished snapshot in `dir`.
 pub(crate) fn stored_groups(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<GroupId>> {
     let mut groups = Vec::new();
     let names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
-    for group in names.iter().filter_map(|name| name.strip_prefix(GROUP_PREFIX)?.parse().ok()) {
+    for group in names.iter().filter_map(|name| inspect::group_of(name)) {
         match disk.list(&group_dir(dir, group)) {
             Ok(files) => groups.extend(files.iter().any(|name| name.ends_with(SUFFIX)).then_some(group)),
             // Another thread has just erased this group.

@@ -19,7 +19,7 @@ use super::support::*;
 const PATH: &str = "/data";
 
 /// Decides which unsynced data survives: nothing, everything, or a random part.
-fn keep(seed: u64) -> impl FnMut() -> bool + Send + 'static {
+pub fn keep(seed: u64) -> impl FnMut() -> bool + Send + 'static {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     move || {
         state ^= state << 13;

@@ -96,7 +96,8 @@ fn snapshot_can_start_a_new_cluster() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let (file, meta) = exported(&disk);
     let imported = import(&*disk, &file, disk.clone(), Path::new("/new"), &import_options()).unwrap();
-    let ImportReport { identity, last_index, time, entry, old_cluster } = imported;
+    let ImportReport { identity, last_index, time, entry, old_cluster, groups } = imported;
+    assert!(groups.is_empty());
     assert_eq!((identity.cluster, last_index, time, entry), (NEW, 39, TIME + 40, id(1, 40)));
     assert_eq!(old_cluster, (old(), members(&[1, 2, 3], &[4])));
     assert_imported(&disk, Path::new("/new"), &meta, &import_options());

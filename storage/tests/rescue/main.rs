@@ -8,4 +8,5 @@ mod comparisons;
 mod rescues;
 mod imports;
 mod crashes;
+mod groups;
 mod node_start;

@@ -180,8 +180,13 @@ pub fn meta_at(log: &dyn LogStore, raft_index: u64, membership: &Membership) -> 
 pub const CONTENT: &[u8] = b"the state, as its machine wrote it";
 
 pub fn take_snapshot(disk: &Arc<dyn Disk>, path: &Path, meta: &SnapshotMeta) -> Arc<dyn SnapshotFile> {
-    let store = SnapshotDirectory::open(disk.clone(), &path.join("snapshots"), 0, SnapshotOptions::default())
-        .unwrap();
+    let store = SnapshotDirectory::open(
+        disk.clone(),
+        &path.join("snapshots"),
+        meta.group,
+        SnapshotOptions::default(),
+    )
+    .unwrap();
     let mut writer = store.create(meta).unwrap();
     writer.write_all(CONTENT).unwrap();
     writer.finish().unwrap()

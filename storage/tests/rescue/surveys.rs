@@ -165,7 +165,7 @@ fn node_that_was_never_in_a_cluster_has_an_empty_log() {
 }
 
 #[test]
-fn further_groups_are_reported_as_a_problem() {
+fn group_that_the_metadata_does_not_list_is_ignored() {
     let (_, disk, path) = disk();
     create_directory(&disk, &path, 2, history(60), None);
     let vote = Vote { term: 1, node: raft_id(1), committed: true };
@@ -175,8 +175,8 @@ fn further_groups_are_reported_as_a_problem() {
         &options(lovebird_storage::log::IfMissing::Refuse),
     );
     log.unwrap().group(4).save_vote(vote, durable()).unwrap();
-    let problems = survey_of(&disk, &path).problems;
-    assert!(problems[0].contains("holds group 4 too"), "{problems:?}");
+    let found = survey_of(&disk, &path);
+    assert!(found.is_usable() && found.groups.is_empty(), "{found:?}");
 }
 
 #[test]
