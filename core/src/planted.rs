@@ -67,6 +67,11 @@ bugs! {
     RemoveSegmentsEarly = "remove-segments-early",
     /// The log treats an old frame in a reused segment as proof of damage. The node refuses to start with an undamaged log.
     TakeOldFrames = "take-old-frames",
+    /// The log loses the first entry of a group when it writes the group's entries forward to free a segment (breaks promise 4).
+    ForwardLosesEntry = "forward-loses-entry",
+    /// The log removes its oldest segment without writing forward the entries that a quiet group still has there. After a restart, these
+    /// entries are missing (breaks promise 4).
+    FreeSegmentEarly = "free-segment-early",
     /// A snapshot file gets its final name before its content is synced. After a crash the file may have no valid content (breaks promise
     /// 4).
     NameSnapshotBeforeSync = "name-snapshot-before-sync",

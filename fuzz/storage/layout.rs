@@ -23,6 +23,8 @@ pub struct Placed {
     pub sequence: u64,
     pub stream: u64,
     pub durable: u64,
+    /// Whether the frame has an operation that does not only write entries forward.
+    pub has_change: bool,
 }
 
 impl Placed {
@@ -63,7 +65,13 @@ pub fn any_frame_at(file: &[u8], at: usize) -> Option<Placed> {
         return None;
     }
     let field = |offset| u64_at(rest, offset);
-    Some(Placed { at, bytes, log: field(16), sequence: field(24), stream: field(32), durable: field(40) })
+    // Entries that are written forward (kind 8) come first in their frame.
+    let mut next = FRAME_HEADER_BYTES;
+    while next + OPERATION_HEADER_BYTES <= bytes && rest[next] == 8 {
+        next += OPERATION_HEADER_BYTES + u32_at(rest, next + 8) as usize;
+    }
+    let (log, sequence, stream, durable) = (field(16), field(24), field(32), field(40));
+    Some(Placed { at, bytes, log, sequence, stream, durable, has_change: next < bytes })
 }
 
 /// Returns the frames of a segment, beginning with the first frame. Stops at the first frame that is invalid or does not continue the

@@ -69,7 +69,7 @@ struct Writing {
     /// The newest version that must survive a crash. When the log acknowledges a write, removes segments or is closed, it must have synced
     /// the newest version.
     acknowledged: Arc<AtomicUsize>,
-    /// The newest version in each written frame. The first frame of a segment and frames without a payload are not in this list.
+    /// The newest version in each written frame. The first frame of a segment and frames without a change are not in this list.
     frames: Vec<usize>,
     /// Whether the log has a new commit index that it will write together with the next frame.
     riding: bool,
@@ -282,8 +282,8 @@ impl Past {
         let acknowledged = acknowledged.load(Ordering::Relaxed);
         let placed: Vec<(&String, &Vec<u8>, Vec<Placed>)> =
             written.files.iter().map(|(name, bytes)| (name, bytes, layout(bytes))).collect();
-        // The first frame of a segment and frames without a payload contain no new version.
-        let leads = |at: usize, frame: &Placed| at > 0 && frame.bytes > FRAME_HEADER_BYTES;
+        // The first frame of a segment contains no new version.
+        let leads = |at: usize, frame: &Placed| at > 0 && frame.has_change;
         let present: usize = placed
             .iter()
             .map(|(_, _, frames)| frames.iter().enumerate().filter(|(at, frame)| leads(*at, frame)).count())

@@ -23,8 +23,12 @@ pub fn operations(bytes: &mut [u8]) {
         let (header, behind) = rest.split_at_mut(OPERATION_HEADER_BYTES);
         let length = clamp(header, 8, behind.len());
         let (content, behind) = behind.split_at_mut(length);
-        if header[0] == 1 {
-            entries(content);
+        match (header[0], content.get(8)) {
+            (1, _) => entries(content),
+            // Entries that are written forward follow a raft index and an optional numbering.
+            (8, Some(0)) => entries(&mut content[9..]),
+            (8, Some(1)) if length >= 65 => entries(&mut content[65..]),
+            _ => {}
         }
         rest = behind;
     }
@@ -44,7 +48,8 @@ pub fn footer(bytes: &mut [u8], at: u64) {
     const FIXED_BYTES: usize = 64;
     let Some(end) = bytes.len().checked_sub(16).filter(|end| *end >= FIXED_BYTES) else { return };
     bytes[..8].copy_from_slice(b"LBIRDFTR");
-    put(bytes, 8, 1);
+    let version = if bytes[8] == 2 { 2 } else { 1 };
+    put(bytes, 8, version);
     let length = u64_at(bytes, 48).min((end - FIXED_BYTES) as u64);
     bytes[48..56].copy_from_slice(&length.to_le_bytes());
     put(bytes, 12, crc32c::crc32c(&bytes[16..FIXED_BYTES + length as usize]));

@@ -6,7 +6,7 @@
 //! crash may destroy. Three stores use this interface and implement the traits of `lovebird-core`:
 //!
 //! - [`log`]: one ordered stream for all groups of a node. The stream holds entries, votes, commit indexes and purges. Each batch costs one
-//!   write and one sync. The log reports a write as durable only after that sync.
+//!   write and one sync. The log reports a write as durable only after that sync. It copies the entries of quiet groups out of old segments.
 //! - [`snapshot`]: one file for each snapshot, in chunks with checksums. A file gets its final name only when it is complete.
 //! - [`MetadataFile`]: a small file with the few facts that a node stores outside its log.
 //!
@@ -48,7 +48,8 @@
 //! # What is not here
 //!
 //! The crate does not know the consensus algorithm: `lovebird-core` decides when to truncate, to purge or to take a snapshot. The crate
-//! does not decode commands. The crate splits entries into records only to display them. The crate has no asynchronous code.
+//! does not decode commands. The crate splits entries into records only to display them. The crate has no asynchronous code. The crate does
+//! not decode the directory of groups: the metadata file says which groups a node holds.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -14,7 +14,6 @@ use super::format::frame::{self, FrameHeader};
 use super::format::index::Index;
 use super::format::operation::Operation;
 use super::format::segment::Segment;
-use super::group::disk_state::DiskState;
 use super::recovery::scan::{self, SegmentBounds, Tail};
 use crate::disk::{Disk, MemoryDisk};
 
@@ -117,25 +116,13 @@ pub fn footer(file: &[u8], number: u64) -> Option<BytesMut> {
     let FooterState::Valid(footer) = footer::read(&segment).expect("a disk in memory does not fail") else {
         return None;
     };
-    let mut disk_states = Vec::new();
-    for (group, checkpoint, segment_index) in footer.groups {
-        let mut disk_state = DiskState::default();
-        let has_entries = segment_index.is_some();
-        disk_state.apply_footer(checkpoint, segment_index);
-        check(disk_state.index());
-        // If all entries of a group in this segment are purged, the disk state drops the index of these entries. Then the footer cannot be
-        // encoded again.
-        if has_entries && disk_state.index().first().is_none() {
-            return None;
-        }
-        if has_entries {
-            let last = disk_state.checkpoint().last.map(|last| last.id.raft_index + 1);
-            assert_eq!(disk_state.index().end(), last, "group {group} ends elsewhere than its entries do");
-        }
-        disk_states.push((group, disk_state));
+    let encoded = footer::encode(footer.sealed, footer.at, footer.version, &footer.groups);
+    for part in footer.groups.into_iter().flat_map(|group| group.parts) {
+        let mut index = Index::default();
+        index.push_segment(part);
+        check(&index);
     }
-    let disk_states = disk_states.iter().map(|(group, state)| (*group, state.checkpoint(), state.index()));
-    Some(footer::encode(footer.sealed, footer.at, disk_states))
+    Some(encoded)
 }
 
 fn segment(bytes: &[u8], number: u64) -> Arc<Segment> {

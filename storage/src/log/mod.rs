@@ -15,6 +15,12 @@
 //! The log prepares new segments (`write::spare`) and removes old ones (`write::removal`) in the background. Appends do not wait for this
 //! work. The file of a removed segment may become a new segment ([`Prepare::Reuse`]).
 //!
+//! # Many groups
+//!
+//! All groups share the segments. So a quiet group could keep an old segment, and all later ones, on disk for ever. To prevent this, the
+//! writer copies such entries to the last segment (`write::forward`). It does so when the full segments are larger than one segment plus
+//! three times the entries that are not purged. An *erase* makes a group empty. Later heads and footers no longer list this group.
+//!
 //! # How a log is opened
 //!
 //! Opening replays the stream (`recovery::open`, `recovery::replay`). A full segment ends with a footer, which summarizes all frames of
@@ -32,17 +38,19 @@
 //!    and then calls the completion.
 //! 3. A new segment begins only when all earlier segments are durable. The log writes the complete head of a segment before any other
 //!    frame.
-//! 4. The log removes the oldest segment first. Before the log removes a segment, all entries in this segment must be purged or truncated,
-//!    and these changes must be durable. The log reuses the file only if the removal is durable and no read uses the file.
+//! 4. The log removes the oldest segment first. Before the log removes a segment, all entries in this segment must be purged, truncated,
+//!    erased or written forward, and these changes must be durable. The log reuses the file only if the removal is durable and no read uses
+//!    the file.
 //! 5. After a failure, the log accepts no more writes and acknowledges no more writes. A footer is the only exception: if the log cannot
 //!    write a footer, the log continues.
 //! 6. When the log opens again, it still has all acknowledged data. If acknowledged data is lost, opening or reading fails, and the error
 //!    says which data was lost. The documentation of the crate describes the only exception.
 //! 7. After [`Log::close`] has returned, no thread of the log runs, all of its files are closed, and every operation fails.
+//! 8. A log that only ever had one group contains only operations that builds without groups know. Such builds refuse all other operations.
 //!
 //! # What is not here
 //!
-//! The log reads only the headers of entries. The log accepts a commit index that is greater than the index of its last entry. The log does
+//! The log decodes only the headers of entries. The log accepts a commit index that is greater than the index of its last entry. The log does
 //! not limit the length of its queue, because Raft does this. The log does not lock its directory, because `DataDirectory` does this.
 //!
 //! # Errors and completions
@@ -140,8 +148,9 @@ pub enum Check {
 pub struct Options {
     /// Size of a segment in bytes. If a single frame is larger, the log creates a larger segment for it.
     pub segment_bytes: u64,
-    /// Size of each group's cache in bytes. The cache keeps recent entries in memory after they are on disk. Entries that were appended
-    /// together share their memory. The cache frees this memory only when it has dropped all of these entries.
+    /// Size of the cache of group 0 in bytes. All other groups share a second cache of this size. A cache keeps recent entries in memory
+    /// after they are on disk. Entries that were appended together share their memory. The cache frees this memory only when it has dropped
+    /// all of these entries.
     pub cache_bytes: usize,
     /// Says what to do if the directory contains no log.
     pub missing: IfMissing,

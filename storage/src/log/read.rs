@@ -39,9 +39,11 @@ pub(super) fn extents(extents: &[Extent], entries: &mut Vec<Entry>) -> Result<()
     while let Some(first) = rest.first() {
         let near = |next: &&Extent| {
             let end = next.offset + next.bytes as u64;
-            Arc::ptr_eq(&next.segment, &first.segment) && end - first.offset <= READ_BYTES
+            Arc::ptr_eq(&next.segment, &first.segment) && end <= first.offset + READ_BYTES
         };
-        let close = |pair: &[Extent]| pair[1].offset - (pair[0].offset + pair[0].bytes as u64) <= GAP_BYTES;
+        // If entries were written forward, the next extent may lie earlier in the file.
+        let gap = |pair: &[Extent]| pair[1].offset.checked_sub(pair[0].offset + pair[0].bytes as u64);
+        let close = |pair: &[Extent]| gap(pair).is_some_and(|gap| gap <= GAP_BYTES);
         let count = 1 + rest.windows(2).take_while(|pair| near(&&pair[1]) && close(pair)).count();
         let (together, later) = rest.split_at(count);
         read_together(together, entries)?;

@@ -244,7 +244,10 @@ impl LogStore for GroupLog {
     }
 
     fn bytes(&self) -> u64 {
-        read(&self.group.disk_state).index().bytes()
+        let is_shared = self.inner.shared.has_many_groups();
+        let disk_state = read(&self.group.disk_state);
+        // In a shared stream, the bytes between two entries may belong to other groups.
+        if is_shared { disk_state.index().entry_bytes(0) } else { disk_state.index().bytes() }
     }
 
     fn failure(&self) -> Option<String> {

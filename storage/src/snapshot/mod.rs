@@ -90,13 +90,20 @@ struct Files {
     /// Every change of the directory needs the permission of this gate.
     gate: Arc<CloseGate>,
     /// Finished files, oldest first.
-    finished: Mutex<Vec<Arc<OpenSnapshot>>>,
+    finished: Mutex<Vec<Finished>>,
     transfer: Mutex<Option<PartialTransfer>>,
     /// A random number that is part of all temporary names. It is different each time the directory is opened, so no temporary name is used
     /// again.
     name_prefix: u64,
     /// Number for the next temporary name. It increases, so that two files never have the same temporary name.
     next_partial: AtomicU64,
+}
+
+/// A finished file.
+struct Finished {
+    last: EntryId,
+    /// `None` in a lazily opened directory. Thousands of groups must not keep thousands of files open.
+    open: Option<Arc<OpenSnapshot>>,
 }
 
 impl SnapshotDirectory {
@@ -123,7 +130,8 @@ impl SnapshotDirectory {
         Ok(Arc::new(SnapshotDirectory(Arc::new(files))))
     }
 
-    /// Like [`SnapshotDirectory::open`], but for one of thousands of groups. The first snapshot creates the group's subdirectory.
+    /// Like [`SnapshotDirectory::open`], but for one of thousands of groups. The first snapshot creates the group's subdirectory. A file is
+    /// open only while a caller has a handle of it.
     pub(crate) fn open_lazily(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -186,8 +194,12 @@ impl Files {
             }
         }
         finished.sort_by_key(|snapshot| sort_key(snapshot));
-        self.finished = Mutex::new(finished);
+        self.finished = Mutex::new(finished.iter().map(|snapshot| self.retain(snapshot)).collect());
         Ok(())
+    }
+
+    fn retain(&self, snapshot: &Arc<OpenSnapshot>) -> Finished {
+        Finished { last: snapshot.meta().last_entry(), open: (!self.is_lazy).then(|| snapshot.clone()) }
     }
 }
 
@@ -209,7 +221,15 @@ impl SnapshotStore for SnapshotDirectory {
 
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
         let _permit = self.0.gate.permit()?;
-        Ok(lock(&self.0.finished).last().map(|newest| newest.clone() as Arc<dyn SnapshotFile>))
+        // Hold the lock until the file is open, so that no newer snapshot removes it first.
+        match lock(&self.0.finished).last() {
+            None => Ok(None),
+            Some(Finished { open: Some(open), .. }) => Ok(Some(open.clone())),
+            Some(Finished { last, open: None }) => {
+                let path = self.0.dir.join(file_name(*last));
+                Ok(Some(Arc::new(open_finished(&path, self.0.disk.open(&path)?, self.0.group)?)))
+            }
+        }
     }
 
     fn close(&self) {
@@ -254,14 +274,14 @@ impl Files {
         let mut finished = lock(&self.finished);
         partial.rename(&path)?;
         // The new file replaces an older file with the same name. Handles that are already open can still read the older file.
-        finished.retain(|other| sort_key(other) != sort_key(&snapshot));
-        finished.push(snapshot.clone());
-        finished.sort_by_key(|snapshot| sort_key(snapshot));
+        finished.retain(|other| other.last != snapshot.meta().last_entry());
+        finished.push(self.retain(&snapshot));
+        finished.sort_by_key(|finished| (finished.last.raft_index, finished.last.term));
         while finished.len() > RETAINED_SNAPSHOTS {
             lovebird_core::sometimes!("an old snapshot is removed");
             let oldest = finished.remove(0);
             // The removal needs no sync. After a crash, the file may exist again, but then the next new snapshot removes it.
-            remove_old(&*self.disk, &self.dir.join(file_name(oldest.meta().last_entry())));
+            remove_old(&*self.disk, &self.dir.join(file_name(oldest.last)));
         }
         Ok(snapshot)
     }

@@ -6,4 +6,5 @@ mod support;
 
 mod stores;
 mod formats;
+mod group_formats;
 mod sealed_segments;

@@ -274,11 +274,11 @@ fn of_later_versions() -> Vec<(&'static str, Verdict)> {
                 forge(&*first, at, |frame| frame[8] = 2);
             }),
         ),
-        ("a footer of a later version", verdict_after(large(), |disk| overwrite(disk, footer + 8, &[2]))),
+        ("a footer of a later version", verdict_after(large(), |disk| overwrite(disk, footer + 8, &[3]))),
         (
             "the same, and all later segments missing",
             verdict_after(large(), |disk| {
-                overwrite(disk, footer + 8, &[2]);
+                overwrite(disk, footer + 8, &[3]);
                 for name in &segments(disk)[1..] {
                     disk.remove(&Path::new(DIR).join(name)).unwrap();
                 }

@@ -18,3 +18,5 @@ mod disk_errors;
 mod unreadable_sectors;
 mod inspection;
 mod model;
+mod groups;
+mod forward;

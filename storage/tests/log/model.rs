@@ -61,15 +61,15 @@ fn actions() -> impl Strategy<Value = Vec<(u8, Action)>> {
 
 /// A very simple log that holds the expected contents of a group.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Model {
-    purged: Option<(EntryId, FenceState)>,
-    entries: Vec<Entry>,
-    vote: Option<Vote>,
+pub struct Model {
+    pub purged: Option<(EntryId, FenceState)>,
+    pub entries: Vec<Entry>,
+    pub vote: Option<Vote>,
     committed: Option<EntryId>,
 }
 
 impl Model {
-    fn of(log: &dyn LogStore) -> Model {
+    pub fn of(log: &dyn LogStore) -> Model {
         let state = log.state();
         Model {
             purged: state.purged.map(|id| (id, log.numbering_at(id.raft_index).unwrap())),
@@ -79,7 +79,7 @@ impl Model {
         }
     }
 
-    fn last(&self) -> Option<EntryId> {
+    pub fn last(&self) -> Option<EntryId> {
         self.entries.last().map(Entry::id).or(self.purged.map(|(id, _)| id))
     }
 
@@ -92,7 +92,7 @@ impl Model {
     }
 
     /// Returns the state of the record numbering after each entry. Counts all records again, beginning with the first entry.
-    fn numberings(&self) -> Vec<FenceState> {
+    pub fn numberings(&self) -> Vec<FenceState> {
         let mut numbering = self.base();
         self.entries
             .iter()
@@ -108,7 +108,7 @@ impl Model {
     }
 
     /// Appends an entry. The function `count` computes the log index of the entry's first record.
-    fn append(&mut self, mut entry: Entry) {
+    pub fn append(&mut self, mut entry: Entry) {
         entry.header.first_index = count(self.end(), &entry.header).1.unwrap_or(0);
         self.entries.push(entry);
     }
@@ -309,7 +309,7 @@ impl Test {
 
 /// Creates a blank entry, a barrier, or a batch of any kind. A batch may have a wrong position. Such a batch is invalid, and its records
 /// get no log index.
-fn next_entry(model: &Model, term: u64, kind: u8) -> Entry {
+pub fn next_entry(model: &Model, term: u64, kind: u8) -> Entry {
     let raft_index = model.last().map_or(model.first(), |last| last.raft_index + 1);
     let (end, bytes) = (model.end(), usize::from(kind) * 4);
     match kind % 8 {

@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex};
 use bytes::{Bytes, BytesMut};
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
 use lovebird_core::format::fence::{Fence, Token};
+use lovebird_core::format::identity::{ClusterId, GroupId};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::log_store::{Completion, LogStore};
+use lovebird_core::ports::snapshot_store::SnapshotMeta;
 use lovebird_storage::log::{Drive, Log, Options, Prepare};
 use lovebird_storage::{Disk, DiskFile, MemoryDisk};
 
@@ -119,6 +121,20 @@ pub fn append_batches(log: &dyn LogStore, entries: u64, bytes: usize) {
     log.append(vec![barrier(1, 0)], ignore()).unwrap();
     for raft_index in 1..=entries {
         log.append(vec![commands(1, raft_index, raft_index, 1, bytes)], ignore()).unwrap();
+    }
+}
+
+/// The metadata of a snapshot that ends at this entry of term 1.
+pub fn snapshot_meta(group: GroupId, raft_index: u64) -> SnapshotMeta {
+    SnapshotMeta {
+        cluster: ClusterId(1),
+        group,
+        last: (1, raft_index),
+        numbering: Default::default(),
+        membership_at: None,
+        membership: Default::default(),
+        sessions_bytes: 0,
+        version_entry: Default::default(),
     }
 }
 

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use lovebird_core::format::entry::EntryId;
+use lovebird_core::ports::group_stores::GroupStores;
 use lovebird_core::service::Model;
-use lovebird_storage::{DataDirectory, ExpectedIdentity, Log, RealDisk};
+use lovebird_storage::{DataDirectory, ExpectedIdentity, GroupFiles, Log, RealDisk};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -256,4 +258,42 @@ fn exit_code_is_right_even_if_nobody_reads_the_output() {
     let mut child = Command::new(TOOL).arg("verify").arg(node.path()).stdout(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
     assert_eq!(child.wait().unwrap().code(), Some(1));
+}
+
+#[test]
+fn dump_prints_each_record_once_although_it_was_written_forward() {
+    let node = node();
+    let log = Log::open(Arc::new(RealDisk), &node.path().join("log"), &options()).unwrap();
+    let files =
+        GroupFiles::new(log.clone(), Arc::new(RealDisk), &node.path().join("snapshots"), Default::default());
+    let (mut saw_both, mut saw_erase) = (false, false);
+    log.group(2).append(vec![barrier(), command(1), command(2)], durable()).unwrap();
+    log.group(3).append(vec![barrier(), command(1)], durable()).unwrap();
+    files.erase_log(3, durable());
+    // A copy of the first segment stands for a removal that has not happened yet.
+    for raft_index in 61..=100 {
+        let oldest = segments(node.path()).remove(0);
+        let bytes = fs::read(&oldest).unwrap();
+        log.group(0).append(vec![command(raft_index)], durable()).unwrap();
+        log.group(0).purge(EntryId::new(1, raft_index)).unwrap();
+        if segments(node.path())[0] == oldest {
+            continue;
+        }
+        for is_removed in [false, true] {
+            if is_removed { fs::remove_file(&oldest) } else { fs::write(&oldest, &bytes) }.unwrap();
+            let lines = tool(&["dump", "--operations", "--json"], node.path()).json_lines();
+            let count = |group: u32, kind: &str| {
+                lines.iter().filter(|line| line["group"] == group && line["kind"] == kind).count()
+            };
+            saw_both |= count(2, "forward") > 0 && count(2, "record") == 4;
+            saw_erase |= count(3, "erase") == 1;
+            let records = tool(&["dump", "--json"], node.path()).json_lines();
+            let further = records.iter().filter(|record| record["group"] != 0);
+            assert_eq!(
+                further.map(|record| record["log_index"].as_u64().unwrap()).collect::<Vec<_>>(),
+                [1, 2]
+            );
+        }
+    }
+    assert!(saw_both && saw_erase);
 }

@@ -1,5 +1,9 @@
 //! `dump`: prints the records, and optionally everything else in the log.
+//!
+//! The records appear in the order of the stream, each only once. So the records of entries that were written forward may follow newer
+//! records of their group.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use lovebird_core::format::entry::{EntryId, EntryKind, Header};
@@ -36,6 +40,7 @@ pub(crate) fn run(
         payload: options.payload,
         indexes: options.indexes(),
         truncations: Truncations::find(disk, target)?,
+        seen: SeenEntries::default(),
     };
     if (dump.format, dump.content) == (Format::Text, Content::Records) {
         dump.out.line(HEADING)?;
@@ -88,6 +93,23 @@ struct Printer<'a> {
     payload: Payload,
     indexes: Option<RangeInclusive<u64>>,
     truncations: Truncations,
+    seen: SeenEntries,
+}
+
+/// The raft indexes of the entries that the dump has passed. Maps a group and the start of a range to the last raft index of this range.
+#[derive(Default)]
+struct SeenEntries(BTreeMap<(GroupId, u64), u64>);
+
+impl SeenEntries {
+    /// Adds an entry. Returns `false` if it was seen before.
+    fn insert(&mut self, group: GroupId, raft_index: u64) -> bool {
+        match self.0.range_mut((group, 0)..=(group, raft_index)).next_back() {
+            Some((_, last)) if raft_index <= *last => return false,
+            Some((_, last)) if raft_index == *last + 1 => *last = raft_index,
+            _ => drop(self.0.insert((group, raft_index), raft_index)),
+        }
+        true
+    }
 }
 
 /// Position of an item in the log.
@@ -101,26 +123,29 @@ struct Location<'a> {
 impl Printer<'_> {
     fn operation(&mut self, segment: &SegmentView, operation: &OperationView) -> Result<Outcome, Failure> {
         let at = Location { segment, offset: operation.offset, group: operation.group };
-        match &operation.change {
-            Change::Append(entries) => {
-                let mut outcome = Outcome::Good;
-                for entry in entries {
-                    outcome = outcome.max(self.entry(Location { offset: entry.offset, ..at }, entry)?);
-                }
-                return Ok(outcome);
-            }
-            _ if self.content == Content::Records => {}
-            change => {
-                let (kind, text, fields) = describe(change);
-                self.print(at, kind, || text, || fields)?;
+        let (entries, is_copy) = match &operation.change {
+            Change::Append(entries) => (&entries[..], false),
+            Change::Forward(entries) => (&entries[..], true),
+            _ => (&[][..], false),
+        };
+        if self.content == Content::Operations && !matches!(operation.change, Change::Append(_)) {
+            let (kind, text, fields) = describe(&operation.change);
+            self.print(at, kind, || text, || fields)?;
+        }
+        let mut outcome = Outcome::Good;
+        for entry in entries {
+            let raft_index = entry.entry.header.raft_index;
+            let status = self.truncations.status(at.group, (segment.number, entry.offset), raft_index);
+            let is_repeated = status == EntryStatus::Kept && !self.seen.insert(at.group, raft_index);
+            if !(is_copy && is_repeated && self.content == Content::Records) {
+                outcome = outcome.max(self.entry(Location { offset: entry.offset, ..at }, entry, status)?);
             }
         }
-        Ok(Outcome::Good)
+        Ok(outcome)
     }
 
-    fn entry(&mut self, at: Location, view: &EntryView) -> Result<Outcome, Failure> {
+    fn entry(&mut self, at: Location, view: &EntryView, status: EntryStatus) -> Result<Outcome, Failure> {
         let header = &view.entry.header;
-        let status = self.truncations.status(at.group, (at.segment.number, at.offset), header.raft_index);
         match self.content {
             Content::Records if status == EntryStatus::Truncated => return Ok(Outcome::Good),
             Content::Records => {}
@@ -264,6 +289,11 @@ fn describe(change: &Change) -> (&'static str, String, Value) {
             let text = format!("up to entry {last}, log index {}", render::or_dash(*last_index));
             ("purge", text, json!({ "last": render::entry(*last), "last_log_index": last_index }))
         }
+        Change::Forward(entries) => (
+            "forward",
+            format!("copies of {} older entries", entries.len()),
+            json!({ "entries": entries.len() }),
+        ),
         Change::Erase => ("erase", "the whole group".to_owned(), json!({})),
         Change::Vote(vote) => ("vote", render::vote_text(*vote), json!({ "vote": render::vote(*vote) })),
         Change::Committed(committed) => {

@@ -120,7 +120,7 @@ impl SegmentSummary {
         let mut groups = BTreeMap::<GroupId, Span>::new();
         let operations = segment.frames.iter().flat_map(|frame| frame.operations()).flatten();
         for operation in operations {
-            if let Change::Append(entries) = &operation.change {
+            if let Change::Append(entries) | Change::Forward(entries) = &operation.change {
                 let span = groups.entry(operation.group).or_default();
                 for header in entries.iter().map(|view| view.entry.header) {
                     extend(&mut span.entries, header.raft_index, header.raft_index);

@@ -8,7 +8,7 @@
 //! | offset | bytes | field |
 //! |---:|---:|---|
 //! | 0 | 8 | magic, `LBIRDFTR` |
-//! | 8 | 4 | version, 1 |
+//! | 8 | 4 | version, 1 or 2 |
 //! | 12 | 4 | CRC-32C of bytes 16 to the end of the groups |
 //! | 16 | 8 | log: the random number that all files of one log share |
 //! | 24 | 8 | number of the segment |
@@ -34,11 +34,22 @@
 //! Each *anchor* describes one entry with these fields: raft index (8), term (8), offset of the entry in the file (8), log index of the
 //! last record before the entry (8), offset of the entry's row (4), and the optional numbering after the entry.
 //!
+//! A segment with an *erase* or a *forward* operation gets a footer of version 2. So a build without groups reads the frames of this
+//! segment, and refuses them. In version 2, a group that is not listed is empty. Each group has these fields:
+//!
+//! | bytes | field |
+//! |---:|---|
+//! | … | a checkpoint |
+//! | 8 | raft index of the first entry of the group's log |
+//! | 4 | number of parts |
+//! | … | the parts, ordered by raft index. Each has consecutive entries, and the fields of version 1 from the number of anchors on |
+//!
 //! If a footer is damaged, no data is lost: the log reads the whole segment when it opens. If a later version wrote the footer, the log
 //! also reads the whole segment. The checksum and the length are in the same places in every version, so the log recognizes the footer of a
 //! later version. A valid footer of any version proves that a next segment existed. So if the next segment is missing, the log does not
 //! open.
 
+use std::borrow::Borrow;
 use std::io;
 use std::sync::Arc;
 
@@ -46,7 +57,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lovebird_core::format::identity::GroupId;
 
 use super::frame::padded;
-use super::index::{Anchor, Index, SegmentIndex};
+use super::index::{Anchor, SegmentIndex};
 use super::operation::{Checkpoint, Operation, get_numbering, get_option, put_numbering, put_option};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::disk::{SECTOR_BYTES, read_exact_at};
@@ -56,7 +67,9 @@ const HEADER_BYTES: usize = 64;
 const END_BYTES: usize = 16;
 const MAGIC: &[u8; 8] = b"LBIRDFTR";
 const END_MAGIC: &[u8; 8] = b"LBIRDEOS";
-const VERSION: u32 = 1;
+
+/// In version 1, these bytes say that the segment holds no entry of a group.
+const EMPTY_PART: [u8; 16] = [0; 16];
 
 /// Size of the smallest possible anchor in bytes. The smallest anchor has no numbering.
 const ANCHOR_BYTES_MIN: usize = 37;
@@ -71,10 +84,29 @@ pub(crate) struct SegmentEnd {
     pub(crate) sequence: u64,
 }
 
+/// The format version of a footer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FooterVersion {
+    Plain = 1,
+    /// The segment contains an operation that [needs groups](Operation::needs_groups).
+    Groups = 2,
+}
+
+/// The state of a group at the end of a segment. `Part` is a [`SegmentIndex`] or a reference to one.
+pub(crate) struct GroupFooter<Part = SegmentIndex> {
+    pub(crate) group: GroupId,
+    pub(crate) checkpoint: Checkpoint,
+    /// Raft index of the first entry of the group's log. Version 1 does not store it.
+    pub(crate) first: Option<u64>,
+    /// The group's entries in this segment. Version 1 has at most one part.
+    pub(crate) parts: Vec<Part>,
+}
+
 /// A footer with a correct checksum.
 pub(crate) struct Footer {
     pub(crate) sealed: SegmentEnd,
-    pub(crate) groups: Vec<(GroupId, Checkpoint, Option<SegmentIndex>)>,
+    pub(crate) version: FooterVersion,
+    pub(crate) groups: Vec<GroupFooter>,
     /// Offset of the footer in the file, directly after the last frame.
     pub(crate) at: u64,
 }
@@ -90,36 +122,38 @@ impl Footer {
 }
 
 /// Encodes a footer. `at` is the footer's offset in the file.
-pub(crate) fn encode<'a>(
+pub(crate) fn encode(
     sealed: SegmentEnd,
     at: u64,
-    states: impl Iterator<Item = (GroupId, &'a Checkpoint, &'a Index)>,
+    version: FooterVersion,
+    groups: &[GroupFooter<impl Borrow<SegmentIndex>>],
 ) -> BytesMut {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
-    let mut groups = 0;
-    for (group, checkpoint, index) in states {
-        groups += 1;
-        Operation::Checkpoint(checkpoint.clone()).encode(group, &mut out);
-        let segment_index = index.last_segment(sealed.number);
-        let (anchors, rows) = segment_index
-            .map_or((&[][..], &[][..]), |segment_index| (segment_index.anchors(), segment_index.rows()));
-        out.put_u32_le(anchors.len() as u32);
-        out.put_u32_le(rows.len() as u32);
-        out.put_u64_le(segment_index.map_or(0, SegmentIndex::end));
-        anchors.iter().for_each(|anchor| put_anchor(&mut out, anchor));
-        out.put_slice(rows);
+    for GroupFooter { group, checkpoint, first, parts } in groups {
+        Operation::Checkpoint(checkpoint.clone()).encode(*group, &mut out);
+        match version {
+            FooterVersion::Plain if parts.is_empty() => out.put_slice(&EMPTY_PART),
+            FooterVersion::Plain => {
+                assert_eq!(parts.len(), 1, "parts of group {group} in a footer of version 1")
+            }
+            FooterVersion::Groups => {
+                out.put_u64_le(first.expect("the writer knows where each log begins"));
+                out.put_u32_le(parts.len() as u32);
+            }
+        }
+        parts.iter().for_each(|part| put_part(&mut out, part.borrow()));
     }
     let length = out.len() - HEADER_BYTES;
     let mut header = &mut out[..HEADER_BYTES];
     header.put_slice(MAGIC);
-    header.put_u32_le(VERSION);
+    header.put_u32_le(version as u32);
     header.put_u32_le(0);
     header.put_u64_le(sealed.log);
     header.put_u64_le(sealed.number);
     header.put_u64_le(sealed.stream);
     header.put_u64_le(sealed.sequence);
     header.put_u64_le(length as u64);
-    header.put_u32_le(groups);
+    header.put_u32_le(groups.len() as u32);
     let crc = crc32c::crc32c(&out[16..]);
     out[12..16].copy_from_slice(&crc.to_le_bytes());
     out.resize(padded(out.len() + END_BYTES) - END_BYTES, 0);
@@ -206,23 +240,51 @@ fn decode(mut bytes: Bytes, segment: &Arc<Segment>, at: u64) -> Result<Option<Fo
     if length > bytes.len() || crc32c::crc32c(&covered[..HEADER_BYTES - 16 + length]) != crc {
         return Ok(None);
     }
-    if version != VERSION {
-        return Err(version);
-    }
+    let version = match version {
+        1 => FooterVersion::Plain,
+        2 => FooterVersion::Groups,
+        later => return Err(later),
+    };
     let (count, reserved) = (header.get_u32_le(), header.get_u32_le());
     if reserved != 0 || sealed.number != segment.number {
         return Ok(None);
     }
     bytes.truncate(length);
-    let groups: Option<Vec<_>> = (0..count).map(|_| get_group(&mut bytes, segment)).collect();
-    Ok(groups.filter(|_| bytes.is_empty()).map(|groups| Footer { sealed, groups, at }))
+    let groups: Option<Vec<_>> = (0..count).map(|_| get_group(&mut bytes, version, segment)).collect();
+    Ok(groups.filter(|_| bytes.is_empty()).map(|groups| Footer { sealed, version, groups, at }))
 }
 
-fn get_group(
-    bytes: &mut Bytes,
-    segment: &Arc<Segment>,
-) -> Option<(GroupId, Checkpoint, Option<SegmentIndex>)> {
+fn get_group(bytes: &mut Bytes, version: FooterVersion, segment: &Arc<Segment>) -> Option<GroupFooter> {
     let (group, Operation::Checkpoint(checkpoint)) = Operation::decode(bytes).ok()? else { return None };
+    let (first, count) = match version {
+        FooterVersion::Plain if bytes.starts_with(&EMPTY_PART) => {
+            bytes.advance(EMPTY_PART.len());
+            (None, 0)
+        }
+        FooterVersion::Plain => (None, 1),
+        FooterVersion::Groups => (Some(bytes.try_get_u64_le().ok()?), bytes.try_get_u32_le().ok()?),
+    };
+    let parts: Vec<SegmentIndex> = (0..count).map(|_| get_part(bytes, segment)).collect::<Option<_>>()?;
+    if let Some(part) = parts.last() {
+        // In version 1, the last entry in the segment must be the last entry of the checkpoint.
+        let end = checkpoint.last?.id.raft_index + 1;
+        let fits = part.end() == end || (version == FooterVersion::Groups && part.end() < end);
+        if !fits || !parts.is_sorted_by(|a, b| a.end() <= b.first()) {
+            return None;
+        }
+    }
+    Some(GroupFooter { group, checkpoint, first, parts })
+}
+
+fn put_part(out: &mut BytesMut, part: &SegmentIndex) {
+    out.put_u32_le(part.anchors().len() as u32);
+    out.put_u32_le(part.rows().len() as u32);
+    out.put_u64_le(part.end());
+    part.anchors().iter().for_each(|anchor| put_anchor(out, anchor));
+    out.put_slice(part.rows());
+}
+
+fn get_part(bytes: &mut Bytes, segment: &Arc<Segment>) -> Option<SegmentIndex> {
     let anchors = bytes.try_get_u32_le().ok()? as usize;
     let rows = bytes.try_get_u32_le().ok()? as usize;
     let end = bytes.try_get_u64_le().ok()?;
@@ -233,17 +295,7 @@ fn get_group(
     if rows > bytes.len() {
         return None;
     }
-    let rows = bytes.split_to(rows);
-    if anchors.is_empty() {
-        return (rows.is_empty() && end == 0).then_some((group, checkpoint, None));
-    }
-    let segment_index = SegmentIndex::load(segment.clone(), anchors, rows.to_vec(), end)?;
-    // The last entry in the segment's index must be the last entry of the checkpoint.
-    (segment_index.end() == checkpoint.last?.id.raft_index + 1).then_some((
-        group,
-        checkpoint,
-        Some(segment_index),
-    ))
+    SegmentIndex::load(segment.clone(), anchors, bytes.split_to(rows).to_vec(), end)
 }
 
 fn put_anchor(out: &mut BytesMut, anchor: &Anchor) {

@@ -3,7 +3,7 @@
 //!
 //! | offset | bytes | field |
 //! |---:|---:|---|
-//! | 0 | 1 | kind: 1 append, 2 truncate after, 3 purge up to, 4 vote, 5 committed, 6 checkpoint, 7 erase |
+//! | 0 | 1 | kind: 1 append, 2 truncate after, 3 purge up to, 4 vote, 5 committed, 6 checkpoint, 7 erase, 8 forward |
 //! | 1 | 3 | 0 |
 //! | 4 | 4 | group |
 //! | 8 | 4 | length of the rest |
@@ -17,6 +17,10 @@
 //! - *checkpoint*: the last purged entry (optional point), the last entry (optional point), the vote (optional), the commit index (optional
 //!   entry id).
 //! - *erase*: nothing. The group becomes empty, as if it had never existed.
+//! - *forward*: the raft index of the group's first entry (8), the optional numbering before the first copied entry, and copies of
+//!   consecutive entries that the group already has. The copies replace the originals, and the group's state does not change.
+//!
+//! Builds without groups refuse *erase* and *forward*. A log that only ever had one group contains neither.
 //!
 //! An *entry id* is term (8) and raft index (8). A *point* is an entry id and the optional numbering after that entry: token (24), term
 //! (8), position (8), last log index (8), time (8). An *optional* value begins with one byte. This byte is 0 if there is no value, and 1 if
@@ -30,6 +34,8 @@ use lovebird_core::ports::log_store::Vote;
 
 /// Size of an operation's header in bytes. All kinds of operations have the same header.
 pub(crate) const OPERATION_HEADER_BYTES: usize = 12;
+
+const NUMBERING_BYTES: u64 = 56;
 
 /// An entry and the numbering after it. If a purge goes beyond the end of the log, the log does not know the numbering after the last
 /// purged entry. A snapshot provides this numbering later.
@@ -61,6 +67,24 @@ pub(crate) enum Operation {
     Committed(Option<EntryId>),
     Checkpoint(Checkpoint),
     Erase,
+    Forward(Forward),
+}
+
+/// Copies of entries from an older segment. The operation repeats the facts that a replay needs when this segment is gone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Forward {
+    /// Raft index of the first entry of the group's log.
+    pub(crate) first: u64,
+    /// The numbering before the first of `entries`.
+    pub(crate) before: Option<FenceState>,
+    pub(crate) entries: Vec<Entry>,
+}
+
+impl Forward {
+    /// Size of the fields before the entries.
+    pub(crate) fn prefix_bytes(&self) -> u64 {
+        8 + 1 + self.before.map_or(0, |_| NUMBERING_BYTES)
+    }
 }
 
 /// Reason why an operation cannot be read although the checksum of its frame is right.
@@ -82,6 +106,7 @@ impl Operation {
             Operation::Committed(_) => 5,
             Operation::Checkpoint(_) => 6,
             Operation::Erase => 7,
+            Operation::Forward(_) => 8,
         }
     }
 
@@ -90,15 +115,25 @@ impl Operation {
         self.kind() > 6
     }
 
-    /// Size of the encoded operation in bytes. The size is exact for an append. All other operations are small, and their size is only an
-    /// estimate.
+    /// Size of the encoded operation in bytes. The size is exact for an append, and an estimate for all other operations.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Operation::Append(entries) => {
-                OPERATION_HEADER_BYTES + entries.iter().map(Entry::encoded_bytes).sum::<usize>()
-            }
-            _ => 256,
+            Operation::Append(_) => OPERATION_HEADER_BYTES + self.entry_bytes(),
+            _ => 256 + self.entry_bytes(),
         }
+    }
+
+    /// The new or copied entries in this operation.
+    pub(crate) fn entries(&self) -> &[Entry] {
+        match self {
+            Operation::Append(entries) | Operation::Forward(Forward { entries, .. }) => entries,
+            _ => &[],
+        }
+    }
+
+    /// Size of the encoded entries in this operation.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.entries().iter().map(Entry::encoded_bytes).sum()
     }
 
     /// Appends the encoded operation to `out`. The header of an operation has [`OPERATION_HEADER_BYTES`] bytes. In an append, the first
@@ -110,10 +145,10 @@ impl Operation {
         let length_at = out.len();
         out.put_u32_le(0);
         match self {
-            Operation::Append(entries) => {
-                for entry in entries {
-                    entry.encode(out);
-                }
+            Operation::Append(_) | Operation::Erase => {}
+            Operation::Forward(forward) => {
+                out.put_u64_le(forward.first);
+                put_option(out, &forward.before, put_numbering);
             }
             Operation::TruncateAfter(last) => put_option(out, last, put_point),
             Operation::PurgeUpTo(point) => put_point(out, point),
@@ -125,7 +160,9 @@ impl Operation {
                 put_option(out, &checkpoint.vote, put_vote);
                 put_option(out, &checkpoint.committed, put_id);
             }
-            Operation::Erase => {}
+        }
+        for entry in self.entries() {
+            entry.encode(out);
         }
         let length = out.len() - length_at - 4;
         let length = u32::try_from(length).expect("operations are held far below 4 GiB when they are queued");
@@ -139,7 +176,7 @@ impl Operation {
         match Operation::take(payload) {
             Ok(Some(taken)) => Ok(taken),
             Ok(None) => Err(DecodeError::Unknown(match kind {
-                1..=7 => format!("an operation of kind {kind} in a new form"),
+                1..=8 => format!("an operation of kind {kind} in a new form"),
                 _ => format!("an operation of kind {kind}"),
             })),
             Err(error) => Err(error.unknown().map_or(DecodeError::Entry(error), DecodeError::Unknown)),
@@ -160,20 +197,20 @@ impl Operation {
             return Ok(None);
         }
         let mut bytes = payload.split_to(length);
-        if kind != 1 {
-            let operation = Operation::decode_non_append(kind, &mut bytes);
-            return Ok(operation.filter(|_| bytes.is_empty()).map(|operation| (group, operation)));
+        let mut operation = Operation::decode_fields(kind, &mut bytes);
+        if let Some(Operation::Append(entries) | Operation::Forward(Forward { entries, .. })) = &mut operation
+        {
+            while !bytes.is_empty() {
+                entries.push(Entry::decode(&mut bytes)?);
+            }
         }
-        let mut entries = Vec::new();
-        while !bytes.is_empty() {
-            entries.push(Entry::decode(&mut bytes)?);
-        }
-        Ok(Some((group, Operation::Append(entries))))
+        Ok(operation.filter(|_| bytes.is_empty()).map(|operation| (group, operation)))
     }
 
-    /// Decodes the content of an operation that is not an append.
-    fn decode_non_append(kind: u8, bytes: &mut Bytes) -> Option<Operation> {
+    /// Decodes the content of an operation, except its entries.
+    fn decode_fields(kind: u8, bytes: &mut Bytes) -> Option<Operation> {
         Some(match kind {
+            1 => Operation::Append(Vec::new()),
             2 => Operation::TruncateAfter(get_option(bytes, get_point)?),
             3 => Operation::PurgeUpTo(get_point(bytes)?),
             4 => Operation::Vote(get_vote(bytes)?),
@@ -185,6 +222,11 @@ impl Operation {
                 committed: get_option(bytes, get_id)?,
             }),
             7 => Operation::Erase,
+            8 => Operation::Forward(Forward {
+                first: bytes.try_get_u64_le().ok()?,
+                before: get_option(bytes, get_numbering)?,
+                entries: Vec::new(),
+            }),
             _ => return None,
         })
     }

@@ -7,10 +7,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use lovebird_core::format::entry::Entry;
 use lovebird_core::format::fence::FenceState;
+use lovebird_core::format::identity::GroupId;
 
+use crate::log::format::footer::GroupFooter;
 use crate::log::format::index::{EntryPosition, Index, SegmentIndex};
-use crate::log::format::operation::{Checkpoint, Operation, Point, advance_numbering};
+use crate::log::format::operation::{Checkpoint, Forward, Operation, Point, advance_numbering};
 use crate::log::format::segment::Segment;
 
 /// The disk state of a group. The module's documentation explains it.
@@ -18,10 +21,9 @@ use crate::log::format::segment::Segment;
 pub(crate) struct DiskState {
     checkpoint: Checkpoint,
     index: Index,
-    /// The group's last entry at the time when the oldest segment began. This entry was in an earlier segment, which is removed now. `None`
-    /// if the group had no entries at that time, or if a later truncation has removed all entries of the group. With `None`, the log may
-    /// begin at any raft index.
-    floor: Option<Point>,
+    /// A log that was never purged must have all entries from this raft index on. It is 0 if the group had entries in a removed segment,
+    /// and no later operation says where the log begins. With `None`, the log may begin at any raft index.
+    floor: Option<u64>,
     /// Whether the stream has an operation of this group since the group was last erased.
     exists: bool,
 }
@@ -42,12 +44,34 @@ impl DiskState {
         &self.index
     }
 
-    /// Number of the first segment that contains an entry of this group.
-    pub(crate) fn first_segment(&self) -> Option<u64> {
-        self.index.first_segment()
+    /// Raft index of the first entry. If a purge has removed all entries, this is the raft index of the next entry.
+    pub(crate) fn first(&self) -> u64 {
+        match self.checkpoint.purged {
+            Some(purged) => purged.id.raft_index + 1,
+            None => self.floor.into_iter().chain(self.index.first()).min().unwrap_or(0),
+        }
     }
 
-    /// Applies an operation from `segment`. If the operation has entries, `offset` is the position of the first entry in the file.
+    /// Size of the entries that are neither purged nor truncated.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.index.entry_bytes(self.first())
+    }
+
+    /// The numbering from which the numbering after entry `raft_index` was computed.
+    pub(crate) fn numbering_before(&self, raft_index: u64) -> Option<FenceState> {
+        // A purge point may have got its numbering later. The entries that already followed it still have none.
+        self.index.point(raft_index)?.numbering?;
+        let previous = raft_index.checked_sub(1).and_then(|previous| self.index.point(previous));
+        previous.or(self.checkpoint.purged).map_or(Some(FenceState::default()), |point| point.numbering)
+    }
+
+    /// The group's part of the footer of the last segment, which has this number.
+    pub(crate) fn footer(&self, group: GroupId, segment: u64) -> GroupFooter<&SegmentIndex> {
+        let parts = self.index.in_segment(segment).collect();
+        GroupFooter { group, checkpoint: self.checkpoint.clone(), first: Some(self.first()), parts }
+    }
+
+    /// Applies an operation from `segment`. `offset` is the position in the file directly after the operation's header.
     ///
     /// # Errors
     /// Fails if there is a gap before an entry, or if an entry has a wrong log index. The error is a sentence that gives the reason.
@@ -69,16 +93,21 @@ impl DiskState {
                         Some(last) => last.numbering,
                         None => Some(FenceState::default()),
                     };
-                    let (after, first) = advance_numbering(before, &entry.header)?;
-                    if entry.header.first_index != first.unwrap_or(0) {
-                        return Err(format!("entry {} has records that count, but no log index", entry.id()));
-                    }
-                    let bytes = entry.encoded_bytes();
-                    let position = EntryPosition { id: entry.id(), offset, bytes: bytes as u32 };
-                    self.index.push(segment, position, before, after);
-                    self.checkpoint.last = Some(Point { id: entry.id(), numbering: after });
-                    offset += bytes as u64;
+                    let numbering = self.push(entry, before, segment, &mut offset)?;
+                    self.checkpoint.last = Some(Point { id: entry.id(), numbering });
                 }
+            }
+            Operation::Forward(forward) => {
+                self.begin_at(forward.first);
+                let raft_indexes = self.check_forward(forward)?;
+                self.index.remove(raft_indexes);
+                offset += forward.prefix_bytes();
+                let mut numbering = forward.before;
+                for entry in &forward.entries {
+                    numbering = self.push(entry, numbering, segment, &mut offset)?;
+                }
+                // Only purged entries may be left in the old place.
+                self.begin_at(forward.first);
             }
             Operation::TruncateAfter(last) => {
                 self.checkpoint.last = last.or(self.checkpoint.purged);
@@ -98,7 +127,7 @@ impl DiskState {
             Operation::Vote(vote) => self.checkpoint.vote = Some(*vote),
             Operation::Committed(committed) => self.checkpoint.committed = *committed,
             Operation::Checkpoint(checkpoint) => {
-                self.floor = checkpoint.last;
+                self.floor = checkpoint.last.map(|_| 0);
                 self.checkpoint = checkpoint.clone();
                 self.index.clear();
             }
@@ -106,16 +135,68 @@ impl DiskState {
         Ok(())
     }
 
+    /// Adds the entry at `offset` to the index, and moves `offset` behind it. Returns the numbering after the entry.
+    fn push(
+        &mut self,
+        entry: &Entry,
+        before: Option<FenceState>,
+        segment: &Arc<Segment>,
+        offset: &mut u64,
+    ) -> Result<Option<FenceState>, String> {
+        let (after, first) = advance_numbering(before, &entry.header)?;
+        if entry.header.first_index != first.unwrap_or(0) {
+            return Err(format!("entry {} has records that count, but no log index", entry.id()));
+        }
+        let bytes = entry.encoded_bytes();
+        let position = EntryPosition { id: entry.id(), offset: *offset, bytes: bytes as u32 };
+        self.index.push(segment, position, before, after);
+        *offset += bytes as u64;
+        Ok(after)
+    }
+
+    /// Checks that copies fit into the log, and match the originals as far as these are known. Returns the raft indexes of the copies.
+    pub(crate) fn check_forward(&self, forward: &Forward) -> Result<Range<u64>, String> {
+        let from = forward.entries.first().ok_or("no entry is written forward")?.header.raft_index;
+        let previous = from.checked_sub(1).and_then(|previous| self.index.point(previous));
+        let mut fits = from >= forward.first
+            && self.checkpoint.purged.is_none_or(|purged| purged.id.raft_index < forward.first)
+            && previous.is_none_or(|previous| previous.numbering == forward.before);
+        let (mut next, mut copy) = (from, None::<Point>);
+        for entry in &forward.entries {
+            fits &= entry.header.raft_index == next;
+            next = next.saturating_add(1);
+            let before = copy.map_or(forward.before, |copy| copy.numbering);
+            copy = Some(Point { id: entry.id(), numbering: advance_numbering(before, &entry.header)?.0 });
+        }
+        let last = self.checkpoint.last.filter(|last| last.id.raft_index >= next - 1);
+        let original = self.index.point(next - 1).or(last.filter(|last| last.id.raft_index == next - 1));
+        if !fits || last.is_none() || original.is_some_and(|original| Some(original) != copy) {
+            return Err(format!("the copies of entries {from} to {} do not match the log", next - 1));
+        }
+        Ok(from..next)
+    }
+
     /// Applies a whole segment at once. The footer of the segment provides the group's state at the segment's end, and the positions of its
     /// entries.
-    pub(crate) fn apply_footer(&mut self, checkpoint: Checkpoint, segment_index: Option<SegmentIndex>) {
+    pub(crate) fn apply_footer(&mut self, GroupFooter { checkpoint, first, parts, .. }: GroupFooter) {
         self.exists = true;
-        match segment_index {
-            Some(segment_index) => self.index.push_segment(segment_index),
-            None => self.index.truncate(checkpoint.last.map_or(0, |last| last.id.raft_index + 1)),
-        }
+        self.index.truncate(checkpoint.last.map_or(0, |last| last.id.raft_index + 1));
+        parts.into_iter().for_each(|part| self.index.push_segment(part));
         self.checkpoint = checkpoint;
         self.drop_purged();
+        match first {
+            _ if self.checkpoint.last.is_none() => self.floor = None,
+            Some(first) => self.begin_at(first),
+            None => {}
+        }
+    }
+
+    /// Notes that the log begins at the raft index `first`.
+    fn begin_at(&mut self, first: u64) {
+        self.floor = Some(first);
+        if let Some(before) = first.checked_sub(1) {
+            self.index.purge(before);
+        }
     }
 
     fn drop_purged(&mut self) {
@@ -124,22 +205,8 @@ impl DiskState {
         }
     }
 
-    /// Returns `true` if entries of the group are missing: their segment was removed, but the entries were not purged. Such a log is valid
-    /// only if a later operation removes all entries of the group. A footer does not say whether there is such an operation.
-    pub(crate) fn must_be_emptied(&self) -> bool {
-        self.floor.is_some() && self.checkpoint.purged.is_none()
-    }
-
-    /// Returns the raft indexes of the missing entries. The log should contain these entries, but no segment has them.
+    /// Returns the first raft indexes of missing entries. The log should contain these entries, but no segment has them.
     pub(crate) fn missing(&self) -> Option<Range<u64>> {
-        let last = self.checkpoint.last?;
-        let first_stored = self.index.first().unwrap_or(last.id.raft_index + 1);
-        let first_expected = match (self.checkpoint.purged, self.floor) {
-            (Some(purged), _) => purged.id.raft_index + 1,
-            (None, Some(_)) => 0,
-            // A log that was never purged may begin at any raft index. So no entry is missing before the first entry.
-            (None, None) => first_stored,
-        };
-        (first_stored > first_expected).then_some(first_expected..first_stored)
+        self.index.first_gap(self.first()..self.checkpoint.last?.id.raft_index + 1)
     }
 }

@@ -15,12 +15,12 @@
 //!    up to and including this entry.
 //! 4. A thread takes its locks in this order: state, disk state, queue. The writer never holds two of these locks at the same time.
 
+mod bounds;
 pub(super) mod disk_state;
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use lovebird_core::format::entry::{Entry, EntryId};
@@ -29,6 +29,7 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::log_store::{LogState, Vote};
 
+use self::bounds::Bounds;
 use self::disk_state::DiskState;
 use crate::log::format::operation::{Operation, Point, advance_numbering};
 use crate::sync::{lock, read};
@@ -39,30 +40,6 @@ pub(crate) struct Group {
     pub(crate) state: Mutex<GroupState>,
     pub(crate) disk_state: Arc<RwLock<DiskState>>,
     pub(crate) bounds: Arc<Bounds>,
-}
-
-/// Copies of some values in [`GroupState`]. With these copies, a reader can read entries from disk without the state's lock. The values
-/// change only under the state's lock. To look up entries, a reader must first lock the disk state and then call [`Bounds::on_disk`]. This
-/// call returns a range of raft indexes. The disk state has the positions of all entries in this range, because an entry leaves the tail
-/// only after the disk state has its position.
-#[derive(Default)]
-pub(crate) struct Bounds {
-    first: AtomicU64,
-    tail_first: AtomicU64,
-    /// Number of truncations so far.
-    truncations: AtomicU64,
-}
-
-impl Bounds {
-    /// Raft indexes of the entries that a reader finds through the disk state.
-    pub(crate) fn on_disk(&self) -> Range<u64> {
-        self.first.load(Ordering::Acquire)..self.tail_first.load(Ordering::Acquire)
-    }
-
-    /// Number of truncations so far. If this number is the same before and after a read, there was no truncation during the read.
-    pub(crate) fn truncations(&self) -> u64 {
-        self.truncations.load(Ordering::Acquire)
-    }
 }
 
 /// An entry in memory, and the numbering after it.
@@ -116,10 +93,7 @@ impl Group {
     pub(crate) fn new(id: GroupId, disk_state: DiskState, tail_bytes_max: usize) -> Group {
         let checkpoint = disk_state.checkpoint();
         let end = checkpoint.last.map_or(0, |last| last.id.raft_index + 1);
-        let first = match checkpoint.purged {
-            Some(purged) => purged.id.raft_index + 1,
-            None => disk_state.index().first().unwrap_or(end),
-        };
+        let first = disk_state.first();
         let (purged, last) = (checkpoint.purged, checkpoint.last);
         let (vote, committed) = (checkpoint.vote, checkpoint.committed);
         let absent_at = (!disk_state.exists()).then_some(0);
@@ -151,6 +125,21 @@ impl Group {
         if let Operation::Append(entries) = operation {
             lock(&self.state).mark_written(append, entries.len());
         }
+    }
+
+    /// Drops the entries of this append and of all earlier ones from the tail, if they are written.
+    pub(crate) fn evict(&self, append: u64) {
+        let mut state = lock(&self.state);
+        while state.tail.front().is_some_and(|cached| cached.append <= append)
+            && state.tail_first() < state.written_end
+        {
+            state.drop_first_of_tail();
+        }
+        let entries = state.tail.len();
+        if state.tail.capacity() > 4 * entries + 16 {
+            state.tail.shrink_to(2 * entries);
+        }
+        state.publish();
     }
 
     /// Drops the cached entries and closes the segment files. After that, no entry can be read. The other parts of the state do not change.
@@ -198,8 +187,7 @@ impl GroupState {
     }
 
     fn publish(&self) {
-        self.bounds.first.store(self.first, Ordering::Release);
-        self.bounds.tail_first.store(self.tail_first(), Ordering::Release);
+        self.bounds.set_on_disk(self.first..self.tail_first());
     }
 
     /// Returns the id of entry `raft_index` and the numbering after it. The entry must be in the log or be the purge point. Otherwise
@@ -322,7 +310,7 @@ impl GroupState {
         self.truncate_tail(end);
         self.last = last.or(self.purged);
         self.written_end = self.written_end.min(end);
-        self.bounds.truncations.fetch_add(1, Ordering::AcqRel);
+        self.bounds.count_truncation();
     }
 
     /// Drops the cached entries from the raft index `end` on.
@@ -380,7 +368,7 @@ impl GroupState {
     fn erase(&mut self) {
         (self.tail, self.tail_bytes, self.first, self.written_end) = (VecDeque::new(), 0, 0, 0);
         (self.purged, self.last, self.installed, self.vote, self.committed) = Default::default();
-        self.bounds.truncations.fetch_add(1, Ordering::AcqRel);
+        self.bounds.count_truncation();
     }
 
     /// Returns the number that the next operation gets. Returns `None` if an erase would change nothing, even after a crash.
@@ -428,8 +416,8 @@ impl GroupState {
             Operation::PurgeUpTo(point) => self.purge(*point),
             Operation::Vote(vote) => self.vote = Some(*vote),
             Operation::Committed(committed) => self.committed = *committed,
-            Operation::Checkpoint(_) => {
-                unreachable!("only the writer creates checkpoints")
+            Operation::Checkpoint(_) | Operation::Forward(_) => {
+                unreachable!("only the writer creates checkpoints and copies")
             }
         }
         self.publish();

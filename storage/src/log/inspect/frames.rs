@@ -60,6 +60,8 @@ pub enum Change {
     Committed(Option<EntryId>),
     /// Makes the group empty, as if it had never existed.
     Erase,
+    /// Repeats entries that the group already has, so that the log can remove the older segment with the originals.
+    Forward(Vec<EntryView>),
     /// State of the group at the head of a segment.
     Checkpoint {
         /// The last purged entry.
@@ -149,16 +151,20 @@ impl FrameView {
     }
 }
 
-fn change(operation: Operation, mut offset: u64) -> Change {
+fn change(operation: Operation, offset: u64) -> Change {
     let last_index = |point: Point| point.numbering.map(|numbering| numbering.last_index);
+    let views = |mut offset: u64, entries: Vec<Entry>| {
+        let views = entries.into_iter().map(|entry| {
+            let view = EntryView { offset, entry };
+            offset += view.entry.encoded_bytes() as u64;
+            view
+        });
+        views.collect()
+    };
     match operation {
-        Operation::Append(entries) => {
-            let views = entries.into_iter().map(|entry| {
-                let view = EntryView { offset, entry };
-                offset += view.entry.encoded_bytes() as u64;
-                view
-            });
-            Change::Append(views.collect())
+        Operation::Append(entries) => Change::Append(views(offset, entries)),
+        Operation::Forward(forward) => {
+            Change::Forward(views(offset + forward.prefix_bytes(), forward.entries))
         }
         Operation::TruncateAfter(last) => Change::TruncateAfter(last.map(|point| point.id)),
         Operation::PurgeUpTo(point) => Change::PurgeUpTo { last: point.id, last_index: last_index(point) },

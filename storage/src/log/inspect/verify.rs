@@ -1,6 +1,6 @@
 //! Verifies a log. Replays the whole log, like a node that opens the log. Also compares the footers with the frames.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use crate::disk::Disk;
 use crate::disk::stable_read::stable_read;
 use crate::log::Check;
 use crate::log::error::OpenError;
-use crate::log::format::footer::{self, Footer};
-use crate::log::format::operation::{Checkpoint, Operation};
+use crate::log::format::footer::{self, Footer, GroupFooter};
+use crate::log::format::operation::{Forward, Operation};
 use crate::log::format::segment::{Segment, SegmentHeader};
 use crate::log::group::Group;
+use crate::log::group::disk_state::DiskState;
 use crate::log::recovery::open;
 use crate::log::recovery::replay::{self, Replay};
 use crate::log::recovery::scan::{Scan, Tail};
@@ -116,7 +117,9 @@ fn operations(mut payload: Bytes, control_entries: &mut BTreeMap<GroupId, Contro
     {
         operations += 1;
         match operation {
-            Operation::Append(entries) => control_entries.entry(group).or_default().keep(entries),
+            Operation::Append(entries) | Operation::Forward(Forward { entries, .. }) => {
+                control_entries.entry(group).or_default().keep(entries)
+            }
             Operation::Erase => drop(control_entries.remove(&group)),
             _ => {}
         }
@@ -154,27 +157,24 @@ fn contradiction(
             "the footer is at byte {at} before frame {next}, but the frames end at byte {end} before frame {expected_next}"
         ));
     }
-    let sealed = |group| footer.groups.iter().any(|(sealed, _, _)| *sealed == group);
-    if let Some(group) = replay.disk_states.keys().find(|group| !sealed(**group)) {
+    let listed: BTreeSet<GroupId> = footer.groups.iter().map(|listed| listed.group).collect();
+    if let Some(group) = replay.disk_states.keys().find(|group| !listed.contains(group)) {
         return Some(format!("group {group} is in the frames, but not in the footer"));
     }
-    for (group, sealed, segment_index) in &footer.groups {
-        let nothing = Checkpoint::default();
-        let disk_state = replay.disk_states.get(group);
-        let counted = disk_state.map_or(&nothing, |disk_state| disk_state.checkpoint());
+    let nothing = DiskState::default();
+    for GroupFooter { group, checkpoint: sealed, first, parts } in &footer.groups {
+        let disk_state = replay.disk_states.get(group).unwrap_or(&nothing);
+        let counted = disk_state.checkpoint();
         if counted != sealed {
             return Some(format!(
                 "the state of group {group} is {sealed:?} in the footer, but {counted:?} in the frames"
             ));
         }
-        let agree = match (
-            segment_index,
-            disk_state.and_then(|disk_state| disk_state.index().last_segment(segment.number)),
-        ) {
-            (Some(sealed), Some(found)) => sealed.has_same_entries(found),
-            (None, None) => true,
-            _ => false,
-        };
+        let found = disk_state.footer(*group, segment.number);
+        // If entries are missing, only later frames say where the log begins.
+        let agree = (first.is_none() || *first == found.first || disk_state.missing().is_some())
+            && parts.len() == found.parts.len()
+            && parts.iter().zip(found.parts).all(|(sealed, found)| sealed.has_same_entries(found));
         if !agree {
             return Some(format!(
                 "the footer and the frames disagree about the positions of group {group}'s entries"

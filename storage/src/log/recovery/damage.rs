@@ -3,6 +3,9 @@
 //! The damaged bytes may have contained data of any group. So each group may have lost records. The lost records begin after the group's
 //! last log index before the damage. Valid frames may follow the damage, in the same segment or as the heads of later segments. If such a
 //! frame contains a log index of the group, all records from the damage up to this log index are lost. Later records may be lost, too.
+//!
+//! In a log with several groups, the damaged bytes may also have contained the only copies of entries that were written forward. So if a
+//! group lacks entries before the damage, its lost records begin directly after its purge point.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +24,9 @@ pub(crate) fn affected(disk_states: &BTreeMap<GroupId, DiskState>, later: &[Fram
     let mut groups: BTreeMap<GroupId, LostRange> = disk_states
         .iter()
         .map(|(group, disk_state)| {
-            let last = disk_state.checkpoint().last;
+            let checkpoint = disk_state.checkpoint();
+            let may_need_copies = disk_states.len() > 1 && disk_state.missing().is_some();
+            let last = if may_need_copies { checkpoint.purged } else { checkpoint.last };
             let numbering = last.map_or(Some(FenceState::default()), |last| last.numbering);
             let first = numbering.map(|numbering| numbering.last_index + 1);
             (*group, LostRange { group: *group, first, last: None })
@@ -45,7 +50,9 @@ pub(crate) fn affected(disk_states: &BTreeMap<GroupId, DiskState>, later: &[Fram
 fn last_index(operation: &Operation) -> Option<u64> {
     let of_point = |point: &Point| point.numbering.map(|numbering| numbering.last_index);
     match operation {
-        Operation::Append(entries) => entries.iter().filter_map(last_of_entry).max(),
+        Operation::Append(_) | Operation::Forward(_) => {
+            operation.entries().iter().filter_map(last_of_entry).max()
+        }
         Operation::TruncateAfter(Some(point)) | Operation::PurgeUpTo(point) => of_point(point),
         Operation::Checkpoint(Checkpoint { last: Some(point), .. }) => of_point(point),
         _ => None,

@@ -17,6 +17,7 @@ use crate::log::error::{OpenError, foreign};
 use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment};
 use crate::log::group::Group;
 use crate::log::write::spare;
+use crate::log::write::usage::Usage;
 use crate::log::write::writer::{StreamEnd, Writer};
 use crate::log::{IfMissing, Options};
 
@@ -63,7 +64,11 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
     let segment = replay.segments.back().expect("a log that was replayed has a segment");
     repair_tail(segment, &last, replay.stream)?;
     disk.sync_dir(dir)?;
+    let group = |(id, disk_state)| (id, Arc::new(Group::new(id, disk_state, options.cache_bytes)));
+    let groups: BTreeMap<_, _> = replay.disk_states.into_iter().map(group).collect();
+    let sealed = replay.segments.range(..replay.segments.len() - 1).map(|segment| segment.file.len());
     let end = StreamEnd {
+        usage: Usage::new(groups.values(), sealed.collect::<io::Result<_>>()?),
         log: replay.log,
         capacity: segment.file.len()?,
         is_reused: header(segment)?.reused,
@@ -74,8 +79,6 @@ pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Re
         sequence: replay.sequence,
         marked: last.marked,
     };
-    let group = |(id, disk_state)| (id, Arc::new(Group::new(id, disk_state, options.cache_bytes)));
-    let groups = replay.disk_states.into_iter().map(group).collect();
     Ok(OpenLog { groups, writer: Writer::new(disk, dir, options, end) })
 }
 

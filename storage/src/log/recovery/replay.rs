@@ -4,7 +4,7 @@
 //! [`super::scan`] checks the bytes of a segment. This module uses the result to update the disk state of each group or to return an
 //! error. This module changes no file.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::damage;
 use super::scan::{self, Scan, SegmentBounds, Tail};
 use crate::log::Check;
 use crate::log::error::{LostRange, OpenError, foreign};
-use crate::log::format::footer::{self, Footer, FooterState};
+use crate::log::format::footer::{self, Footer, FooterState, FooterVersion};
 use crate::log::format::frame::{FRAME_HEADER_BYTES, Frame};
 use crate::log::format::operation::{DecodeError, OPERATION_HEADER_BYTES, Operation};
 use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
@@ -34,6 +34,22 @@ pub(crate) fn replay(
     observe: SegmentObserver,
 ) -> io::Result<(Replay, Scan)> {
     check_one_log(&segments)?;
+    let mut replayed = replay_segments(dir, segments.clone(), check, observe)?;
+    if check == Check::LastSegment && replayed.0.check_complete(dir).is_err() {
+        // A log that was never purged may become empty and begin again at another raft index. A footer of version 1 does not show this.
+        replayed = replay_segments(dir, segments, Check::Everything, observe)?;
+    }
+    replayed.0.check_complete(dir)?;
+    Ok(replayed)
+}
+
+/// Like [`replay`], but does not check whether entries are missing.
+fn replay_segments(
+    dir: &Path,
+    segments: VecDeque<(Arc<Segment>, HeaderVerdict)>,
+    check: Check,
+    observe: SegmentObserver,
+) -> io::Result<(Replay, Scan)> {
     let mut replay = Replay { rest: segments, ..Replay::default() };
     loop {
         let (segment, header) = replay.next(dir)?;
@@ -48,7 +64,6 @@ pub(crate) fn replay(
             }
             let scan = replay.scan(&segment, &header, None)?;
             observe(&replay, &header, &scan)?;
-            replay.check_complete(dir)?;
             return Ok((replay, scan));
         };
         // If the next segment is missing or damaged, the next iteration of this loop returns the error.
@@ -246,8 +261,8 @@ impl Replay {
         damage::affected(&self.disk_states, &later)
     }
 
-    /// Loads the data of the footer. Returns `false` if the head of the segment is invalid, or if the footer does not have enough
-    /// information. The caller must then read the whole segment.
+    /// Loads the data of the footer. Returns `false` if the head of the segment is invalid. The caller must then read the whole
+    /// segment.
     fn load_footer(
         &mut self,
         segment: &Arc<Segment>,
@@ -256,11 +271,12 @@ impl Replay {
     ) -> io::Result<bool> {
         let Some(head) = read_head(segment, header)? else { return Ok(false) };
         self.frame(segment, SEGMENT_HEADER_BYTES as u64, &head)?;
-        if self.disk_states.values().any(DiskState::must_be_emptied) {
-            return Ok(false);
+        if footer.version == FooterVersion::Groups {
+            let listed: BTreeSet<GroupId> = footer.groups.iter().map(|listed| listed.group).collect();
+            self.disk_states.retain(|group, _| listed.contains(group));
         }
-        for (group, checkpoint, segment_index) in footer.groups {
-            self.disk_states.entry(group).or_default().apply_footer(checkpoint, segment_index);
+        for listed in footer.groups {
+            self.disk_states.entry(listed.group).or_default().apply_footer(listed);
         }
         (self.stream, self.sequence) = (footer.sealed.stream, footer.sealed.sequence);
         self.segments.push_back(segment.clone());

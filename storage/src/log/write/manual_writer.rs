@@ -24,7 +24,7 @@ pub struct ManualWriter {
 pub enum NextStep {
     /// A frame is written but not synced. Call [`ManualWriter::sync`] when the simulated disk has finished the sync.
     Sync,
-    /// Nothing is queued. Call [`ManualWriter::write`] when there is something to write.
+    /// Nothing is left to write. Call [`ManualWriter::write`] when there is something to write.
     Idle,
     /// The log is closed, and all queued operations are written.
     End,

@@ -95,6 +95,11 @@ impl SharedState {
         group.or_insert_with(|| Arc::new(Group::new(id, DiskState::default(), tail_bytes_max))).clone()
     }
 
+    /// Whether more than one group is known.
+    pub(crate) fn has_many_groups(&self) -> bool {
+        lock(&self.groups).len() > 1
+    }
+
     /// All groups, ordered by id.
     pub(crate) fn groups(&self) -> Vec<Arc<Group>> {
         lock(&self.groups).values().cloned().collect()

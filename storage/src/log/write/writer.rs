@@ -11,12 +11,16 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use lovebird_core::planted::{self, Bug};
 
+use super::cache::SharedCache;
+use super::forward::Forwarder;
+use super::pending_footer::PendingFooter;
 use super::queue::{QueuedOperation, SharedState};
 use super::removal::SegmentRemover;
 use super::spare::SparePool;
+use super::usage::Usage;
 use crate::disk::{Disk, SECTOR_BYTES};
 use crate::log::Options;
-use crate::log::format::footer::{self, SegmentEnd};
+use crate::log::format::footer::{FooterVersion, SegmentEnd};
 use crate::log::format::frame::{self, FRAME_HEADER_BYTES, FrameHeader};
 use crate::log::format::operation::{OPERATION_HEADER_BYTES, Operation};
 use crate::log::format::segment::{self, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
@@ -25,6 +29,9 @@ use crate::sync::{read, write};
 
 /// The writer keeps its buffer for the next frame, unless the buffer is larger than this size in bytes.
 const BUFFER_BYTES_KEPT: usize = 16 << 20;
+
+/// A segment is at least this many times as large as its head. Otherwise, thousands of checkpoints would leave no room in a small segment.
+const HEADS_PER_SEGMENT: u64 = 4;
 
 /// Appends frames to the end of the stream.
 pub(crate) struct Writer {
@@ -51,6 +58,9 @@ pub(crate) struct Writer {
     needs_groups: bool,
     spares: SparePool,
     removal: SegmentRemover,
+    usage: Usage,
+    forwarder: Forwarder,
+    cache: SharedCache,
     /// The segment before the last one, if its footer is not written yet.
     pending_footer: Option<PendingFooter>,
     /// Buffer for the next frame, and the offsets of the operations in this buffer.
@@ -64,33 +74,6 @@ pub(crate) struct WrittenFrame {
     batch: Vec<QueuedOperation>,
     /// Whether the frame must be synced before the next step.
     pub(crate) needs_sync: bool,
-}
-
-/// A full segment whose footer is not written yet. Contains the encoded footer and the footer's offset in the file.
-struct PendingFooter {
-    segment: Arc<Segment>,
-    at: u64,
-    footer: BytesMut,
-}
-
-impl PendingFooter {
-    /// Writes the footer. If the write fails, the log continues, because the frames of the segment are already durable. Without the footer,
-    /// the log reads the whole segment the next time it opens.
-    fn seal(self) {
-        let PendingFooter { segment, at, footer } = self;
-        let sealed = || {
-            segment.file.write_at(at, &footer)?;
-            segment.file.set_len(at + footer.len() as u64)?;
-            segment.file.sync_data()
-        };
-        if let Err(error) = sealed() {
-            tracing::warn!(
-                segment = %segment.path.display(),
-                %error,
-                "cannot write the footer of a full segment; the next start will read the whole segment"
-            );
-        }
-    }
 }
 
 /// The position where the writer continues the stream.
@@ -109,6 +92,7 @@ pub(crate) struct StreamEnd {
     pub(crate) is_reused: bool,
     /// Whether the last segment contains an operation that [needs groups](Operation::needs_groups).
     pub(crate) needs_groups: bool,
+    pub(crate) usage: Usage,
 }
 
 impl Writer {
@@ -118,6 +102,12 @@ impl Writer {
         Writer {
             removal: SegmentRemover::new(disk.clone(), dir.into(), options.drive, spares.stock()),
             spares,
+            usage: end.usage,
+            forwarder: Forwarder::new(
+                options.segment_bytes,
+                end.segments.back().map_or(0, |last| last.number),
+            ),
+            cache: SharedCache::new(options.cache_bytes),
             disk,
             dir: dir.into(),
             log: end.log,
@@ -149,6 +139,7 @@ impl Writer {
             marked: false,
             is_reused: false,
             needs_groups: false,
+            usage: Usage::default(),
         };
         let mut writer = Writer::new(disk, dir, options, end);
         writer.rotate(&[], 0)?;
@@ -162,28 +153,42 @@ impl Writer {
         written.map(|written| self.complete(shared, written)).is_some()
     }
 
-    /// The first half of a step: writes one frame of queued operations. Returns `None` if nothing is queued or the write
-    /// failed.
+    /// The first half of a step: writes one frame of queued operations, and of entries that must be written forward. Returns `None` if
+    /// there is nothing to write or the write failed.
     pub(crate) fn begin(&mut self, shared: &SharedState) -> Option<WrittenFrame> {
         let batch = shared.take();
-        if batch.is_empty() {
+        let copies = self.copies(shared, &batch);
+        if batch.is_empty() && copies.is_empty() {
             return None;
         }
-        if let Err(e) = self.write(shared, &batch) {
+        if let Err(e) = self.write(shared, &copies, &batch) {
             shared.poison(&e.to_string(), batch);
             return None;
         }
-        let needs_sync = self.needs_sync(shared, &batch);
+        let needs_sync = !copies.is_empty() || self.needs_sync(&batch);
         Some(WrittenFrame { batch, needs_sync })
     }
 
+    /// Returns the operations that write entries forward in the frame of this batch. A log that is closing or has failed copies nothing.
+    fn copies(&mut self, shared: &SharedState, batch: &[QueuedOperation]) -> Vec<(Arc<Group>, Operation)> {
+        if !self.forwarder.is_due(&mut self.usage) || shared.check_writable().is_err() {
+            return Vec::new();
+        }
+        let segments = (self.segments[0].number, self.active_segment().number);
+        self.forwarder.plan(
+            &mut self.usage,
+            segments,
+            batch.iter().map(|queued| queued.operation.bytes()).sum(),
+        )
+    }
+
     /// Whether the frame with this batch must be synced before the next step.
-    fn needs_sync(&self, shared: &SharedState, batch: &[QueuedOperation]) -> bool {
+    fn needs_sync(&self, batch: &[QueuedOperation]) -> bool {
         // No caller waits until a commit index, a purge or a truncation is durable. So a frame with only such operations needs no sync of
         // its own: the next sync makes the frame durable. But a purge must be durable before the log removes the purged segments.
         let awaited =
             batch.iter().any(|pending| pending.done.is_some() && !bug_skips_sync(&pending.operation));
-        let frees = purges(batch) && self.removable(shared) > 0 && !planted::is(Bug::RemoveSegmentsEarly);
+        let frees = purges(batch) && self.removable() > 0 && !planted::is(Bug::RemoveSegmentsEarly);
         awaited || frees
     }
 
@@ -199,7 +204,7 @@ impl Writer {
         for done in batch.into_iter().filter_map(|pending| pending.done) {
             done(Ok(()));
         }
-        if let Err(e) = self.maintain(shared) {
+        if let Err(e) = self.maintain() {
             shared.poison(&e.to_string(), Vec::new());
         }
     }
@@ -248,21 +253,28 @@ impl Writer {
     }
 
     /// Does maintenance. The writer calls the completions first, so that no caller waits for the maintenance.
-    fn maintain(&mut self, shared: &SharedState) -> io::Result<()> {
+    fn maintain(&mut self) -> io::Result<()> {
         if let Some(pending_footer) = self.pending_footer.take() {
             pending_footer.seal();
         }
         if self.end > self.capacity / 4 {
             self.spares.begin();
         }
-        self.remove_segments(shared)
+        self.remove_segments()
     }
 
-    fn write(&mut self, shared: &SharedState, batch: &[QueuedOperation]) -> io::Result<()> {
+    fn write(
+        &mut self,
+        shared: &SharedState,
+        copies: &[(Arc<Group>, Operation)],
+        batch: &[QueuedOperation],
+    ) -> io::Result<()> {
+        let copies = copies.iter().map(|(group, operation)| (group, operation));
+        let operations = copies.chain(batch.iter().map(|queued| (&queued.group, &*queued.operation)));
         let mut frame = std::mem::take(&mut self.frame);
         frame::begin(&mut frame);
         self.operations_at.clear();
-        for QueuedOperation { group, operation, .. } in batch {
+        for (group, operation) in operations.clone() {
             self.operations_at.push(frame.len());
             frame.reserve(operation.bytes());
             encode(group, operation, &mut frame);
@@ -279,13 +291,18 @@ impl Writer {
         if frame.capacity() <= BUFFER_BYTES_KEPT {
             self.frame = frame;
         }
-        for (QueuedOperation { group, operation, append, .. }, at) in batch.iter().zip(&self.operations_at) {
+        for ((group, operation), at) in operations.zip(&self.operations_at) {
             let entries_at = frame_at + (at + OPERATION_HEADER_BYTES) as u64;
             write(&group.disk_state)
                 .apply(operation, &segment, entries_at)
                 .expect("queued operations were checked against the same numbering");
-            group.mark_written(*append, operation);
+            self.usage.note(group, operation);
             self.needs_groups |= operation.needs_groups();
+        }
+        for queued in batch {
+            queued.group.mark_written(queued.append, &queued.operation);
+            self.cache.note(queued);
+            self.forwarder.note_write(segment.number);
         }
         Ok(())
     }
@@ -340,11 +357,16 @@ impl Writer {
         }
         let number = self.segments.back().map_or(1, |last| last.number + 1);
         let need = (SEGMENT_HEADER_BYTES + frame::padded(head.len())) as u64 + bytes;
-        let pending_footer = self.segments.back().map(|full| self.pending_footer(full.clone(), groups));
-
-        let spare = self.spares.take(need.max(self.segment_bytes))?;
-        lovebird_core::sometimes!(spare.reused, "a new segment reuses the file of a purged segment");
         let Writer { log, stream, sequence, .. } = *self;
+        let version = if self.needs_groups { FooterVersion::Groups } else { FooterVersion::Plain };
+        let pending_footer = self.segments.back().map(|full| {
+            let sealed = SegmentEnd { log, number: full.number, stream, sequence };
+            PendingFooter::new(full.clone(), sealed, self.end, version, groups)
+        });
+
+        let spare =
+            self.spares.take(need.max(self.segment_bytes).max(HEADS_PER_SEGMENT * head.len() as u64))?;
+        lovebird_core::sometimes!(spare.reused, "a new segment reuses the file of a purged segment");
         let header = SegmentHeader { log, number, stream, sequence, reused: spare.reused };
         let segment =
             Arc::new(Segment { number, path: segment::path(&self.dir, number), file: spare.file.clone() });
@@ -357,31 +379,18 @@ impl Writer {
         self.disk.sync_dir(&self.dir).map_err(|e| failed("named", &segment, e))?;
         self.durable = self.stream;
         self.segments.push_back(segment);
-        self.pending_footer = pending_footer.filter(|_| !self.needs_groups);
+        if let Some(full) = &pending_footer {
+            self.usage.seal(full.segment_bytes());
+        }
+        self.pending_footer = pending_footer;
         self.needs_groups = false;
         Ok(())
     }
 
-    /// Creates the footer of a segment that is now full. The writer writes the footer later, after it has called the completions.
-    fn pending_footer(&self, segment: Arc<Segment>, groups: &[Arc<Group>]) -> PendingFooter {
-        let sealed = SegmentEnd {
-            log: self.log,
-            number: segment.number,
-            stream: self.stream,
-            sequence: self.sequence,
-        };
-        let disk_states: Vec<_> = groups.iter().map(|group| (group.id, read(&group.disk_state))).collect();
-        let disk_states = disk_states.iter().map(|(id, state)| (*id, state.checkpoint(), state.index()));
-        let footer = footer::encode(sealed, self.end, disk_states);
-        PendingFooter { segment, at: self.end, footer }
-    }
-
     /// Returns the number of segments that can be removed. These are the oldest segments, and no group needs them.
-    fn removable(&self, shared: &SharedState) -> usize {
+    fn removable(&self) -> usize {
         let current = self.segments.back().map_or(0, |segment| segment.number);
-        let groups = shared.groups();
-        let needed = groups.iter().filter_map(|group| read(&group.disk_state).first_segment()).min();
-        let needed = needed.unwrap_or(current).min(current);
+        let needed = self.usage.by_oldest_segment().next().map_or(current, |(oldest, _)| oldest);
         self.segments.iter().take_while(|segment| segment.number < needed).count()
     }
 
@@ -389,11 +398,13 @@ impl Writer {
         self.durable == self.stream || planted::is(Bug::RemoveSegmentsEarly)
     }
 
-    fn remove_segments(&mut self, shared: &SharedState) -> io::Result<()> {
-        // A purge must be durable before the log removes the purged segments. If there are segments to remove, [`Writer::complete`] has
-        // already synced the purge.
+    fn remove_segments(&mut self) -> io::Result<()> {
+        // The purges and copies that have made a segment unnecessary must be durable before the log removes it. If there are segments to
+        // remove, [`Writer::complete`] has already synced them.
         if self.segments.len() > 1 && self.purges_are_durable() {
-            for _ in 0..self.removable(shared) {
+            let is_early = planted::is(Bug::FreeSegmentEarly) && self.forwarder.is_due(&mut self.usage);
+            for _ in 0..self.removable().max(is_early.into()) {
+                self.usage.remove_oldest();
                 self.segments.pop_front().into_iter().for_each(|segment| self.removal.add(segment));
             }
         }
@@ -413,7 +424,7 @@ fn encode(group: &Group, operation: &Operation, frame: &mut BytesMut) {
     }
 }
 
-/// Whether this batch contains a purge or a truncation. After such an operation, the log may be able to remove some segments.
+/// Whether this batch contains a purge, a truncation or an erase. After such an operation, the log may be able to remove some segments.
 fn purges(batch: &[QueuedOperation]) -> bool {
     let frees = |operation: &Operation| {
         matches!(operation, Operation::PurgeUpTo(_) | Operation::TruncateAfter(_) | Operation::Erase)

@@ -1,8 +1,8 @@
 //! Index of a group's entries. For each entry, the index has the position on disk and the numbering after the entry. The index needs only a
 //! few bytes for each entry.
 //!
-//! The index contains only entries that are written to disk. The group may have newer entries in memory. A [`SegmentIndex`] describes the
-//! entries of one segment. Some entries have an [`Anchor`], which contains all facts about the entry. Among [`ANCHOR_ENTRIES`] consecutive
+//! The index contains only entries that are written to disk. The group may have newer entries in memory. A [`SegmentIndex`] describes
+//! entries in one segment. Some entries have an [`Anchor`], which contains all facts about the entry. Among [`ANCHOR_ENTRIES`] consecutive
 //! entries, at least one has an anchor. An entry also has an anchor if the short form below cannot describe the entry. For all other
 //! entries, the index stores only the difference from the previous entry. A lookup finds the last anchor before the entry and reads forward
 //! from this anchor. Each entry is a row of variable-length integers. Each byte of such an integer holds seven bits of the value. The first
@@ -18,9 +18,13 @@
 //!
 //! # Invariants
 //!
-//! 1. The raft indexes of all entries in the index are consecutive. There is no gap within a segment index, and no gap between two segment
-//!    indexes.
+//! 1. The raft indexes within a segment index are consecutive. In an open log, there is no gap between two segment indexes either. During a
+//!    replay there may be gaps, which entries that were written forward fill later.
 //! 2. Within a segment index, each entry has a greater offset than the previous one, because segments are append-only.
+//! 3. The segment indexes are ordered by raft index. After entries were written forward, this is not the order of the segments, and one
+//!    segment may have several segment indexes.
+
+mod rows;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -29,6 +33,7 @@ use std::sync::Arc;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::fence::FenceState;
 
+use self::rows::{RowCursor, change, put_varint};
 use super::operation::Point;
 use super::segment::Segment;
 
@@ -38,6 +43,9 @@ const ANCHOR_ENTRIES: u64 = 128;
 /// When an [`Extent`] reaches this size in bytes, the next entry begins a new extent. The log first reads an extent and then verifies it.
 /// An extent of this size fits into the processor's cache, so the log can verify the extent quickly.
 const EXTENT_BYTES: usize = 128 << 10;
+
+/// A segment index with at most this many bytes of entries is written forward together with the entries before it.
+const SMALL_PART_BYTES: u64 = 4 << 10;
 
 /// All facts about one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +89,7 @@ pub(crate) struct Extent {
     pub(crate) entries: usize,
 }
 
-/// A group's entries in one segment.
+/// Consecutive entries of a group in one segment.
 pub(crate) struct SegmentIndex {
     segment: Arc<Segment>,
     anchors: Vec<Anchor>,
@@ -89,9 +97,11 @@ pub(crate) struct SegmentIndex {
     /// The raft index after the last entry, and the offset in the file where the last entry ends.
     end: u64,
     file_end: u64,
+    /// Size of all entries together.
+    entry_bytes: u64,
 }
 
-/// A group's entries in all segments.
+/// A group's entries in all segments, ordered by raft index.
 #[derive(Default)]
 pub(crate) struct Index {
     segments: VecDeque<SegmentIndex>,
@@ -99,7 +109,7 @@ pub(crate) struct Index {
 
 impl SegmentIndex {
     fn new(segment: Arc<Segment>) -> SegmentIndex {
-        SegmentIndex { segment, anchors: Vec::new(), rows: Vec::new(), end: 0, file_end: 0 }
+        SegmentIndex { segment, anchors: Vec::new(), rows: Vec::new(), end: 0, file_end: 0, entry_bytes: 0 }
     }
 
     /// Loads a segment index from a footer. Returns `None` if the data is inconsistent. If this version wrote the footer and the checksum
@@ -110,25 +120,26 @@ impl SegmentIndex {
         rows: Vec<u8>,
         end: u64,
     ) -> Option<SegmentIndex> {
-        let mut segment_index = SegmentIndex { segment, anchors, rows, end, file_end: 0 };
+        let mut segment_index = SegmentIndex { segment, anchors, rows, end, file_end: 0, entry_bytes: 0 };
         let first = segment_index.anchors.first()?.raft_index;
         let ordered = segment_index.anchors.is_sorted_by(|a, b| a.raft_index < b.raft_index && a.at < b.at);
         if !ordered || segment_index.anchors.last()?.raft_index >= end {
             return None;
         }
         let mut cursor = segment_index.all();
-        let mut file_end = 0;
+        let (mut file_end, mut entry_bytes) = (0, 0);
         for raft_index in first..end {
             let row = cursor.take()?;
             if row.id.raft_index != raft_index || row.offset < file_end {
                 return None;
             }
             file_end = row.offset.checked_add(u64::from(row.bytes))?;
+            entry_bytes += u64::from(row.bytes);
         }
         if cursor.at != segment_index.rows.len() || cursor.anchor != segment_index.anchors.len() {
             return None;
         }
-        segment_index.file_end = file_end;
+        (segment_index.file_end, segment_index.entry_bytes) = (file_end, entry_bytes);
         Some(segment_index)
     }
 
@@ -157,7 +168,8 @@ impl SegmentIndex {
         RowCursor { segment_index: self, anchor: 0, at: 0, last: None }
     }
 
-    fn first(&self) -> u64 {
+    /// Raft index of the first entry.
+    pub(crate) fn first(&self) -> u64 {
         self.anchors.first().map_or(self.end, |anchor| anchor.raft_index)
     }
 
@@ -190,17 +202,43 @@ impl SegmentIndex {
         }
         self.end = position.id.raft_index + 1;
         self.file_end = position.offset + u64::from(position.bytes);
+        self.entry_bytes += u64::from(position.bytes);
     }
 
-    /// Removes all entries from `end` on. At least one entry must remain.
-    fn truncate(&mut self, end: u64) {
-        let mut cursor = self.cursor(end - 1);
+    /// Size of the entries before `raft_index`.
+    fn bytes_before(&self, raft_index: u64) -> u64 {
+        // Add up the shorter side.
+        let (first, middle) = (self.first(), raft_index.clamp(self.first(), self.end));
+        let sum = |mut cursor: RowCursor, rows: Range<u64>| -> u64 {
+            rows.filter_map(|_| cursor.take()).map(|row| u64::from(row.bytes)).sum()
+        };
+        if middle - first <= self.end - middle {
+            return sum(self.all(), first..middle);
+        }
+        self.entry_bytes - sum(self.cursor(middle), middle..self.end)
+    }
+
+    /// Removes and returns the entries from `raft_index` on. Both parts must contain at least one entry.
+    fn split_off(&mut self, raft_index: u64) -> SegmentIndex {
+        let kept_bytes = self.bytes_before(raft_index);
+        let mut cursor = self.cursor(raft_index - 1);
         let last = cursor.take().expect("at least one entry remains");
-        let (at, anchor) = (cursor.at, cursor.anchor);
-        self.rows.truncate(at);
-        self.anchors.truncate(anchor);
-        self.end = end;
-        self.file_end = last.offset + u64::from(last.bytes);
+        let (kept_rows, kept_anchors) = (cursor.at, cursor.anchor);
+        let Row { id, offset, bytes, numbering } = cursor.take().expect("at least one entry is split off");
+        // The first entry of the new part needs an anchor. The rows after it stay as they are.
+        let mut rest = SegmentIndex::new(self.segment.clone());
+        rest.push(EntryPosition { id, offset, bytes }, last.numbering, numbering);
+        let moved =
+            |anchor: &Anchor| Anchor { at: anchor.at - cursor.at as u32 + rest.rows.len() as u32, ..*anchor };
+        rest.anchors.extend(self.anchors[cursor.anchor..].iter().map(moved));
+        rest.rows.extend_from_slice(&self.rows[cursor.at..]);
+        (rest.end, rest.file_end, rest.entry_bytes) =
+            (self.end, self.file_end, self.entry_bytes - kept_bytes);
+        self.rows.truncate(kept_rows);
+        self.anchors.truncate(kept_anchors);
+        (self.end, self.file_end, self.entry_bytes) =
+            (raft_index, last.offset + u64::from(last.bytes), kept_bytes);
+        rest
     }
 
     /// Iterates over the entries, beginning with entry `raft_index`. This entry must be in the segment index.
@@ -215,91 +253,6 @@ impl SegmentIndex {
     }
 }
 
-/// Returns the two integers of an entry's row that describe how the entry changes the numbering. The first integer is 0 if the numbering
-/// does not change. Otherwise the first integer is 1 plus the increase of the last log index. The second integer is the increase of log
-/// time. Returns `None` if a row cannot describe the change.
-fn change(before: Option<FenceState>, after: Option<FenceState>) -> Option<(u64, u64)> {
-    if before == after {
-        return Some((0, 0));
-    }
-    let (before, after) = (before?, after?);
-    let follows = after.token == before.token
-        && after.term == before.term
-        && after.position == before.position + 1
-        && after.last_index >= before.last_index
-        && after.time >= before.time;
-    follows.then(|| (after.last_index - before.last_index + 1, after.time - before.time))
-}
-
-/// Iterates over the entries of a segment index.
-struct RowCursor<'a> {
-    segment_index: &'a SegmentIndex,
-    /// The next anchor.
-    anchor: usize,
-    /// Offset of the next row.
-    at: usize,
-    last: Option<Row>,
-}
-
-impl RowCursor<'_> {
-    fn take(&mut self) -> Option<Row> {
-        let rows = &self.segment_index.rows;
-        let row = match self.segment_index.anchors.get(self.anchor) {
-            Some(anchor) if anchor.at as usize == self.at => {
-                self.anchor += 1;
-                Row {
-                    id: EntryId::new(anchor.term, anchor.raft_index),
-                    offset: anchor.offset,
-                    bytes: u32::try_from(get_varint(rows, &mut self.at)?).ok()?,
-                    numbering: anchor.after,
-                }
-            }
-            _ => {
-                let last = self.last?;
-                let gap = get_varint(rows, &mut self.at)?;
-                let bytes = u32::try_from(get_varint(rows, &mut self.at)?).ok()?;
-                let records = get_varint(rows, &mut self.at)?;
-                let mut numbering = last.numbering;
-                if records > 0 {
-                    let time = get_varint(rows, &mut self.at)?;
-                    let before = numbering?;
-                    numbering = Some(FenceState {
-                        position: before.position.checked_add(1)?,
-                        last_index: before.last_index.checked_add(records - 1)?,
-                        time: before.time.checked_add(time)?,
-                        ..before
-                    });
-                }
-                let offset = last.offset.checked_add(u64::from(last.bytes))?.checked_add(gap)?;
-                Row { id: EntryId::new(last.id.term, last.id.raft_index + 1), offset, bytes, numbering }
-            }
-        };
-        self.last = Some(row);
-        Some(row)
-    }
-}
-
-fn put_varint(rows: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        rows.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    rows.push(value as u8);
-}
-
-fn get_varint(rows: &[u8], at: &mut usize) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *rows.get(*at)?;
-        *at += 1;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
-}
-
 impl Index {
     /// Raft index of the first entry.
     pub(crate) fn first(&self) -> Option<u64> {
@@ -311,18 +264,41 @@ impl Index {
         self.segments.back().map(SegmentIndex::end)
     }
 
-    /// Number of the first segment that holds an entry.
-    pub(crate) fn first_segment(&self) -> Option<u64> {
-        self.segments.front().map(|segment_index| segment_index.segment.number)
+    /// Number of the oldest segment that holds an entry.
+    pub(crate) fn oldest_segment(&self) -> Option<u64> {
+        self.segments.iter().map(|segment_index| segment_index.segment.number).min()
     }
 
-    /// Returns the entries in `segment`. Returns `None` if `segment` is not the last segment with entries of the group.
-    pub(crate) fn last_segment(&self, segment: u64) -> Option<&SegmentIndex> {
-        self.segments.back().filter(|segment_index| segment_index.segment.number == segment)
+    /// Returns the entries in `segment`.
+    pub(crate) fn in_segment(&self, segment: u64) -> impl Iterator<Item = &SegmentIndex> {
+        self.segments.iter().filter(move |segment_index| segment_index.segment.number == segment)
     }
 
-    /// Adds an entry, with the numbering before and after it. There may be a gap between the last entry in the index and the new entry. A
-    /// gap means that all entries in the index were purged, so the index first drops these entries.
+    /// Returns the first raft indexes in `expected` whose entries are not in the index.
+    pub(crate) fn first_gap(&self, expected: Range<u64>) -> Option<Range<u64>> {
+        let mut next = expected.start;
+        for segment_index in &self.segments {
+            if segment_index.first() > next {
+                return Some(next..segment_index.first());
+            }
+            next = next.max(segment_index.end);
+        }
+        (next < expected.end).then_some(next..expected.end)
+    }
+
+    /// Returns consecutive raft indexes to write forward, beginning with the first entry in the segment `oldest`. The range also covers
+    /// small parts in later segments, except in `current`. So the entries of a slow group come together, and need fewer segment indexes.
+    pub(crate) fn run_to_forward(&self, oldest: u64, current: u64) -> Option<Range<u64>> {
+        let mut parts = self.segments.iter().skip_while(|part| part.segment.number != oldest);
+        let first = parts.next()?;
+        let joins = |part: &&SegmentIndex| {
+            part.segment.number == oldest
+                || (part.segment.number < current && part.entry_bytes <= SMALL_PART_BYTES)
+        };
+        Some(first.first()..parts.take_while(joins).last().unwrap_or(first).end)
+    }
+
+    /// Adds an entry that is not in the index, with the numbering before and after it.
     pub(crate) fn push(
         &mut self,
         segment: &Arc<Segment>,
@@ -330,42 +306,53 @@ impl Index {
         before: Option<FenceState>,
         after: Option<FenceState>,
     ) {
-        if self.end() != Some(position.id.raft_index) {
-            self.segments.clear();
-        }
-        if self.segments.back().is_none_or(|segment_index| segment_index.segment.number != segment.number) {
-            if let Some(segment_index) = self.segments.back_mut() {
-                segment_index.rows.shrink_to_fit();
-                segment_index.anchors.shrink_to_fit();
+        let raft_index = position.id.raft_index;
+        let is_last = self.end().is_none_or(|end| end <= raft_index);
+        let mut at = if is_last { self.segments.len() } else { self.split_at(raft_index) };
+        match at.checked_sub(1).map(|previous| &mut self.segments[previous]) {
+            Some(previous) if previous.end == raft_index && previous.segment.number == segment.number => {
+                at -= 1
             }
-            self.segments.push_back(SegmentIndex::new(segment.clone()));
+            previous => {
+                if let Some(previous) = previous {
+                    previous.rows.shrink_to_fit();
+                    previous.anchors.shrink_to_fit();
+                }
+                self.segments.insert(at, SegmentIndex::new(segment.clone()));
+            }
         }
-        let segment_index = self.segments.back_mut().expect("the segment has an index");
-        segment_index.push(position, before, after);
+        self.segments[at].push(position, before, after);
     }
 
-    /// Adds all entries of a segment. The new entries may replace old ones. So this method first drops all old entries from the first new
-    /// raft index on.
+    /// Adds entries from a footer. They replace the old entries with the same raft indexes.
     pub(crate) fn push_segment(&mut self, segment_index: SegmentIndex) {
-        self.truncate(segment_index.first());
-        if self.end() != Some(segment_index.first()) {
-            self.segments.clear();
-        }
-        self.segments.push_back(segment_index);
+        self.remove(segment_index.first()..segment_index.end);
+        let at = self.split_at(segment_index.first());
+        self.segments.insert(at, segment_index);
+    }
+
+    /// Drops the entries with these raft indexes.
+    pub(crate) fn remove(&mut self, raft_indexes: Range<u64>) {
+        let (from, to) = (self.split_at(raft_indexes.start), self.split_at(raft_indexes.end));
+        self.segments.drain(from..to);
     }
 
     /// Drops the entries from `end` on.
     pub(crate) fn truncate(&mut self, end: u64) {
-        while self.segments.back().is_some_and(|segment_index| segment_index.first() >= end) {
-            self.segments.pop_back();
-        }
-        if let Some(segment_index) = self.segments.back_mut().filter(|segment_index| segment_index.end > end)
-        {
-            segment_index.truncate(end);
-        }
+        self.remove(end..u64::MAX);
     }
 
-    /// Drops each segment whose entries are all purged. `upto` is the raft index of the last purged entry.
+    /// Splits the segment index that has entries on both sides of `raft_index`. Returns the number of segment indexes before the split.
+    fn split_at(&mut self, raft_index: u64) -> usize {
+        let at = self.segments.partition_point(|segment_index| segment_index.first() < raft_index);
+        if at > 0 && self.segments[at - 1].end > raft_index {
+            let rest = self.segments[at - 1].split_off(raft_index);
+            self.segments.insert(at, rest);
+        }
+        at
+    }
+
+    /// Drops each segment index whose entries are all purged. `upto` is the raft index of the last purged entry.
     pub(crate) fn purge(&mut self, upto: u64) {
         while self.segments.front().is_some_and(|segment_index| segment_index.end <= upto + 1) {
             self.segments.pop_front();
@@ -376,6 +363,12 @@ impl Index {
     pub(crate) fn bytes(&self) -> u64 {
         let bytes = |index: &SegmentIndex| index.file_end.checked_sub(index.anchors.first()?.offset);
         self.segments.iter().filter_map(bytes).sum()
+    }
+
+    /// Size of the entries from `first` on. Only the first segment index may have earlier entries.
+    pub(crate) fn entry_bytes(&self, first: u64) -> u64 {
+        let all: u64 = self.segments.iter().map(|segment_index| segment_index.entry_bytes).sum();
+        all - self.segments.front().map_or(0, |segment_index| segment_index.bytes_before(first))
     }
 
     pub(crate) fn clear(&mut self) {
@@ -488,6 +481,8 @@ mod tests {
         Purge(u64),
         /// Takes the index of the last segment and loads it again, as the log does when it reads a footer.
         Reload,
+        /// Copies some entries to the current segment: the number of entries to skip, and the number to copy.
+        Forward(usize, usize),
     }
 
     fn actions() -> impl Strategy<Value = Vec<Action>> {
@@ -498,6 +493,7 @@ mod tests {
             1 => (0..200u64).prop_map(Action::Truncate),
             1 => (0..300u64).prop_map(Action::Purge),
             1 => Just(Action::Reload),
+            1 => (0..200usize, 1..200usize).prop_map(|(skip, count)| Action::Forward(skip, count)),
         ];
         prop::collection::vec(action, 1..1200)
     }
@@ -543,6 +539,13 @@ mod tests {
         let all = expected.first().map_or(0, |(row, _)| row.id.raft_index)..u64::MAX;
         let (_, bytes) = index.extents(all, usize::MAX, &mut extents);
         assert_eq!(bytes, expected.iter().map(|(row, _)| row.bytes as usize).sum::<usize>());
+        for skipped in [0, expected.len() / 4, expected.len() * 3 / 4] {
+            let Some((row, _)) = expected.get(skipped) else { continue };
+            if index.segments[0].end >= row.id.raft_index {
+                let bytes = expected[skipped..].iter().map(|(row, _)| u64::from(row.bytes)).sum::<u64>();
+                assert_eq!(index.entry_bytes(row.id.raft_index), bytes);
+            }
+        }
         let mut left = expected.iter();
         for extent in &extents {
             let mut offset = extent.offset;
@@ -590,16 +593,23 @@ mod tests {
                         let Some((first, _)) = model.entries.first() else { continue };
                         let upto = first.id.raft_index + entries;
                         index.purge(upto);
-                        // The index drops only whole segments.
-                        let needed = |number| {
-                            model.entries.iter().any(|(row, at)| *at == number && row.id.raft_index > upto)
-                        };
-                        let kept: Vec<_> = model.entries.iter().filter(|(_, at)| needed(*at)).copied().collect();
+                        // The index drops only whole segment indexes.
                         model.first = model.entries.last().unwrap().0.id.raft_index + 1;
-                        model.entries = kept;
+                        let kept = index.first().unwrap_or(model.first);
+                        prop_assert!(kept <= upto + 1 && index.segments.iter().all(|part| part.end > upto + 1));
+                        model.entries.retain(|(row, _)| row.id.raft_index >= kept);
+                    }
+                    Action::Forward(skip, count) => {
+                        for at in (skip + 1..model.entries.len()).take(count) {
+                            let (before, Row { id, bytes, numbering, .. }) = (model.entries[at - 1].0.numbering, model.entries[at].0);
+                            index.remove(id.raft_index..id.raft_index + 1);
+                            index.push(&here, EntryPosition { id, offset, bytes }, before, numbering);
+                            model.entries[at] = (Row { id, offset, bytes, numbering }, here.number);
+                            offset += u64::from(bytes);
+                        }
                     }
                     Action::Reload => {
-                        let Some(segment_index) = index.last_segment(here.number) else { continue };
+                        let Some(segment_index) = index.in_segment(here.number).last() else { continue };
                         let (anchors, rows) = (segment_index.anchors().to_vec(), segment_index.rows().to_vec());
                         let segment_index = SegmentIndex::load(here.clone(), anchors, rows, segment_index.end()).unwrap();
                         index.push_segment(segment_index);
