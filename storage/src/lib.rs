@@ -6,7 +6,8 @@
 //! crash may destroy. Three stores use this interface and implement the traits of `lovebird-core`:
 //!
 //! - [`log`]: one ordered stream for all groups of a node. The stream holds entries, votes, commit indexes and purges. Each batch costs one
-//!   write and one sync. The log reports a write as durable only after that sync. It copies the entries of quiet groups out of old segments.
+//!   write and one sync. The log reports a write as durable only after that sync. It copies the entries of quiet groups out of old
+//!   segments.
 //! - [`snapshot`]: one file for each snapshot, in chunks with checksums. A file gets its final name only when it is complete.
 //! - [`MetadataFile`]: a small file with the few facts that a node stores outside its log.
 //!

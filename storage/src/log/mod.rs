@@ -50,8 +50,8 @@
 //!
 //! # What is not here
 //!
-//! The log decodes only the headers of entries. The log accepts a commit index that is greater than the index of its last entry. The log does
-//! not limit the length of its queue, because Raft does this. The log does not lock its directory, because `DataDirectory` does this.
+//! The log decodes only the headers of entries. The log accepts a commit index that is greater than the index of its last entry. The log
+//! does not limit the length of its queue, because Raft does this. The log does not lock its directory, because `DataDirectory` does this.
 //!
 //! # Errors and completions
 //!

@@ -17,10 +17,10 @@
 //! # With many groups
 //!
 //! A node may hold further groups: the directory of groups (group 1), and the groups that its metadata lists. Other stored groups are
-//! leftovers, which these tools ignore. [`Survey::groups`] describes the further groups of a survivor, and [`Comparison::groups`] says where
-//! it is behind another survivor. [`rescue`] makes the node the only member of each group that it holds. [`import_groups`] does the same
-//! with one snapshot file for each group. All other groups are lost. The tools do not change the content of the directory of groups: the
-//! running node does that when it finds the new cluster id.
+//! leftovers, which these tools ignore. [`Survey::groups`] describes the further groups of a survivor, and [`Comparison::groups`] says
+//! where it is behind another survivor. [`rescue`] makes the node the only member of each group that it holds. [`import_groups`] does the
+//! same with one snapshot file for each group. All other groups are lost. The tools do not change the content of the directory of groups:
+//! the running node does that when it finds the new cluster id.
 //!
 //! # What is kept, and what may be lost
 //!
@@ -47,10 +47,10 @@
 //!
 //! # What is not here
 //!
-//! These tools do not merge logs, and do not collect groups from several survivors.
-//! They do not make decisions for the operator. They do not contact other members, so the operator must know
-//! that all other members are stopped or lost. After a rescue, the metadata of old snapshots still has the old cluster's id.
-//! A node does not compare this id. But [`import_groups`] refuses a mix of snapshots from before and after a rescue.
+//! These tools do not merge logs, and do not collect groups from several survivors. They do not make decisions for the operator. They do
+//! not contact other members, so the operator must know that all other members are stopped or lost. After a rescue, the metadata of old
+//! snapshots still has the old cluster's id. A node does not compare this id. But [`import_groups`] refuses a mix of snapshots from before
+//! and after a rescue.
 
 // Examining directories.
 mod group_survey;

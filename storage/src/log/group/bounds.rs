@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Copies of some values in [`GroupState`](super::GroupState).
 ///
-/// With these copies, a reader can read entries from disk without the state's lock. The values
-/// change only under the state's lock. To look up entries, a reader must first lock the disk state and then call [`Bounds::on_disk`]. This
-/// call returns a range of raft indexes. The disk state has the positions of all entries in this range, because an entry leaves the tail
-/// only after the disk state has its position.
+/// With these copies, a reader can read entries from disk without the state's lock. The values change only under the state's lock. To look
+/// up entries, a reader must first lock the disk state and then call [`Bounds::on_disk`]. This call returns a range of raft indexes. The
+/// disk state has the positions of all entries in this range, because an entry leaves the tail only after the disk state has its position.
 #[derive(Default)]
 pub(crate) struct Bounds {
     first: AtomicU64,
