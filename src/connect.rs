@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use lovebird_core::client::operator::Operator;
-use lovebird_core::client::{Client, ClientOptions};
+use lovebird_core::client::{Client, ClientOptions, GroupClient};
+use lovebird_core::error::GroupsError;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
@@ -46,10 +47,62 @@ pub fn connect_tls<S: Service>(
     client(Security::Tls(tls), &cluster, addresses.into_iter().map(Into::into).collect())
 }
 
-fn client<S: Service>(security: Security, cluster: &str, mut addresses: Vec<String>) -> Client<S> {
+fn client<S: Service>(security: Security, cluster: &str, addresses: Vec<String>) -> Client<S> {
+    Client::discovering(
+        Arc::new(GrpcTransport::with_security(security)),
+        shuffled(addresses),
+        options(cluster),
+    )
+}
+
+/// Creates a client for the groups of `name`, without TLS. `S` is the type of their state machine. `addresses` contains the addresses of
+/// some or all nodes. The client finds the other nodes, and the leader of each group.
+///
+/// A new cluster needs a moment to create its groups. This function waits for that, up to 30 s.
+///
+/// # Errors
+/// [`GroupsError`] says whether the name is unknown or the cluster did not answer.
+///
+/// # Panics
+/// If `addresses` is empty.
+pub async fn connect_groups<S: Service>(
+    cluster: &str,
+    addresses: impl IntoIterator<Item = impl Into<String>>,
+    name: &str,
+) -> Result<GroupClient<S>, GroupsError> {
+    GroupClient::connect(Arc::new(GrpcTransport::new()), shuffled(addresses), name, options(cluster)).await
+}
+
+/// Like [`connect_groups`], but with TLS.
+///
+/// # Errors
+/// [`GroupsError`] says whether the name is unknown or the cluster did not answer.
+///
+/// # Panics
+/// If `addresses` is empty.
+pub async fn connect_groups_tls<S: Service>(
+    tls: Tls,
+    addresses: impl IntoIterator<Item = impl Into<String>>,
+    name: &str,
+) -> Result<GroupClient<S>, GroupsError> {
+    let options = options(&tls.cluster());
+    GroupClient::connect(
+        Arc::new(GrpcTransport::with_security(Security::Tls(tls))),
+        shuffled(addresses),
+        name,
+        options,
+    )
+    .await
+}
+
+fn shuffled(addresses: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
+    let mut addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
     addresses.sort_by_cached_key(|_| runtime::random_u64());
-    let options = ClientOptions { cluster: ClusterName::of(cluster), ..ClientOptions::default() };
-    Client::discovering(Arc::new(GrpcTransport::with_security(security)), addresses, options)
+    addresses
+}
+
+fn options(cluster: &str) -> ClientOptions {
+    ClientOptions { cluster: ClusterName::of(cluster), ..ClientOptions::default() }
 }
 
 /// Creates an operator's handle without TLS. It shows and changes the members. `addresses` contains the addresses of some nodes.

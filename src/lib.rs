@@ -73,6 +73,7 @@
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
 //! | follow the log | [`Client::subscribe`] |
+//! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
 //! | test | [`testing`] |
 //! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
@@ -104,20 +105,27 @@ pub mod limits;
 #[cfg(not(madsim))]
 pub use builder::{NodeBuilder, remove_data};
 #[cfg(not(madsim))]
-pub use connect::{connect, connect_tls, operate, operate_tls};
+pub use connect::{connect, connect_groups, connect_groups_tls, connect_tls, operate, operate_tls};
 pub use limits::Limits;
 pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
 pub use lovebird_core::client::subscription::{Event, Logged, Subscription};
-pub use lovebird_core::client::{Answered, Attempt, Client, ClientOptions, Committed, KEYS_KEPT, Key};
-pub use lovebird_core::error::{Cause, ProposeError, QueryError, StartError, Stopped, SubscribeError};
+pub use lovebird_core::client::{
+    Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed,
+};
+pub use lovebird_core::error::{
+    Cause, GroupsError, ProposeError, QueryError, StartError, Stopped, SubscribeError,
+};
 pub use lovebird_core::format::codec::Data;
-pub use lovebird_core::format::identity::NodeId;
+pub use lovebird_core::format::directory::{self, Arrangement, Directory, GroupLimits, group_of};
+pub use lovebird_core::format::identity::{GroupId, NodeId};
 pub use lovebird_core::format::versions::Versions;
 pub use lovebird_core::monitoring::{NodeState, NodeWatch};
+pub use lovebird_core::node::groups::Group;
 pub use lovebird_core::node::{Node, Options};
 pub use lovebird_core::ports::transport::{
-    Change, ClockReading, ClusterInfo, FollowerProgress, Health, Measurements, Member, MembershipVersion,
-    NodeEvent, Read, Report, Role, SnapshotProgress, Standing, Status, Timings, TransportError,
+    Change, ClockReading, ClusterInfo, FollowerProgress, GroupsReport, Health, Measurements, Member,
+    MembershipVersion, NodeEvent, Read, ReplicaActivity, ReplicaStatus, Report, Role, SnapshotProgress,
+    Standing, Status, Timings, TransportError,
 };
 pub use lovebird_core::service::context::{Context, Random};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};

@@ -227,6 +227,13 @@ bugs! {
     SleepThroughTimer = "sleep-through-timer",
     /// A primary does not apply a wake to its working copy (breaks promise 12).
     CopySkipsWake = "copy-skips-wake",
+
+    /// A node passes the commands for one group to its next group. So an entry lands in the wrong group's log.
+    WrongGroup = "wrong-group",
+    /// A request does not wake a sleeping group. If the leader cannot serve but its node sends pulses, nobody replaces it.
+    SleepThroughDemand = "sleep-through-demand",
+    /// A follower sleeps on after its leader's node has failed or restarted. A quiet group stays without a leader.
+    SleepThroughFailure = "sleep-through-failure",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -183,6 +183,7 @@ impl Facts {
                 Request::Transfer(route, TransferRequest { from_leader, to, last: self.entry_id(input) })
             }
             5 => Request::Hello(Hello {
+                group: 0,
                 cluster: route.cluster,
                 cluster_key: route.cluster_key,
                 from,

@@ -1,6 +1,8 @@
 //! Builds a node from the default parts: log and snapshots on the local disk, and gRPC between nodes.
 
 mod checks;
+mod groups;
+mod storage;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,25 +15,24 @@ use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::node::groups::Hosting;
 use lovebird_core::node::{Node, Options, Parts};
 use lovebird_core::ports::access::{Action, Authorizer, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
-use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Endpoint, Health};
 use lovebird_core::service::{Model, Service};
-use lovebird_storage::{
-    Compression, DataDirectory, ExpectedIdentity, Log, LogOptions, Origin, RealDisk, SnapshotDirectory,
-    SnapshotOptions,
-};
+use lovebird_storage::{Compression, DataDirectory, ExpectedIdentity, Origin, RealDisk, SnapshotOptions};
 use lovebird_transport::{GrpcTransport, Security, Tls, serve};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use crate::{contacts, security};
 use checks::{check, origin_from_contacts};
+use groups::GroupSettings;
+use storage::open_storage;
 
-/// Id of the group. Each node from this builder has only one group.
+/// Id of the first group.
 const GROUP: u32 = 0;
 
 /// Interval between two measurements of the free disk space.
@@ -66,6 +67,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(1);
 /// | form a new cluster | [`NodeBuilder::member`] for each initial member |
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
 /// | replace a lost disk | [`NodeBuilder::replace`] |
+/// | split a service into many logs | [`NodeBuilder::groups`] |
 ///
 /// You must set [`NodeBuilder::cluster`], [`NodeBuilder::id`], [`NodeBuilder::listen`], [`NodeBuilder::data_dir`], and either members or
 /// nodes to join. All other settings have defaults. To start a node again, use the same settings.
@@ -89,6 +91,7 @@ struct Settings {
     data_dir: PathBuf,
     snapshot_options: SnapshotOptions,
     options: Options,
+    groups: GroupSettings,
 }
 
 impl<S: Service> NodeBuilder<S> {
@@ -303,8 +306,8 @@ impl<S: Service> NodeBuilder<S> {
     async fn start_here(self) -> Result<Node<S>, StartError> {
         let Settings { listen, options, rules, data_dir, .. } = self.settings.clone();
         let security = self.settings.security();
-        let (parts, listener) = self.settings.open(S::MODEL).await?;
-        let node = Node::open((self.make)(), parts, options).await?;
+        let (parts, hosting, listener) = self.settings.open(S::MODEL).await?;
+        let node = Node::open_with((self.make)(), parts, options, hosting).await?;
         let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
         let (served, measured) = (node.clone(), node.clone());
         node.attach(runtime::spawn(async move {
@@ -341,11 +344,15 @@ impl Settings {
     }
 
     /// Opens the socket and the data directory. The future is boxed, so that the user's crate need not compile it.
-    fn open(self, model: Model) -> BoxFuture<'static, Result<(Parts, TcpListener), StartError>> {
+    fn open(
+        self,
+        model: Model,
+    ) -> BoxFuture<'static, Result<(Parts, Option<Hosting>, TcpListener), StartError>> {
         Box::pin(async move {
             let transport = Arc::new(GrpcTransport::with_security(self.security()));
             let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;
             check(&cluster, &data_dir, id, &members, &contacts)?;
+            let definitions = self.groups.definitions()?;
             let if_empty = match (replaces, contacts.is_empty()) {
                 (true, _) => IfEmpty::Replace,
                 (false, true) => IfEmpty::Form,
@@ -391,7 +398,9 @@ impl Settings {
             let incarnation = runtime::random_u64();
             let storage =
                 move || open_storage(&data_dir, &expected, incarnation, cluster_key, self.snapshot_options);
-            let (directory, log, snapshots) = runtime::blocking(storage).await?;
+            let (directory, log, snapshots, stores) = runtime::blocking(storage).await?;
+            let rebalances = self.groups.rebalances;
+            let hosting = (!definitions.is_empty()).then(|| Hosting { definitions, stores, rebalances });
             let parts = Parts {
                 identity: directory.identity().clone(),
                 group: GROUP,
@@ -404,7 +413,7 @@ impl Settings {
                 transport,
                 guard: Box::new(directory),
             };
-            Ok((parts, listener))
+            Ok((parts, hosting, listener))
         })
     }
 }
@@ -444,30 +453,6 @@ impl<S> fmt::Debug for NodeBuilder<S> {
             .field("data_dir", data_dir)
             .finish_non_exhaustive()
     }
-}
-
-type Storage = (DataDirectory, Log, Arc<dyn lovebird_core::ports::snapshot_store::SnapshotStore>);
-
-fn open_storage(
-    path: &Path,
-    expected: &ExpectedIdentity,
-    incarnation: u64,
-    cluster_key: u64,
-    snapshot_options: SnapshotOptions,
-) -> Result<Storage, StartError> {
-    let disk = Arc::new(RealDisk);
-    let mut directory = DataDirectory::open(disk.clone(), path, expected, incarnation)?;
-    if cluster_key != 0 {
-        let store = directory.metadata();
-        let known = store.load().map_err(StartError::Storage)?;
-        store.save(&Metadata { cluster_key, ..known }).map_err(StartError::Storage)?;
-    }
-    let options = LogOptions { missing: directory.missing_log(), ..LogOptions::default() };
-    let log = Log::open(disk.clone(), &path.join("log"), &options).map_err(StartError::Storage)?;
-    let snapshots = SnapshotDirectory::open(disk, &path.join("snapshots"), GROUP, snapshot_options)
-        .map_err(StartError::Storage)?;
-    directory.count_start()?;
-    Ok((directory, log, snapshots))
 }
 
 /// Deletes a node's data for good.

@@ -297,6 +297,9 @@ pub struct HelloRequest {
     /// newer run.
     #[prost(bool, tag = "23")]
     pub takes_part: bool,
+    /// The group about which the sender asks.
+    #[prost(uint32, tag = "40")]
+    pub group: u32,
 }
 /// One start of a node from its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -363,6 +366,9 @@ pub struct HelloReply {
     /// Versions that this node's build supports; absent from nodes of release 0.1.
     #[prost(message, optional, tag = "30")]
     pub versions: ::core::option::Option<Versions>,
+    /// The group to which this reply applies.
+    #[prost(uint32, tag = "40")]
+    pub group: u32,
 }
 /// A founder's claim to form the cluster. The highest claim counts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1111,6 +1117,9 @@ pub struct CatchingUp {
     /// Estimated remaining time in milliseconds; absent if it is not known.
     #[prost(uint64, optional, tag = "4")]
     pub remaining_ms: ::core::option::Option<u64>,
+    /// If this is not 0, the change waits for so many groups. `following` then only says for how long none has moved.
+    #[prost(uint32, tag = "5")]
+    pub groups_left: u32,
 }
 /// The node did not do what the operator asked.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1252,6 +1261,110 @@ pub struct NodeEvent {
     /// The event as a sentence.
     #[prost(string, tag = "4")]
     pub text: ::prost::alloc::string::String,
+}
+/// A node's sign of life. It replaces the heartbeats of all quiet groups of this node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pulse {
+    /// Token of the node's current run.
+    #[prost(fixed64, tag = "1")]
+    pub run: u64,
+    /// The node's term in group 0.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// Raft index of the node's latest membership of group 0.
+    #[prost(uint64, tag = "3")]
+    pub members_at: u64,
+    /// True if the node's replica of the directory has an entry, or is about to get its first one.
+    #[prost(bool, tag = "4")]
+    pub has_directory: bool,
+    /// True if the node has started its groups, and is not shutting down.
+    #[prost(bool, tag = "5")]
+    pub takes_leaders: bool,
+    /// Names under which the node's program has registered state machines.
+    #[prost(string, repeated, tag = "6")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Groups that the node holds, but that have stopped or have not started yet.
+    #[prost(uint32, repeated, tag = "7")]
+    pub stopped: ::prost::alloc::vec::Vec<u32>,
+}
+/// Asks a node about its groups.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupsRequest {
+    /// Hash of the name of the caller's cluster; 0 for any cluster.
+    #[prost(fixed64, tag = "1")]
+    pub cluster: u64,
+    /// The reply contains the directory only if its index is higher than this.
+    #[prost(uint64, tag = "2")]
+    pub newer_than: u64,
+    /// True if the reply should list the node's replicas.
+    #[prost(bool, tag = "3")]
+    pub with_replicas: bool,
+}
+/// A node's view of the groups.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupsReply {
+    /// Node id.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Names under which the node's program has registered state machines.
+    #[prost(string, repeated, tag = "2")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The directory, in the same encoding as in its snapshots.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub directory: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The node's replicas.
+    #[prost(message, repeated, tag = "4")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaStatus>,
+}
+/// The state of one group on one node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaStatus {
+    /// Group id.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The node's role in this group.
+    #[prost(enumeration = "Role", tag = "2")]
+    pub role: i32,
+    /// Its term.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// The leader, if the node knows it.
+    #[prost(uint64, optional, tag = "4")]
+    pub leader: ::core::option::Option<u64>,
+    /// Log index of the last applied record.
+    #[prost(uint64, tag = "5")]
+    pub applied: u64,
+    /// True if the replica sends no messages and has no timers.
+    #[prost(bool, tag = "6")]
+    pub is_asleep: bool,
+    /// The reason why the replica does not run.
+    #[prost(string, optional, tag = "7")]
+    pub stopped: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// An operator's change of the directory.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArrangeRequest {
+    /// The change, in the default codec.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub arrangement: ::prost::bytes::Bytes,
+}
+/// Reply to an ArrangeRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArrangeReply {
+    #[prost(oneof = "arrange_reply::Kind", tags = "1, 2")]
+    pub kind: ::core::option::Option<arrange_reply::Kind>,
+}
+/// Nested message and enum types in `ArrangeReply`.
+pub mod arrange_reply {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// The change is durable; this is the directory's index after it.
+        #[prost(uint64, tag = "1")]
+        Done(u64),
+        /// The change was not made, or its outcome is unknown.
+        #[prost(message, tag = "2")]
+        Refused(super::Refused),
+    }
 }
 /// The service model, which decides what the log holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1780,6 +1893,28 @@ pub mod peers_client {
                 .insert(GrpcMethod::new("lovebird.v1.Peers", "ReadRounds"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Watches a node that has many groups. The node sends pulses until the caller cancels the call.
+        pub async fn pulses(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Route>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Pulse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/lovebird.v1.Peers/Pulses");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("lovebird.v1.Peers", "Pulses"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1870,6 +2005,17 @@ pub mod peers_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::RoundMessage>>,
         ) -> std::result::Result<tonic::Response<Self::ReadRoundsStream>, tonic::Status>;
+        /// Server streaming response type for the Pulses method.
+        type PulsesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Pulse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Watches a node that has many groups. The node sends pulses until the caller cancels the call.
+        async fn pulses(
+            &self,
+            request: tonic::Request<super::Route>,
+        ) -> std::result::Result<tonic::Response<Self::PulsesStream>, tonic::Status>;
     }
     /// Calls between the nodes of a cluster.
     #[derive(Debug)]
@@ -2349,6 +2495,50 @@ pub mod peers_server {
                     };
                     Box::pin(fut)
                 }
+                "/lovebird.v1.Peers/Pulses" => {
+                    #[allow(non_camel_case_types)]
+                    struct PulsesSvc<T: Peers>(pub Arc<T>);
+                    impl<T: Peers> tonic::server::ServerStreamingService<super::Route>
+                    for PulsesSvc<T> {
+                        type Response = super::Pulse;
+                        type ResponseStream = T::PulsesStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Route>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peers>::pulses(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PulsesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -2569,6 +2759,28 @@ pub mod clients_client {
                 .insert(GrpcMethod::new("lovebird.v1.Clients", "Status"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the node's view of the cluster's many groups.
+        pub async fn groups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GroupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::GroupsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/lovebird.v1.Clients/Groups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("lovebird.v1.Clients", "Groups"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2624,6 +2836,11 @@ pub mod clients_server {
             &self,
             request: tonic::Request<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::StatusReply>, tonic::Status>;
+        /// Returns the node's view of the cluster's many groups.
+        async fn groups(
+            &self,
+            request: tonic::Request<super::GroupsRequest>,
+        ) -> std::result::Result<tonic::Response<super::GroupsReply>, tonic::Status>;
     }
     /// Calls from clients to nodes. Nodes also use them to forward commands.
     #[derive(Debug)]
@@ -2885,6 +3102,49 @@ pub mod clients_server {
                     };
                     Box::pin(fut)
                 }
+                "/lovebird.v1.Clients/Groups" => {
+                    #[allow(non_camel_case_types)]
+                    struct GroupsSvc<T: Clients>(pub Arc<T>);
+                    impl<T: Clients> tonic::server::UnaryService<super::GroupsRequest>
+                    for GroupsSvc<T> {
+                        type Response = super::GroupsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GroupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Clients>::groups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GroupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -3128,6 +3388,28 @@ pub mod operators_client {
                 .insert(GrpcMethod::new("lovebird.v1.Operators", "Report"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes the directory of the groups.
+        pub async fn arrange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ArrangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ArrangeReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/lovebird.v1.Operators/Arrange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("lovebird.v1.Operators", "Arrange"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3186,6 +3468,11 @@ pub mod operators_server {
             &self,
             request: tonic::Request<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportReply>, tonic::Status>;
+        /// Changes the directory of the groups.
+        async fn arrange(
+            &self,
+            request: tonic::Request<super::ArrangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ArrangeReply>, tonic::Status>;
     }
     /// Calls from operators to nodes. Nodes also use them to forward these requests to the leader.
     #[derive(Debug)]
@@ -3474,6 +3761,49 @@ pub mod operators_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/lovebird.v1.Operators/Arrange" => {
+                    #[allow(non_camel_case_types)]
+                    struct ArrangeSvc<T: Operators>(pub Arc<T>);
+                    impl<T: Operators> tonic::server::UnaryService<super::ArrangeRequest>
+                    for ArrangeSvc<T> {
+                        type Response = super::ArrangeReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ArrangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operators>::arrange(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ArrangeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -12,7 +12,7 @@ use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::{SESSIONS_FULL, not_committed, unknown};
+use crate::ports::transport::outcome::{is_overload, not_committed, unknown};
 use crate::ports::transport::{Outcome, ProposalKind};
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
@@ -67,7 +67,7 @@ impl Command {
         match delivery {
             // This attempt certainly failed. But an earlier attempt may have put the command into the log, so the outcome is unknown.
             Delivery::Outcome(Outcome::NotCommitted { reason, retry }) if self.in_doubt => {
-                let may_pass = retry || reason == SESSIONS_FULL;
+                let may_pass = retry || is_overload(&reason);
                 (
                     self.caller,
                     if may_pass {

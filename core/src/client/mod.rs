@@ -7,6 +7,7 @@
 //! | pass on requests that may arrive twice, such as those of a web server | [`Client::propose_as`] |
 //! | read the state | [`Client::query`] |
 //! | follow the log | [`Client::subscribe`] |
+//! | use a service that is split into groups | [`GroupClient`] |
 //! | show or change the members | [`operator::Operator`] |
 //!
 //! A handle from [`crate::node::Node::client`] uses that node. A handle from [`Client::over`] uses the nodes at the given addresses, one at
@@ -46,6 +47,7 @@ mod command_sender;
 mod options;
 mod outcomes;
 mod query;
+mod groups;
 pub mod subscription;
 pub mod operator;
 pub(crate) mod queue;
@@ -66,13 +68,15 @@ use crate::format::codec::{Bincode, Codec};
 use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::SESSIONS_FULL;
+use crate::ports::transport::outcome::is_overload;
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::session::Opened;
 pub use attempt::Attempt;
 use callers::Delivery;
 use command::{Command, Content, Numbering};
+pub(crate) use groups::NameClients;
+pub use groups::{GroupClient, Keyed};
 pub use key::{KEYS_KEPT, Key};
 use nodes::{Denials, Nodes};
 pub use options::ClientOptions;
@@ -289,7 +293,7 @@ impl<S: Service> Client<S> {
     fn cause(&self, outcome: &Outcome, ticket: &Ticket<impl Deref<Target = Queue<Command>>>) -> Cause {
         match outcome {
             _ if ticket.is_denied() => Cause::Denied,
-            Outcome::NotCommitted { reason, retry: false } if reason != SESSIONS_FULL => Cause::Refused,
+            Outcome::NotCommitted { reason, retry: false } if !is_overload(reason) => Cause::Refused,
             _ => self.core.temporary_or_closed(),
         }
     }

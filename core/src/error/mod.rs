@@ -215,6 +215,27 @@ impl Stopped {
     }
 }
 
+/// A client could not find the groups of a name.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum GroupsError {
+    /// The cluster has no such name.
+    #[error("the cluster has no groups with the name {name:?}; its names are {known:?}")]
+    UnknownName {
+        /// The name that the client asked for.
+        name: String,
+        /// The names of the cluster.
+        known: Vec<String>,
+    },
+    /// No node answered, or the cluster has not created the groups yet. A later call may succeed.
+    #[error("cannot find the groups of {name:?}: {reason}")]
+    Unavailable {
+        /// The name that the client asked for.
+        name: String,
+        /// The reason, as a sentence.
+        reason: String,
+    },
+}
+
 /// The text of a [`StartError`] that the node noticed only after its start.
 pub type StartErrorText = String;
 

@@ -76,13 +76,13 @@ pub fn is_on_disk(replica: RaftId, disk: RaftId) -> bool {
 /// The state of the directory after one of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Directory {
-    /// The log index of the last change. A directory with a higher index is newer.
+    /// Counts the changes. A directory with a higher index is newer.
     pub index: u64,
     /// The cluster that this directory describes. After a rescue or an import, the cluster has another id until it has adopted the
     /// directory.
     pub cluster: ClusterId,
     /// The term and the raft index of the membership of group 0 that [`Directory::nodes`] shows.
-    pub members_version: (u64, u64),
+    pub members_version: Option<(u64, u64)>,
     /// The members of group 0.
     pub nodes: BTreeMap<NodeId, ClusterNode>,
     /// The names.
@@ -269,7 +269,8 @@ pub enum Arrangement {
         /// One of the group's voters.
         node: NodeId,
     },
-    /// Starts a [lost](Placement::is_lost) group again, **with an empty state**.
+    /// Starts a group again, **with an empty state**. The group must be [lost](Placement::is_lost), or have no majority any more. A node
+    /// counts as gone only if it does not answer and an operator has asked to remove or replace it. The remaining replicas are erased.
     Recreate {
         /// The group.
         group: GroupId,

@@ -83,6 +83,7 @@ impl Changer {
                 (self.peers.clone(), self.consensus.membership(), self.election * 2);
             runtime::spawn(async move { peers.look_for(node, &address, &membership, timeout).await });
         }
+        self.consensus.wake();
         let now = self.consensus.leadership();
         if now.role == Role::Leader {
             return self.begin(request);
@@ -220,7 +221,7 @@ impl Changer {
     }
 
     /// Proposes one membership after the other to the group, until the goal is reached.
-    async fn take_steps(
+    pub(super) async fn take_steps(
         &self,
         mut version: MembershipVersion,
         mut now: Membership,
@@ -348,7 +349,7 @@ impl Changer {
     }
 
     /// If the change removes this leader, hands over leadership first and returns an error. The next leader then makes the change.
-    async fn hand_over_if_removed(&self, now: &Membership, goal: &Goal) -> Result<(), Refusal> {
+    pub(super) async fn hand_over_if_removed(&self, now: &Membership, goal: &Goal) -> Result<(), Refusal> {
         let own = self.peers.local();
         if goal.voters.contains(&own) || !now.is_voter(own) {
             return Ok(());
@@ -411,7 +412,7 @@ impl Changer {
         };
         let remaining = before.and_then(|before| remaining(before, done, whole, since.until(Instant::now())));
         let remaining_ms = remaining.map(|d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX));
-        (ChangeReply::CatchingUp { node: learner.node, following, last, remaining_ms }, done)
+        (ChangeReply::CatchingUp { node: learner.node, following, last, remaining_ms, groups_left: 0 }, done)
     }
 
     /// If this node leads, returns the progress of another member.
@@ -448,6 +449,6 @@ impl Changer {
     }
 }
 
-fn to_reply(Refusal { reason, retry, in_doubt }: Refusal) -> ChangeReply {
+pub(crate) fn to_reply(Refusal { reason, retry, in_doubt }: Refusal) -> ChangeReply {
     if in_doubt { ChangeReply::Unknown { reason } } else { ChangeReply::Refused { reason, retry } }
 }

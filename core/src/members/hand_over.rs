@@ -106,6 +106,7 @@ impl HandOver {
     }
 
     async fn try_serve(&self, request: HandOverRequest) -> Result<NodeId, Refusal> {
+        self.consensus.wake();
         let now = self.consensus.leadership();
         if now.role == Role::Leader {
             return match request.to {
@@ -180,6 +181,7 @@ impl HandOver {
         if begun.role != Role::Leader {
             return Err(Refusal::temporary("this node does not lead"));
         }
+        let _heartbeats = self.consensus.keep_heartbeats().await;
         let successor = self.best(successors, timeout / 2).await?;
         if !self.wait_for(successor, LAG_MAX, timeout).await {
             return Err(Refusal::permanent(format!(

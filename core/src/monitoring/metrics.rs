@@ -63,6 +63,24 @@ pub(crate) const CERTIFICATE_EXPIRY: Metric = Metric(
     "lovebird_certificate_expiry_timestamp_seconds",
     "End of the certificate of the node, as Unix time; only with TLS",
 );
+pub(crate) const GROUPS: Metric = Metric(
+    "lovebird_groups",
+    "Groups of a name on this node, by state: leader, follower, no_leader or stopped",
+);
+pub(crate) const GROUPS_AWAKE: Metric =
+    Metric("lovebird_groups_awake", "Groups of a name that do not sleep on this node");
+pub(crate) const GROUPS_MOVING: Metric =
+    Metric("lovebird_groups_moving", "Groups of a name whose members do not match the directory yet");
+pub(crate) const LIMITED_COMMANDS: Metric =
+    Metric("lovebird_limited_commands_total", "Commands and sessions that were refused at a limit of a name");
+pub(crate) const GROUP_APPLIED_INDEX: Metric = Metric(
+    "lovebird_group_applied_index",
+    "Last applied log index of a group; only for the first 128 groups",
+);
+pub(crate) const GROUP_LEADER: Metric = Metric(
+    "lovebird_group_leader",
+    "Id of a group's leader, or 0 if the node knows none; only for the first 128 groups",
+);
 
 /// The labels of some metrics. Its methods register a metric with the program's recorder. Without a recorder, the metrics do nothing.
 #[derive(Clone, Debug, Default)]

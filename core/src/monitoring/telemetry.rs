@@ -34,6 +34,8 @@ pub(crate) enum StateCopy {
 #[derive(Debug)]
 pub(crate) struct Telemetry {
     pub(crate) node: NodeId,
+    /// The label of the group, unless this is the node's first group. All groups of a node share their counters and histograms.
+    group: Option<String>,
     pub(crate) labels: Labels,
     pub(crate) replies: Timer,
     pub(crate) syncs: Timer,
@@ -78,6 +80,7 @@ impl Telemetry {
         drop(labels.histogram(metrics::SNAPSHOT_SECONDS));
         Telemetry {
             node,
+            group: None,
             replies: Timer::new(labels.histogram(metrics::REPLY_SECONDS)),
             syncs: Timer::new(labels.histogram(metrics::SYNC_SECONDS)),
             labels,
@@ -92,6 +95,11 @@ impl Telemetry {
             events: Mutex::default(),
             summary: Mutex::default(),
         }
+    }
+
+    /// Creates the telemetry of one of this node's further groups.
+    pub(crate) fn for_group(&self, label: String) -> Self {
+        Telemetry { group: Some(label), ..Telemetry::new(self.node, self.labels.clone()) }
     }
 
     /// Called before entries or a vote are written to the log.
@@ -194,9 +202,10 @@ impl Telemetry {
     }
 
     pub(crate) fn log(&self, severity: Severity, text: &str) {
+        let group = self.group.as_deref();
         match severity {
-            Severity::Info => tracing::info!(target: "lovebird", node = self.node, "{text}"),
-            Severity::Warning => tracing::warn!(target: "lovebird", node = self.node, "{text}"),
+            Severity::Info => tracing::info!(target: "lovebird", node = self.node, group, "{text}"),
+            Severity::Warning => tracing::warn!(target: "lovebird", node = self.node, group, "{text}"),
         }
     }
 

@@ -1,38 +1,37 @@
 //! Answers all messages from peers and clients.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
-use tokio::sync::{Semaphore, watch};
+use futures_util::stream::BoxStream;
+use tokio::sync::watch;
 
 use crate::client::queue::Queue;
-use crate::error::Stopped;
-use crate::format::entry::{Entry, EntryId};
+use crate::format::entry::EntryId;
 use crate::format::identity::{ClusterName, GroupId, Identity};
 use crate::format::versions::VersionEntry;
 use crate::members::changer::Changer;
 use crate::monitoring::{NodeState, Summary};
-use crate::node::formation::{FirstEntryGuard, Formation};
+use crate::node::formation::Formation;
 use crate::node::permissions::{Origin, Permissions};
 use crate::node::supervisor::LeaderContact;
 use crate::peers::Peers;
-use crate::planted::{self, Bug};
 use crate::ports::access::{Action, Caller, CallerRole, Rejection};
 use crate::ports::budget::{Account, Budget};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::ports::transport::{
-    Acknowledged, AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm,
-    Endpoint, ExportPiece, HandOverReply, HandOverRequest, Health, Hello, HelloReply, Member, ProposeOpen,
-    ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
-    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status,
-    SubscribeReply, SubscribeRequest, TransferRequest, TransportError, TransportResult, VoteReply,
-    VoteRequest,
+    AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm, Endpoint,
+    ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply,
+    Measurements, Member, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest,
+    ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece,
+    SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
+    TransportResult, VoteReply, VoteRequest,
 };
 use crate::raft::snapshots::{self, SnapshotInstaller};
-use crate::raft::{Consensus, check_candidate, check_entries, check_leader};
+use crate::raft::{Consensus, check_candidate, check_leader};
 use crate::read::query_server::QueryServer;
 use crate::read::round::RoundRunner;
 use crate::read::subscription_server::{self, Source};
@@ -40,9 +39,6 @@ use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::write::proposal::Proposal;
 use crate::write::propose_server::ProposeServer;
-
-/// Maximum number of unread replies on one stream of append requests. Must be less than 64, because consensus holds at most 64 replies.
-const UNREAD_MAX: usize = 60;
 
 /// Answers the messages that a node receives. It only refers to the parts of the node, and has no state of its own. All clones answer for
 /// the same node.
@@ -70,10 +66,12 @@ pub(crate) struct Handler {
     pub(crate) account: Account,
     pub(crate) permissions: Permissions,
     pub(crate) states: watch::Receiver<NodeState>,
+    /// In the first group: whether the node's further groups have caught up since its start.
+    pub(crate) groups_are_ready: Arc<AtomicBool>,
 }
 
 impl Handler {
-    fn admit(&self, route: &Route) -> TransportResult<()> {
+    pub(super) fn admit(&self, route: &Route) -> TransportResult<()> {
         self.permissions.check_sender(route.from.node)?;
         self.running()?;
         self.check_group(route.group)?;
@@ -109,7 +107,7 @@ impl Handler {
         Ok(())
     }
 
-    fn check_cluster(&self, meant: ClusterName) -> TransportResult<()> {
+    pub(super) fn check_cluster(&self, meant: ClusterName) -> TransportResult<()> {
         let name = &self.identity.cluster_name;
         if !meant.includes(name) {
             return Err(TransportError::Refused(format!(
@@ -129,7 +127,7 @@ impl Handler {
         Ok(())
     }
 
-    fn running(&self) -> TransportResult<()> {
+    pub(super) fn running(&self) -> TransportResult<()> {
         match self.stop.get() {
             Some(reason) => Err(TransportError::Refused(reason.summary().to_owned())),
             None => Ok(()),
@@ -178,19 +176,34 @@ impl Handler {
     }
 
     pub(crate) fn health(&self) -> Health {
-        if self.stop.get().is_some() { Health::Stopped } else { self.states.borrow().health }
+        match self.consensus.on_demand() {
+            _ if self.stop.get().is_some() => Health::Stopped,
+            None => self.states.borrow().health,
+            // The further groups have no monitor.
+            Some(_) if self.seems_available() => Health::Ready,
+            Some(_) => Health::NoLeader,
+        }
     }
 
-    fn cluster_info(&self) -> ClusterInfo {
-        let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
-        let key = self.peers.cluster().key();
-        ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
+    /// Whether this group has a leader, and the pulses say that this leader and a majority run.
+    pub(super) fn seems_available(&self) -> bool {
+        seems_available(&self.consensus, &self.peers)
     }
-}
 
-#[async_trait]
-impl Endpoint for Handler {
-    fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
+    /// Checks whether the caller may make this change now.
+    pub(super) fn admit_change(&self, request: &ChangeRequest) -> TransportResult<()> {
+        let caller = self.permissions.caller.node();
+        let replaces_own_disk = matches!(request.change, Change::Replace { old, node, .. } if old == node && Some(node) == caller);
+        if !replaces_own_disk {
+            self.permissions.check_origin(Action::ChangeMembers, Origin::forwarded_if(request.forwarded))?;
+        }
+        self.running()?;
+        self.check_group(request.group)?;
+        self.check_incarnation(request.incarnation)
+    }
+
+    /// Returns the handler for a new connection, and the account of that connection.
+    pub(super) fn for_connection(&self, caller: Caller) -> (Handler, Account) {
         let account = match caller.role {
             CallerRole::Operator => self.operator_budget.account(),
             _ => self.budget.account(),
@@ -200,6 +213,26 @@ impl Endpoint for Handler {
             account.trust();
         }
         handler.permissions.caller = caller;
+        (handler, account)
+    }
+
+    fn cluster_info(&self) -> ClusterInfo {
+        let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
+        let key = self.peers.cluster().key();
+        ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
+    }
+}
+
+/// See [`Handler::seems_available`].
+pub(super) fn seems_available(consensus: &Consensus, peers: &Peers) -> bool {
+    consensus.leadership().leader.is_some_and(|leader| peers.seems_up(leader))
+        && consensus.membership().is_majority(|id| peers.seems_up(id))
+}
+
+#[async_trait]
+impl Endpoint for Handler {
+    fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
+        let (handler, account) = self.for_connection(caller);
         Some((Arc::new(handler), account))
     }
 
@@ -217,23 +250,7 @@ impl Endpoint for Handler {
         requests: BoxStream<'static, AppendRequest>,
     ) -> TransportResult<Replies<AppendReply>> {
         self.admit(&route)?;
-        let admission = Admission {
-            route,
-            caller: self.permissions.caller.role,
-            formation: self.formation.clone(),
-            consensus: self.consensus.clone(),
-            peers: self.peers.clone(),
-            leader_contact: self.leader_contact.clone(),
-            stop: self.stop.clone(),
-            unread: Arc::new(Semaphore::new(UNREAD_MAX)),
-        };
-        let unread = admission.unread.clone();
-        let admitted = admission.filter(requests);
-        let replies = self.consensus.append(match planted::is(Bug::SkipConsistencyCheck) {
-            true => follow_anything(admitted, self.log.clone()),
-            false => admitted,
-        });
-        Ok(replies.inspect(move |_| unread.add_permits(1)).boxed())
+        Ok(self.serve_appends(route, requests))
     }
 
     async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
@@ -279,6 +296,7 @@ impl Endpoint for Handler {
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
         self.permissions.check_sender(hello.from.node)?;
         self.running()?;
+        self.check_group(hello.group)?;
         let mut answer = self.formation.answer(&self.consensus, &self.peers, &hello).await?;
         if !self.peers.cluster().excludes(hello.cluster, hello.cluster_key) {
             // An applied membership is always committed.
@@ -340,6 +358,7 @@ impl Endpoint for Handler {
         open: QueryOpen,
         requests: BoxStream<'static, QueryRequest>,
     ) -> TransportResult<Replies<QueryReply>> {
+        self.permissions.check_origin(Action::Query, Origin::Caller)?;
         self.running()?;
         self.check_cluster(open.cluster)?;
         self.check_group(open.group)?;
@@ -360,10 +379,16 @@ impl Endpoint for Handler {
         Ok(self.status_now())
     }
 
+    async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
+        self.check_cluster(request.cluster)?;
+        Ok(GroupsReport { node: self.identity.id.node, ..GroupsReport::default() })
+    }
+
     async fn report(&self, group: GroupId) -> TransportResult<Report> {
         self.check_group(group)?;
         let telemetry = self.replica.telemetry();
         let Summary { measurements, troubles } = lock(&telemetry.summary).clone();
+        let measurements = Measurements { log_bytes: self.log.bytes(), ..measurements };
         Ok(Report {
             status: self.status_now(),
             health: self.health(),
@@ -374,14 +399,7 @@ impl Endpoint for Handler {
     }
 
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
-        let caller = self.permissions.caller.node();
-        let replaces_own_disk = matches!(request.change, Change::Replace { old, node, .. } if old == node && Some(node) == caller);
-        if !replaces_own_disk {
-            self.permissions.check_origin(Action::ChangeMembers, Origin::forwarded_if(request.forwarded))?;
-        }
-        self.running()?;
-        self.check_group(request.group)?;
-        self.check_incarnation(request.incarnation)?;
+        self.admit_change(&request)?;
         Ok(self.changer.serve(request).await)
     }
 
@@ -408,91 +426,4 @@ impl Endpoint for Handler {
         self.consensus.replace_damaged_snapshot().await;
         Ok(snapshots::export(self.source.snapshots.snapshot_with(0).await?, held))
     }
-}
-
-/// Checks every request of one stream of appends. One check at the start is not enough, because the stream stays open for long.
-struct Admission {
-    route: Route,
-    caller: CallerRole,
-    formation: Arc<Formation>,
-    consensus: Consensus,
-    peers: Arc<Peers>,
-    leader_contact: Arc<LeaderContact>,
-    stop: Arc<Stop>,
-    /// Number of further requests that this node accepts before the sender reads a reply. Each reply that the sender reads allows one more
-    /// request.
-    unread: Arc<Semaphore>,
-}
-
-impl Admission {
-    /// Returns the requests that come before the first refused request.
-    fn filter(self, requests: BoxStream<'static, AppendRequest>) -> BoxStream<'static, AppendRequest> {
-        let admitted = stream::unfold((self, requests, None), async |(admission, mut requests, entering)| {
-            // Consensus asks for the next request only after it has taken the previous request. So the lock for the previous request is no
-            // longer needed.
-            drop(entering);
-            let mut request = requests.next().await?;
-            let entering = admission.admit(&request).await?;
-            // openraft stores the vote and the commit index even of a request that it rejects. After a false leader of the current term,
-            // it would ignore the commit index of the real leader. So such a request ends the stream.
-            if let Some(own) = admission.consensus.overruling_vote(request.vote) {
-                if own.term == request.vote.term {
-                    return None;
-                }
-                // A former leader needs a reply, to learn the new term.
-                request.committed = None;
-            }
-            Some((request, (admission, requests, Some(entering))))
-        });
-        admitted.boxed()
-    }
-
-    async fn admit(&self, request: &AppendRequest) -> Option<FirstEntryGuard> {
-        let AppendRequest { vote, previous, entries, committed, acknowledged, held, .. } = request;
-        let named = [previous, committed, acknowledged, held].into_iter().copied().flatten();
-        self.consensus.check_terms(*vote, named.chain(entries.iter().map(Entry::id))).ok()?;
-        check_leader(&self.route, *vote).and_then(|()| check_entries(request)).ok()?;
-        self.leader_contact.now();
-        if !self.formation.takes_part() {
-            self.formation.wait_to_take_part().await;
-        }
-        // Consensus takes no requests while too many replies are unread. So wait for the sender here, before taking the lock `entering`.
-        self.unread.acquire().await.ok()?.forget();
-        let entering = self.formation.enter(&self.consensus, &self.route).await.ok()?;
-        if let Some(last) = *acknowledged {
-            let acknowledged = Acknowledged { term: vote.term, last };
-            let follows = self
-                .formation
-                .follows(&self.consensus, &self.peers, self.route.from, self.caller, acknowledged)
-                .await;
-            let follows = follows.map_err(|copy| self.stop.set(Stopped::Refused(copy.to_string()))).ok()?;
-            follows.then_some(())?;
-        }
-        // Any sender could send a false log time or a false last entry. So this node uses these two values only if consensus already
-        // follows the sender. Consensus begins to follow a new leader with the leader's first message. So this node ignores the two values
-        // in that first message.
-        if self.consensus.follows(*vote) {
-            self.consensus.clock().hear(vote.term, request.log_time_ns, vote.node, &self.peers);
-            self.formation.remember_leader(request);
-            self.leader_contact.follow(request);
-        }
-        Some(entering)
-    }
-}
-
-/// A planted bug: changes the previous entry in each request, so that it always matches this node's log.
-fn follow_anything(
-    requests: BoxStream<'static, AppendRequest>,
-    log: Arc<dyn LogStore>,
-) -> BoxStream<'static, AppendRequest> {
-    let agreeing = move |mut request: AppendRequest| {
-        if let Some(previous) = request.previous
-            && let Ok(held) = log.read(previous.raft_index..previous.raft_index + 1, 0)
-            && let Some(held) = held.first()
-        {
-            request.previous = Some(held.id());
-        }
-        request
-    };
-    requests.map(agreeing).boxed()
 }

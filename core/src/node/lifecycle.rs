@@ -7,14 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
+use super::groups::{self, Groups, Hosting, OpenStores};
 use super::wiring::Wiring;
 use super::{Options, Parts};
 use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
-use crate::format::identity::{Identity, NodeId};
+use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::members::replace_lost_disk::replace_lost_disk;
 use crate::node::formation::Formation;
 use crate::node::handler::Handler;
@@ -26,7 +28,8 @@ use crate::ports::runtime;
 use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role};
 use crate::raft::{Consensus, ConsensusConfig};
 use crate::replica::stop::Stop;
-use crate::replica::{Replica, SnapshotPolicy};
+use crate::replica::{Replica, SnapshotPolicy, Surroundings};
+use crate::service::machine::Machine;
 use crate::service::{Erased, Model};
 
 /// During its shutdown, a node waits at most this long for the results of its clients' last requests.
@@ -39,6 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) struct UntypedNode {
     pub(super) handler: Arc<Handler>,
     pub(super) client: Core,
+    /// `None` if the node has only its first group.
+    pub(super) groups: Option<Arc<Groups>>,
     pub(super) tasks: Arc<Tasks>,
     shutdown: Shutdown,
     /// Dropping this sender stops consensus.
@@ -50,8 +55,17 @@ impl UntypedNode {
         service: Erased,
         parts: Parts,
         options: Options,
+        hosting: Option<Hosting>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(open(service, parts, options))
+        Box::pin(open(service, parts, options, hosting))
+    }
+
+    /// The endpoint of all groups. `first` answers for the first group.
+    pub(super) fn endpoint(&self, first: Handler) -> Arc<dyn Endpoint> {
+        match &self.groups {
+            Some(groups) => groups.endpoint(first),
+            None => Arc::new(first),
+        }
     }
 
     pub(super) fn join(&self) -> BoxFuture<'_, Result<(), StartError>> {
@@ -66,6 +80,9 @@ impl UntypedNode {
             if formation.replaces() {
                 let group = self.handler.group;
                 self.tasks.add(runtime::spawn(replace_lost_disk(consensus.clone(), peers.clone(), group)));
+            }
+            if let Some(groups) = &self.groups {
+                groups.start();
             }
             Ok(())
         })
@@ -85,6 +102,9 @@ impl UntypedNode {
     pub(super) fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.handler.stop.get().is_none() {
+                if let Some(groups) = &self.groups {
+                    groups.hand_over_all().await;
+                }
                 if self.handler.status_now().role == Role::Leader {
                     match self.handler.changer.hand_over.run_briefly().await {
                         Ok(successor) => tracing::info!(leader = successor.node, "handed leadership over"),
@@ -94,7 +114,9 @@ impl UntypedNode {
                     }
                 }
                 let answered = async {
-                    while self.client.is_awaited() {
+                    while self.client.is_awaited()
+                        || self.groups.as_ref().is_some_and(|groups| groups.is_awaited())
+                    {
                         runtime::sleep(POLL_INTERVAL).await;
                     }
                 };
@@ -108,12 +130,18 @@ impl UntypedNode {
     pub(super) fn abort(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.close();
+            if let Some(groups) = &self.groups {
+                groups.end().await;
+            }
             self.shutdown.wait().await;
         })
     }
 
     fn close(&self) {
-        close(&self.handler, &self.client, Stopped::Shutdown);
+        let reason = close(&self.handler, Some(&self.client), Stopped::Shutdown);
+        if let Some(groups) = &self.groups {
+            groups.close(&reason);
+        }
     }
 }
 
@@ -122,63 +150,113 @@ impl Drop for UntypedNode {
     fn drop(&mut self) {
         self.close();
         drop(self.tasks.abort());
+        if let Some(groups) = &self.groups {
+            groups.forget_replicas();
+        }
     }
 }
 
-async fn open(Erased(machine): Erased, parts: Parts, options: Options) -> Result<UntypedNode, StartError> {
+async fn open(
+    Erased(machine): Erased,
+    parts: Parts,
+    options: Options,
+    hosting: Option<Hosting>,
+) -> Result<UntypedNode, StartError> {
     let model = machine.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
         parts;
     let metadata = Arc::new(NodeMetadata::new(metadata));
-    let storage =
-        OpenStorage { log: log.clone(), snapshots: snapshots.clone(), metadata: metadata.clone(), guard };
+    let stores = hosting.as_ref().map(|hosting| Arc::new(OpenStores::new(hosting.stores.clone())));
+    let (first_log, first_snapshots) = (log.clone(), snapshots.clone());
+    let storage = OpenStorage {
+        log: first_log,
+        snapshots: first_snapshots,
+        metadata: metadata.clone(),
+        groups: stores.clone(),
+        guard,
+    };
     check(&identity, model, &members)?;
     begin_run(&metadata, &identity).await?;
+    groups::check(hosting.as_ref(), group, &metadata)?;
     let stop = Arc::new(Stop::default());
-    let policy = snapshot_policy(&options);
-    let replica = Arc::new(Replica::new(&identity, group, machine, policy, stop.clone()));
-    if options.applies_in_place {
-        replica.allow_in_place();
-    }
+    let surroundings = Surroundings::of_first_group(&identity);
+    let replica = new_replica(&identity, group, machine, &options, stop.clone(), surroundings);
     let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
-    let peers = Peers::new(transport, group, &identity, cluster.clone(), metadata.clone(), members, contacts);
+    let peers =
+        Peers::new(transport.clone(), group, &identity, cluster.clone(), metadata.clone(), members, contacts);
     let peers = Arc::new(peers);
     let Options { heartbeat, election, wall_clock, .. } = options;
-    let config = ConsensusConfig { heartbeat, election, wall_clock };
-    let consensus = Consensus::start(
-        identity.cluster_name.clone(),
-        group,
-        config,
-        peers.clone(),
-        log.clone(),
-        snapshots.clone(),
-        replica.clone(),
-    )
-    .await
-    .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
-    let formation = Arc::new(Formation::new(
+    let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: false };
+    let name = identity.cluster_name.clone();
+    let consensus =
+        Consensus::start(name, group, config, peers.clone(), log.clone(), snapshots.clone(), replica.clone())
+            .await
+            .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+    let supported = replica.supported();
+    let formation = Formation::new(
         identity.clone(),
         cluster,
         log.clone(),
         metadata.clone(),
         if_empty,
-        replica.supported(),
+        supported,
         &options,
-    ));
-    let tasks = Arc::new(Tasks::default());
-    let wiring =
-        Wiring { identity, group, options, log, snapshots, peers, consensus, formation, replica, stop };
+    );
+    let (formation, tasks) = (Arc::new(formation), Arc::new(Tasks::default()));
+    let wiring = Wiring {
+        identity,
+        group,
+        options,
+        log,
+        snapshots,
+        peers,
+        consensus,
+        formation,
+        replica,
+        stop,
+        door: None,
+    };
     let handler = wiring.start(model, &tasks);
-    let endpoint: Arc<dyn Endpoint> = handler.clone();
-    let client = Core::new(vec![(String::new(), endpoint)], ClientOptions { group, ..options.client });
-    tasks.add(runtime::spawn(watch(handler.clone(), client.clone())));
+    let client = local_client(&handler, &options);
+    tasks.add(runtime::spawn(watch(handler.clone(), Some(client.clone())).map(drop)));
     let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
     let _alive = stop_on_drop(handler.consensus.clone());
-    Ok(UntypedNode { handler, client, tasks, shutdown, _alive })
+    let mut node = UntypedNode { handler, client, groups: None, tasks, shutdown, _alive };
+    if let Some((hosting, stores)) = hosting.zip(stores) {
+        match Groups::open(node.handler.clone(), hosting, stores, metadata, transport, options).await {
+            Ok(groups) => node.groups = Some(groups),
+            Err(error) => {
+                node.abort().await;
+                return Err(error);
+            }
+        }
+    }
+    Ok(node)
+}
+
+pub(super) fn new_replica(
+    identity: &Identity,
+    group: GroupId,
+    machine: Box<dyn Machine>,
+    options: &Options,
+    stop: Arc<Stop>,
+    surroundings: Surroundings,
+) -> Arc<Replica> {
+    let replica = Replica::new(identity, group, machine, snapshot_policy(options), stop, surroundings);
+    if options.applies_in_place {
+        replica.allow_in_place();
+    }
+    Arc::new(replica)
+}
+
+/// Creates a client that uses this handler without the network.
+pub(super) fn local_client(handler: &Arc<Handler>, options: &Options) -> Core {
+    let endpoint: Arc<dyn Endpoint> = handler.clone();
+    Core::new(vec![(String::new(), endpoint)], ClientOptions { group: handler.group, ..options.client })
 }
 
 /// Stops consensus when the result is dropped. Otherwise a dropped leader would send heartbeats for as long as one of its clients exists.
-fn stop_on_drop(consensus: Consensus) -> oneshot::Sender<()> {
+pub(super) fn stop_on_drop(consensus: Consensus) -> oneshot::Sender<()> {
     let (alive, dropped) = oneshot::channel();
     runtime::spawn(async move {
         // Nothing is ever sent, so the result is always an error.
@@ -190,11 +268,13 @@ fn stop_on_drop(consensus: Consensus) -> oneshot::Sender<()> {
 
 /// Refuses new requests. Ends the waiting requests with an error. Returns the reason for the stop, or the first reason if there are
 /// several.
-fn close(handler: &Handler, client: &Core, reason: Stopped) -> Stopped {
+pub(super) fn close(handler: &Handler, client: Option<&Core>, reason: Stopped) -> Stopped {
     handler.stop.set(reason.clone());
     let reason = handler.stop.get().unwrap_or(reason);
     handler.queue.close(reason.summary());
-    client.close(reason.summary());
+    if let Some(client) = client {
+        client.close(reason.summary());
+    }
     reason
 }
 
@@ -240,7 +320,7 @@ fn snapshot_policy(options: &Options) -> SnapshotPolicy {
 
 /// Waits until consensus or another part has failed, and records the reason. If another part failed, this also stops consensus. Otherwise
 /// the broken node could remain leader without answering clients, and the other nodes would not elect a working leader.
-async fn watch(handler: Arc<Handler>, client: Core) {
+pub(super) async fn watch(handler: Arc<Handler>, client: Option<Core>) -> Stopped {
     let Handler { consensus, log, stop, .. } = &*handler;
     let reason = tokio::select! {
         biased;
@@ -257,8 +337,9 @@ async fn watch(handler: Arc<Handler>, client: Core) {
             }
         }
     };
-    let reason = close(&handler, &client, reason);
+    let reason = close(&handler, client.as_ref(), reason);
     if reason != Stopped::Shutdown {
         consensus.shutdown().await;
     }
+    reason
 }

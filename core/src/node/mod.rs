@@ -1,4 +1,4 @@
-//! A node: one replica of one group, with everything that it needs to run.
+//! A node: one replica of its first group, with everything that it needs to run. [`groups`] adds further groups.
 //!
 //! [`Node::open`] builds the parts of the node: consensus (with its log, snapshots and network), the replica, the proposer, the reads and
 //! the snapshot manager. [`Node::join`] then finds the cluster or forms it. (`lovebird::NodeBuilder` calls both functions. It uses gRPC,
@@ -7,10 +7,12 @@
 mod lifecycle;
 mod wiring;
 mod handler;
+mod appends;
 mod permissions;
 pub mod formation;
 mod supervisor;
 mod monitor;
+pub mod groups;
 mod shutdown;
 
 use std::any::Any;
@@ -19,8 +21,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{Client, ClientOptions};
-use crate::error::{StartError, Stopped};
+use crate::client::{Client, ClientOptions, GroupClient};
+use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::monitoring::NodeWatch;
 use crate::node::formation::IfEmpty;
@@ -30,8 +32,9 @@ use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
 use crate::ports::runtime::{self, Task, lock};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Endpoint, Health, Status, Transport};
+use crate::ports::transport::{Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
 use crate::service::Service;
+use groups::Hosting;
 use lifecycle::UntypedNode;
 
 /// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
@@ -177,7 +180,20 @@ impl<S: Service> Node<S> {
     /// - [`StartError::Stopped`]: the state machine panicked on a record of the log or on the snapshot, or this build is too old.
     /// - [`StartError::OldCopy`]: an earlier start found that the directory is an older copy.
     pub async fn open(service: S, parts: Parts, options: Options) -> Result<Self, StartError> {
-        let inner = UntypedNode::open(service.erase(), parts, options).await?;
+        Node::open_with(service, parts, options, None).await
+    }
+
+    /// Like [`Node::open`], but with `hosting` the node also holds further [`groups`]. They start in the background after [`Node::join`].
+    ///
+    /// # Errors
+    /// The errors of [`Node::open`]. [`StartError::Config`] also if `hosting` contradicts the groups on the node's disk.
+    pub async fn open_with(
+        service: S,
+        parts: Parts,
+        options: Options,
+        hosting: Option<Hosting>,
+    ) -> Result<Self, StartError> {
+        let inner = UntypedNode::open(service.erase(), parts, options, hosting).await?;
         Ok(Node { inner: Arc::new(inner), types: PhantomData })
     }
 
@@ -199,14 +215,14 @@ impl<S: Service> Node<S> {
     /// Returns the endpoint of this node. A transport passes incoming calls to it. After the node has stopped, all calls except `status`
     /// fail.
     pub fn endpoint(&self) -> Arc<dyn Endpoint> {
-        self.inner.handler.clone()
+        self.inner.endpoint((*self.inner.handler).clone())
     }
 
     /// Like [`Node::endpoint`], but `rules` decide what callers may do. `lovebird::NodeBuilder::authorize` describes such rules.
     pub fn endpoint_with(&self, rules: Authorizer) -> Arc<dyn Endpoint> {
         let mut handler = (*self.inner.handler).clone();
         handler.permissions.rules = rules;
-        Arc::new(handler)
+        self.inner.endpoint(handler)
     }
 
     /// Returns a client that uses this node, without the network. It works on every node: a follower forwards commands to the
@@ -216,6 +232,25 @@ impl<S: Service> Node<S> {
     /// create a client from the addresses of those nodes ([`Client::over`]).
     pub fn client(&self) -> Client<S> {
         Client::of(self.inner.client.clone())
+    }
+
+    /// Returns a client for the groups of `name`. `G` is the type of their state machine. The client uses this node's own replicas, and
+    /// other nodes for the groups that this node does not hold. All clients of one name share their sessions, and end with the node.
+    ///
+    /// A new cluster needs a moment to create its groups. This function waits for that, up to 30 s.
+    ///
+    /// # Errors
+    /// [`GroupsError`] says whether the name is unknown or has not been created yet.
+    pub async fn groups<G: Service>(&self, name: &str) -> Result<GroupClient<G>, GroupsError> {
+        let unknown = || GroupsError::UnknownName { name: name.to_owned(), known: Vec::new() };
+        self.inner.groups.as_ref().ok_or_else(unknown)?.clients(name).await.map(GroupClient::of)
+    }
+
+    /// Returns this node's view of the directory and of its own replicas. This method asks no other node.
+    pub fn groups_report(&self) -> GroupsReport {
+        let alone = || GroupsReport { node: self.inner.handler.identity.id.node, ..GroupsReport::default() };
+        let request = GroupsRequest { with_replicas: true, ..GroupsRequest::default() };
+        self.inner.groups.as_ref().map_or_else(alone, |groups| groups.report(request))
     }
 
     /// Aborts `task` when the node shuts down. If the node has already shut down, aborts the task at once. [`Node::shutdown`] waits until

@@ -153,7 +153,8 @@ impl Monitor {
         let applied = replica.position().last.map(|entry| entry.raft_index);
         // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
         let is_replacing = is_replacing(identity.id, &consensus.membership());
-        if applied >= Some(self.targets[0].1) && !is_replacing { Health::Ready } else { Health::CatchingUp }
+        let is_complete = !is_replacing && self.handler.groups_are_ready.load(Ordering::Relaxed);
+        if applied >= Some(self.targets[0].1) && is_complete { Health::Ready } else { Health::CatchingUp }
     }
 
     /// Announces a new leader and new members.

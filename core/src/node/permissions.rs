@@ -14,11 +14,18 @@ pub(crate) struct Permissions {
     pub(super) caller: Caller,
     pub(super) rules: Authorizer,
     pub(super) telemetry: Arc<Telemetry>,
+    /// Whether other nodes may act as clients. Their own clients need that for the groups that they do not hold.
+    pub(super) serves_nodes: bool,
 }
 
 impl Permissions {
     pub(super) fn new(telemetry: Arc<Telemetry>) -> Self {
-        Permissions { caller: Caller::default(), rules: Arc::new(default_rules), telemetry }
+        Permissions {
+            caller: Caller::default(),
+            rules: Arc::new(default_rules),
+            telemetry,
+            serves_nodes: false,
+        }
     }
 
     /// Checks the kind of a call.
@@ -46,7 +53,9 @@ impl Permissions {
 
     /// Checks that only nodes forward requests, and that nodes make no requests of their own.
     pub(super) fn check_origin(&self, action: Action, origin: Origin) -> TransportResult<()> {
+        let is_for_clients = matches!(action, Action::Propose | Action::Query | Action::Subscribe);
         match (self.caller.role, origin) {
+            (CallerRole::Node, Origin::Caller) if self.serves_nodes && is_for_clients => Ok(()),
             (CallerRole::Node, Origin::Caller) => {
                 Err(self.deny(format!("{} may not {action}: nodes only pass on such requests", self.caller)))
             }

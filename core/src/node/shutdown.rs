@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 
+use super::groups::OpenStores;
 use crate::peers::metadata::NodeMetadata;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
@@ -34,12 +35,12 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Shutdown(Shared<BoxFuture<'static, ()>>);
 
 impl Shutdown {
-    /// Prepares the shutdown. The first call of [`Shutdown::wait`] starts it.
+    /// Prepares the shutdown. The first call of [`Shutdown::wait`] starts it. Dropping `storage` must close the files.
     pub(crate) fn new(
         consensus: Consensus,
         tasks: Arc<Tasks>,
         replica: Arc<Replica>,
-        storage: OpenStorage,
+        storage: impl Send + 'static,
     ) -> Shutdown {
         let end = async move {
             let consensus = runtime::timeout(STEP_TIMEOUT, consensus.shutdown()).await;
@@ -78,6 +79,7 @@ impl Tasks {
         if state.has_ended {
             task.abort();
         } else {
+            state.tasks.retain(|task| !task.has_ended());
             state.tasks.push(task);
         }
     }
@@ -102,6 +104,8 @@ pub(crate) struct OpenStorage {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) metadata: Arc<NodeMetadata>,
+    /// The files of the further groups.
+    pub(crate) groups: Option<Arc<OpenStores>>,
     /// The lock on the directory. The lock is released after the files are closed.
     #[expect(dead_code, reason = "held for what dropping it does")]
     pub(crate) guard: Box<dyn Any + Send + Sync>,
@@ -111,6 +115,9 @@ impl Drop for OpenStorage {
     fn drop(&mut self) {
         if planted::is(Bug::WriteAfterEnd) {
             return;
+        }
+        if let Some(groups) = &self.groups {
+            groups.close_all();
         }
         self.log.close();
         self.snapshots.close();

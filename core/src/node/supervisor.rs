@@ -56,6 +56,11 @@ impl LeaderContact {
         (of_term == term && at.until(Instant::now()) <= within).then_some(last)
     }
 
+    /// Whether the leader of `term` has sent a message since this time.
+    pub(crate) fn has_followed_since(&self, term: u64, since: Instant) -> bool {
+        lock(&self.followed).is_some_and(|(at, of_term, _)| of_term == term && at >= since)
+    }
+
     fn silence(&self) -> Duration {
         lock(&self.heard).until(Instant::now())
     }
@@ -104,7 +109,9 @@ impl Supervisor {
     /// Runs until consensus has stopped.
     pub(crate) async fn run(self) {
         let mut watch = self.consensus.watch();
-        let mut replaces_disk = self.formation.replaces();
+        // In the further groups, the directory takes care of lost disks and of removals.
+        let is_first = self.consensus.on_demand().is_none();
+        let mut replaces_disk = self.formation.replaces() || !is_first;
         let mut was_member = false;
         let now = Instant::now();
         let mut progress = Progress { reached: 0, at: now, tolerance: 1, handed_over: now };
@@ -117,7 +124,10 @@ impl Supervisor {
                 replaces_disk = true;
                 runtime::spawn(replace_lost_disk(self.consensus.clone(), self.peers.clone(), self.group));
             }
-            if !was_member && let Ok((_, committed)) = self.consensus.membership_committed().await {
+            if is_first
+                && !was_member
+                && let Ok((_, committed)) = self.consensus.membership_committed().await
+            {
                 was_member = committed.members.contains_key(&self.peers.local());
             }
             let role = watch.now().role;
@@ -133,7 +143,7 @@ impl Supervisor {
                 }
                 // After three election timeouts there should be a new leader, and a leader contacts every member. This node has heard from
                 // no leader, so it may have been removed.
-                _ if self.leader_contact.silence() > self.election * 3 => {
+                _ if is_first && self.leader_contact.silence() > self.election * 3 => {
                     if let Some(removal) =
                         self.formation.removal(&self.consensus, &self.peers, was_member).await
                     {
@@ -145,7 +155,16 @@ impl Supervisor {
                 _ => {}
             }
             // The watch announces changes of the leadership and of the membership.
-            let _ = runtime::timeout(self.election, watch.changed()).await;
+            if self.consensus.is_asleep() {
+                tokio::select! {
+                    biased;
+                    _ = watch.changed() => {}
+                    () = self.consensus.until_awake() => {}
+                }
+                progress.at = Instant::now();
+            } else {
+                let _ = runtime::timeout(self.election, watch.changed()).await;
+            }
             if watch.has_ended() || self.consensus.fatal().is_some() {
                 return;
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::monitoring::NodeState;
 use crate::node::formation::Formation;
-use crate::node::handler::Handler;
+use crate::node::handler::{Handler, seems_available};
 use crate::node::monitor::Monitor;
 use crate::node::permissions::Permissions;
 use crate::node::shutdown::Tasks;
@@ -42,7 +42,9 @@ use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::panics::panic_text;
+use crate::write::door::Door;
 use crate::write::planner::Planner;
+use crate::write::proposal::Proposal;
 use crate::write::proposer::{Proposer, Tokens};
 
 /// The first parts of a node. [`Wiring::start`] builds the other parts from these.
@@ -57,6 +59,7 @@ pub(super) struct Wiring {
     pub(super) formation: Arc<Formation>,
     pub(super) replica: Arc<Replica>,
     pub(super) stop: Arc<Stop>,
+    pub(super) door: Option<Arc<Door>>,
 }
 
 impl Wiring {
@@ -68,18 +71,7 @@ impl Wiring {
         let pause = Arc::new(ProposalPause::default());
         let version_upgrade = Arc::new(VersionUpgrade::default());
         let changer = self.changer(pause.clone(), version_upgrade.clone());
-        let proposer = Proposer {
-            origin: self.identity.origin(),
-            group: self.group,
-            consensus: self.consensus.clone(),
-            replica: self.replica.clone(),
-            planner: planner.clone(),
-            peers: self.peers.clone(),
-            queue: queue.clone(),
-            pause,
-            tokens: Tokens::new(&self.identity),
-            upgrade: version_upgrade,
-        };
+        let proposer = self.proposer(&queue, &planner, pause, version_upgrade);
         let (reads, lease_reads) = (Arc::new(ReadRounds::default()), Arc::new(ReadRounds::default()));
         let (snapshot_manager, source) = self.source(lease_reads.clone());
         let stop = self.stop.clone();
@@ -96,6 +88,7 @@ impl Wiring {
         let handler = Arc::new(Handler {
             permissions: Permissions::new(self.replica.telemetry().clone()),
             states,
+            groups_are_ready: Arc::new(AtomicBool::new(true)),
             identity: self.identity,
             group: self.group,
             formation: self.formation,
@@ -120,8 +113,32 @@ impl Wiring {
         });
         tasks.add(spawn_critical(&stop, snapshot_manager.run()));
         tasks.add(spawn_critical(&stop, supervisor(&handler, planner, election).run()));
-        tasks.add(runtime::spawn(Monitor::new(handler.clone(), publisher, election).run()));
+        if handler.consensus.on_demand().is_none() {
+            tasks.add(runtime::spawn(Monitor::new(handler.clone(), publisher, election).run()));
+        }
         handler
+    }
+
+    fn proposer(
+        &self,
+        queue: &Arc<Queue<Proposal>>,
+        planner: &Arc<Planner>,
+        pause: Arc<ProposalPause>,
+        version_upgrade: Arc<VersionUpgrade>,
+    ) -> Proposer {
+        Proposer {
+            origin: self.replica.origin(),
+            group: self.group,
+            consensus: self.consensus.clone(),
+            replica: self.replica.clone(),
+            planner: planner.clone(),
+            peers: self.peers.clone(),
+            queue: queue.clone(),
+            pause,
+            tokens: Tokens::new(&self.identity),
+            upgrade: version_upgrade,
+            door: self.door.clone(),
+        }
     }
 
     /// Starts the tasks that find read indexes.
@@ -152,7 +169,7 @@ impl Wiring {
         }
         tasks.add(spawn_critical(
             &self.stop,
-            ask_for_prompt_commits(self.replica.clone(), lease_reads.clone()),
+            ask_for_prompt_commits(self.consensus.clone(), self.replica.clone(), lease_reads.clone()),
         ));
         rounds
     }
@@ -202,8 +219,10 @@ impl Wiring {
         );
         let others =
             OtherLogs { group: self.group, consensus: self.consensus.clone(), peers: self.peers.clone() };
-        let source =
-            Source { replica: self.replica.clone(), log: self.log.clone(), snapshots: handle, others, reads };
+        let (consensus, peers) = (self.consensus.clone(), self.peers.clone());
+        let trusts_leader = Box::new(move || consensus.is_asleep() && seems_available(&consensus, &peers));
+        let (replica, log) = (self.replica.clone(), self.log.clone());
+        let source = Source { replica, log, snapshots: handle, others, reads, trusts_leader };
         (snapshot_manager, Arc::new(source))
     }
 }
@@ -224,7 +243,7 @@ fn supervisor(handler: &Handler, planner: Arc<Planner>, election: Duration) -> S
 }
 
 /// Starts a task that is necessary for the node. If the task panics, the node stops.
-fn spawn_critical(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
+pub(super) fn spawn_critical(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
     let stop = stop.clone();
     runtime::spawn(async move {
         if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {

@@ -10,16 +10,22 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
+//! [`liveness`] says which nodes run.
+//!
+//! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
 
 pub(crate) mod cluster;
+pub(crate) mod liveness;
 pub(crate) mod metadata;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::format::directory::is_on_disk;
 use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
+use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::metadata_store::Run;
 use crate::ports::runtime;
@@ -41,6 +47,14 @@ pub(crate) struct Peers {
     book: Mutex<AddressBook>,
     /// The connections to other nodes.
     endpoints: Mutex<Endpoints>,
+    /// `None` in the node's first group.
+    shared: Option<Shared>,
+}
+
+/// The things that a further group shares with the rest of its node.
+struct Shared {
+    first: Arc<Peers>,
+    liveness: Arc<Liveness>,
 }
 
 /// Proxies by address, and by the node that must answer there. `None` stands for any node.
@@ -74,7 +88,51 @@ impl Peers {
     ) -> Self {
         let Identity { id, model, .. } = *identity;
         let (book, endpoints) = (Mutex::default(), Mutex::default());
-        Peers { transport, cluster, metadata, group, local: id, model, given, contacts, book, endpoints }
+        Peers {
+            transport,
+            cluster,
+            metadata,
+            group,
+            local: id,
+            model,
+            given,
+            contacts,
+            book,
+            endpoints,
+            shared: None,
+        }
+    }
+
+    /// Creates the peers of one of this node's further groups. `identity` names the replica of that group.
+    pub(crate) fn for_group(
+        self: &Arc<Self>,
+        group: GroupId,
+        identity: &Identity,
+        liveness: Arc<Liveness>,
+    ) -> Self {
+        let (transport, cluster, metadata) =
+            (self.transport.clone(), self.cluster.clone(), self.metadata.clone());
+        let peers = Peers::new(transport, group, identity, cluster, metadata, BTreeMap::new(), Vec::new());
+        Peers { shared: Some(Shared { first: self.clone(), liveness }), ..peers }
+    }
+
+    /// Waits while the pulses say that a member does not run, but at most for `timeout`. In the first group, returns at once.
+    pub(crate) async fn wait_while_down(&self, id: RaftId, timeout: Duration) {
+        if let Some(Shared { liveness, .. }) = &self.shared {
+            let is_up = liveness.changes.until(|| liveness.up_since(id, self.group));
+            // After a timeout, the caller tries the member anyway.
+            let _ = runtime::timeout(timeout, is_up).await;
+        }
+    }
+
+    /// Whether the pulses say that a member runs. Always `true` in the first group.
+    pub(crate) fn seems_up(&self, id: RaftId) -> bool {
+        self.shared.as_ref().is_none_or(|shared| shared.liveness.is_up(id, self.group))
+    }
+
+    /// The member of this group that is on the same disk as a replica of another group.
+    fn member_beside(&self, replica: RaftId) -> RaftId {
+        self.book().recorded.keys().copied().find(|disk| is_on_disk(replica, *disk)).unwrap_or(replica)
     }
 
     fn book(&self) -> MutexGuard<'_, AddressBook> {
@@ -109,7 +167,14 @@ impl Peers {
     /// Creates a message that asks a node for its identity. The message contains nothing except the sender's identity.
     pub(crate) fn hello(&self) -> Hello {
         let (cluster, cluster_key) = (self.cluster.id(), self.cluster.key());
-        Hello { cluster, cluster_key, from: self.local, model: self.model, ..Hello::default() }
+        Hello {
+            cluster,
+            cluster_key,
+            from: self.local,
+            model: self.model,
+            group: self.group,
+            ..Hello::default()
+        }
     }
 
     /// The latest starts of this node ([`Run`]). The node shows this list to its peers.
@@ -120,7 +185,8 @@ impl Peers {
     /// Refuses a vote or a vote request from a member that runs on an older copy of its data directory. Such a member has forgotten votes
     /// and entries.
     pub(crate) fn check_runs(&self, id: RaftId, runs: &[Run]) -> Result<(), String> {
-        if self.metadata.is_older_copy(id, runs) {
+        let disk = self.shared.as_ref().map_or(id, |shared| shared.first.member_beside(id));
+        if self.metadata.is_older_copy(disk, runs) {
             crate::sometimes!("a node that runs on an older copy is kept out of an election");
             return Err(format!("node {} runs on an older copy of its data directory", id.node));
         }
@@ -160,6 +226,9 @@ impl Peers {
     /// The address for the next message to a member. `recorded` is the member's address in the log. It is used only if
     /// [`Peers::update_addresses`] has not stored an address for this member yet.
     pub(crate) fn address(&self, id: RaftId, recorded: &str) -> String {
+        if let Some(Shared { first, .. }) = &self.shared {
+            return first.address(first.member_beside(id), "");
+        }
         let book = self.book();
         if let Some(found) = book.found.get(&id) {
             return found.clone();
@@ -225,7 +294,10 @@ impl Peers {
         timeout: Duration,
     ) -> Option<HelloReply> {
         let answer = runtime::timeout(timeout, endpoint.hello(self.hello())).await.ok()?.ok()?;
-        (answer.id == id && !self.cluster.excludes(answer.cluster, answer.cluster_key)).then_some(answer)
+        (answer.id == id
+            && answer.group == self.group
+            && !self.cluster.excludes(answer.cluster, answer.cluster_key))
+        .then_some(answer)
     }
 
     /// Sends the next messages for `node` to `address`, if the node answers there and not at its present address.
@@ -266,6 +338,9 @@ impl Peers {
 
     /// The proxy for one particular node at an address.
     pub(crate) fn endpoint_at(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+        if let Some(Shared { first, .. }) = &self.shared {
+            return first.endpoint_at(node, address);
+        }
         let make = || self.transport.endpoint_of(node, address);
         self.endpoints().entry((address.to_owned(), Some(node))).or_insert_with(make).clone()
     }

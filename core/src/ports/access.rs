@@ -133,7 +133,7 @@ pub type Authorizer = Arc<dyn Fn(&Caller, &Action) -> Result<(), Denied> + Send 
 /// |---|---|
 /// | client | read the status, propose, query, subscribe |
 /// | operator | read the status, monitor, change the members and the leader, take snapshots, export |
-/// | node | read the status, replicate, pass on the requests of its own callers, replace its own lost disk |
+/// | node | read the status, replicate, pass on the requests of its own callers, replace its own lost disk; use the groups of names like a client |
 /// | anonymous | do everything |
 ///
 /// # Errors
@@ -148,7 +148,9 @@ pub fn default_rules(caller: &Caller, action: &Action) -> Result<(), Denied> {
     };
     match caller.role {
         CallerRole::Anonymous => Ok(()),
-        CallerRole::Node if matches!(action, Propose | Subscribe | ChangeMembers | HandOver) => Ok(()),
+        CallerRole::Node if matches!(action, Propose | Query | Subscribe | ChangeMembers | HandOver) => {
+            Ok(())
+        }
         role if role == needed => Ok(()),
         _ => Err(Denied(format!("{caller} may not {action}: this needs {certificate} certificate"))),
     }

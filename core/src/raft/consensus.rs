@@ -26,10 +26,11 @@ use super::leadership::{Leadership, LeadershipWatch, leadership_of};
 use super::log::LogAdapter;
 use super::machine::{MachineAdapter, SnapshotHandle, to_raft_snapshot};
 use super::network::Network;
-use super::terms;
+use super::reconcile::reconcile;
 use super::types::{
     Draft, LogEntry, MemberNode, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote,
 };
+use super::{OnDemand, terms};
 use crate::error::StartError;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, RaftId};
@@ -59,6 +60,8 @@ pub(crate) struct ConsensusConfig {
     pub(crate) election: Duration,
     /// The wall clock, as [`crate::node::Options::wall_clock`] describes it.
     pub(crate) wall_clock: fn() -> u64,
+    /// Whether the group runs without a regular tick ([`super::on_demand`]).
+    pub(crate) may_sleep: bool,
 }
 
 impl ConsensusConfig {
@@ -70,6 +73,9 @@ impl ConsensusConfig {
     fn to_raft(self, cluster: String) -> Result<Config, StartError> {
         let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let (heartbeat, election) = (millis(self.heartbeat), millis(self.election));
+        // Without regular heartbeats, the interval is only the timeout of a heartbeat. Many groups may wake at once, so it is long.
+        let heartbeat =
+            if self.may_sleep { heartbeat.max((election / 2).saturating_sub(1)) } else { heartbeat };
         let config = Config {
             cluster_name: cluster,
             heartbeat_interval: heartbeat,
@@ -82,7 +88,10 @@ impl ConsensusConfig {
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(planted::is(Bug::RestoreLeader)),
             // This is the lowest value that openraft accepts: the length of the lease plus the longest election timeout.
-            quorum_loss_probe_interval: Some(election * 2),
+            quorum_loss_probe_interval: (!self.may_sleep).then_some(election * 2),
+            enable_tick: !self.may_sleep,
+            // Lovebird does not read these statistics. They would take 144 KiB in each group.
+            log_stage_capacity: Some(1),
             install_snapshot_timeout: millis(self.stall()),
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
@@ -144,6 +153,7 @@ pub(crate) struct Consensus {
     pub(super) followers: Followers,
     /// Duration of a leader's lease.
     pub(super) lease: Duration,
+    pub(super) on_demand: Option<Arc<OnDemand>>,
 }
 
 impl Consensus {
@@ -166,11 +176,12 @@ impl Consensus {
         let (followers, lease) = (Followers::default(), config.election);
         let network =
             Network::new(peers, machine.clone(), clock.clone(), log.durable(), config, followers.clone());
+        let on_demand = config.may_sleep.then(Arc::default);
         let config = Config { enable_elect: false, ..config.to_raft(cluster_name)? };
         let raft = Raft::new(id, Arc::new(config), network, log, machine.clone())
             .await
             .map_err(|e| StartError::Storage(io::Error::other(e.to_string())))?;
-        Ok(Consensus { raft, machine, former_lease, clock, followers, lease })
+        Ok(Consensus { raft, machine, former_lease, clock, followers, lease, on_demand })
     }
 
     /// The clock for log time.
@@ -260,6 +271,7 @@ impl Consensus {
     /// Proposes an entry as the leader of `term`. Fails if this node no longer leads in `term`. Entries enter the log in the order of the
     /// calls.
     pub(crate) async fn propose(&self, term: u64, entry: Entry) -> Result<ProposalHandle, ProposeFailure> {
+        self.renew_lease().await;
         let (responder, outcome) = ProgressResponder::complete_only();
         let write =
             self.raft.write(Draft(entry)).with_leader(CommittedLeaderId::new(term)).responder(responder);
@@ -399,47 +411,6 @@ impl Consensus {
             Err(fatal) => Err(stopped(fatal)),
         }
     }
-}
-
-/// Drops entries of the log that contradict the newest snapshot.
-///
-/// When a node receives a snapshot, it first makes the snapshot durable. Then the node truncates and purges its log. If the node crashes
-/// between these two steps, uncommitted entries at the end of the log may contradict the snapshot:
-///
-/// - The log may have a different entry at the raft index of the snapshot's last entry.
-/// - The log's last entry may have a lower raft index than the snapshot's last entry, but a higher term.
-///
-/// openraft treats both cases as a damaged log.
-///
-/// In both cases, this function drops all entries of the log. No committed entry is lost in this way. The snapshot covers only committed
-/// entries. So if an entry contradicts the snapshot, neither this entry nor any later entry was ever committed. The snapshot covers all
-/// earlier entries of the log.
-async fn reconcile(log: &Arc<dyn LogStore>, snapshots: &Arc<dyn SnapshotStore>) -> io::Result<()> {
-    let (log, snapshots) = (log.clone(), snapshots.clone());
-    runtime::blocking(move || {
-        let Some(snapshot) = snapshots.latest()? else { return Ok(()) };
-        let last = snapshot.meta().last_entry();
-        crate::sometimes!(
-            log.state().last > Some(last),
-            "a node recovers from a snapshot and the log behind it"
-        );
-        crate::sometimes!(
-            log.state().last < Some(last),
-            "a node recovers from a snapshot that its log does not reach"
-        );
-        let held = log.read(last.raft_index..last.raft_index + 1, 0)?.first().map(Entry::id);
-        let before = log.state().last.filter(|end| end.raft_index < last.raft_index && end.term > last.term);
-        let contradiction = held.filter(|held| *held != last).or(before);
-        match contradiction.filter(|_| !planted::is(Bug::KeepContradiction)) {
-            Some(held) => {
-                crate::sometimes!("a starting node cuts a log tail that contradicts its snapshot");
-                tracing::warn!(snapshot = %last, %held, "dropping uncommitted entries that contradict a snapshot");
-                log.truncate_after(log.state().purged)
-            }
-            None => Ok(()),
-        }
-    })
-    .await
 }
 
 fn stopped(error: impl std::fmt::Display) -> TransportError {

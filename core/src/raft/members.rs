@@ -155,6 +155,7 @@ impl Consensus {
     /// Refuses the change if this node was removed from the group. A removed leader continues to lead until it hears of another leader. If
     /// a removed leader proposed another membership, openraft would panic.
     async fn check_membership(&self) -> Result<(), MembershipFailure> {
+        self.renew_lease().await;
         let own = *self.raft().node_id();
         let is_member = self.raft().with_raft_state(move |state| {
             let (last, committed) = (state.membership_state.effective(), state.membership_state.committed());

@@ -13,6 +13,7 @@
 //! - A restarted voter respects the lease that it gave to its leader ([`leadership::former_lease`]). Otherwise a lease read could miss a
 //!   write that another leader had acknowledged.
 //! - `quorum_loss_probe_interval` is on. Otherwise a leader that can send but not receive would prevent elections for ever.
+//! - openraft's tick costs CPU even in an idle group. So the further groups of a node run without it ([`on_demand`]).
 //! - Every call and stream has its own timeout ([`network`]).
 //! - openraft accepts every term. [`terms`] refuses impossible terms, both in messages and in replies.
 //! - openraft panics on messages that contradict themselves. [`message_checks`] refuses such messages.
@@ -47,7 +48,9 @@
 
 mod types;
 mod leadership;
+mod reconcile;
 mod consensus;
+mod on_demand;
 mod members;
 mod log;
 mod terms;
@@ -62,6 +65,7 @@ pub(crate) use leadership::followers::COMMITS_AWAITED_FOR;
 pub(crate) use leadership::{Leadership, LeadershipWatch};
 pub(crate) use members::{MembershipFailure, Refusal, Replication};
 pub(crate) use message_checks::{check_candidate, check_entries, check_leader};
+pub(crate) use on_demand::OnDemand;
 
 #[cfg(feature = "testing")]
 pub(crate) use {

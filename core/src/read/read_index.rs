@@ -18,7 +18,7 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
-use crate::raft::COMMITS_AWAITED_FOR;
+use crate::raft::{COMMITS_AWAITED_FOR, Consensus};
 use crate::replica::Replica;
 
 /// Pause after a failed round.
@@ -102,9 +102,17 @@ impl ReadRounds {
 
 /// Asks for a read index regularly while a query or a subscriber waits for a record. After such a request, the leader sends this node each
 /// commit index at once. Never returns.
-pub(crate) async fn ask_for_prompt_commits(replica: Arc<Replica>, lease_reads: Arc<ReadRounds>) {
+pub(crate) async fn ask_for_prompt_commits(
+    consensus: Consensus,
+    replica: Arc<Replica>,
+    lease_reads: Arc<ReadRounds>,
+) {
     loop {
         replica.until_records_are_awaited().await;
+        // A subscriber must not keep a quiet group awake. The leader holds commit indexes back only while many entries follow each other.
+        if consensus.on_demand().is_some() {
+            replica.wait_index(replica.applied_index() + 1).await;
+        }
         // After a failure, commit indexes only arrive a little later.
         let _ = lease_reads.read_index(Instant::now()).await;
         runtime::sleep(COMMITS_AWAITED_FOR / 2).await;

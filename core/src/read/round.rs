@@ -68,6 +68,7 @@ impl RoundRunner {
 
     /// Runs one round, and returns the read index.
     pub(crate) async fn run(&self, confirm: Confirm) -> Result<u64, String> {
+        self.consensus.wake();
         let now = self.consensus.leadership();
         if now.role != Role::Leader {
             let leader = now.leader.filter(|leader| *leader != self.peers.local());

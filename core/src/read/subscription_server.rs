@@ -74,6 +74,8 @@ pub(crate) struct Source {
     pub(crate) snapshots: SnapshotManagerHandle,
     pub(crate) others: OtherLogs,
     pub(crate) reads: Arc<ReadRounds>,
+    /// Whether the group sleeps, and its leader and a majority seem to run. A check of the leader would then only wake the group.
+    pub(crate) trusts_leader: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Source {
@@ -88,6 +90,10 @@ impl Source {
                 let applied = self.replica.position().last.map(|last| last.raft_index);
                 if applied < committed && self.replica.reached() == reached {
                     return "this node applies no records".to_owned();
+                }
+                if (self.trusts_leader)() {
+                    committed = self.log.state().committed.map(|last| last.raft_index);
+                    continue;
                 }
                 match self.reads.read_index(runtime::Instant::now() + LEADER_CHECK_INTERVAL).await {
                     Ok(raft_index) => committed = Some(raft_index),

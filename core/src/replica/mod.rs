@@ -3,7 +3,8 @@
 //! A replica applies committed entries in order. For each entry, it computes the log indexes with [`count`](crate::format::fence::count).
 //! The log engine used the same function when it appended the entry, so the replica must get the same log indexes as the log engine. Some
 //! committed entries are not valid, for example the entries of a replaced leader ([`crate::format::fence`]). If an entry is valid, the
-//! replica applies the records of the entry one by one. A replica has its own thread for this work, but small jobs may run in place
+//! replica applies the records of the entry one by one. The replica of the first group has its own thread for this work, and all others share a
+//! pool. But small jobs may run in place
 //! ([`jobs`]).
 //!
 //! The replica also holds the sessions, and the replies that clients may still ask for ([`crate::session`]). A new leader proposes a
@@ -133,6 +134,21 @@ impl AppliedState {
     }
 }
 
+/// The things that differ between the replica of a node's first group and those of its further groups.
+pub(crate) struct Surroundings {
+    /// The seed of the service's random numbers.
+    pub(crate) origin: ClusterId,
+    pub(crate) worker: Worker,
+    pub(crate) telemetry: Telemetry,
+}
+
+impl Surroundings {
+    pub(crate) fn of_first_group(identity: &Identity) -> Self {
+        let telemetry = Telemetry::new(identity.id.node, Labels::of(identity));
+        Surroundings { origin: identity.origin(), worker: Worker::start("lovebird-apply"), telemetry }
+    }
+}
+
 /// One replica; see the module documentation.
 pub(crate) struct Replica {
     cluster: ClusterId,
@@ -160,6 +176,7 @@ impl Replica {
         machine: Box<dyn Machine>,
         policy: SnapshotPolicy,
         stop: Arc<Stop>,
+        Surroundings { origin, worker, telemetry }: Surroundings,
     ) -> Self {
         let (model, validator) = (machine.model(), machine.validator());
         Replica {
@@ -168,10 +185,10 @@ impl Replica {
             model,
             validator,
             state_check: machine.state_check(),
-            worker: Mutex::new(Some(Worker::start("lovebird-apply"))),
+            worker: Mutex::new(Some(worker)),
             applying: Arc::new(AppliedState {
-                origin: identity.origin(),
-                telemetry: Arc::new(Telemetry::new(identity.id.node, Labels::of(identity))),
+                origin,
+                telemetry: Arc::new(telemetry),
                 supported: Versions::supported(machine.version()),
                 machine: Mutex::new(Some(machine)),
                 position: Mutex::default(),
@@ -191,6 +208,11 @@ impl Replica {
             snapshot_index: AtomicU64::new(0),
             stop,
         }
+    }
+
+    /// The seed of the service's random numbers.
+    pub(crate) fn origin(&self) -> ClusterId {
+        self.applying.origin
     }
 
     /// The measurements and events of this replica's node.
@@ -327,6 +349,11 @@ impl Replica {
     /// Whether the replica has applied so much since the last snapshot that a new snapshot is due at this turn.
     pub(crate) fn is_snapshot_due(&self, turn: Turn) -> bool {
         self.growth.is_due_at(turn)
+    }
+
+    /// Size of the entries that were applied since the newest snapshot, in bytes.
+    pub(crate) fn bytes_since_snapshot(&self) -> u64 {
+        self.growth.uncovered_bytes()
     }
 
     /// The number of records and bytes that were applied since the start of the node.

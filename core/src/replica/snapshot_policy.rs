@@ -132,6 +132,12 @@ impl Growth {
         lock(&self.state).applied
     }
 
+    /// Size of the applied entries that no snapshot covers.
+    pub(super) fn uncovered_bytes(&self) -> u64 {
+        let State { applied, covered, .. } = &*lock(&self.state);
+        applied.bytes - covered.bytes
+    }
+
     /// Called when a new snapshot is durable. `amount` is the number of records and bytes that the snapshot covers.
     pub(super) fn cover(&self, amount: Amount) {
         let State { covered, limit, luck, .. } = &mut *lock(&self.state);

@@ -9,7 +9,11 @@ use crate::ports::runtime::lock;
 
 /// Stores the first reason, and sends it to all tasks that wait for it.
 #[derive(Debug, Default)]
-pub(crate) struct Stop(Mutex<State>);
+pub(crate) struct Stop {
+    state: Mutex<State>,
+    /// The label of the group, unless this is the node's first group. Such a group stops alone.
+    group: Option<String>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -18,10 +22,15 @@ struct State {
 }
 
 impl Stop {
+    /// Creates the value for one of the node's further groups.
+    pub(crate) fn of_group(label: String) -> Self {
+        Stop { state: Mutex::default(), group: Some(label) }
+    }
+
     /// Stops the node for this reason. Later reasons are only logged.
     pub(crate) fn set(&self, reason: Stopped) {
         let waiters = {
-            let mut state = lock(&self.0);
+            let mut state = lock(&self.state);
             if let Some(first) = &state.reason {
                 tracing::debug!(%first, also = %reason, "the node has stopped already; ignoring another reason");
                 return;
@@ -29,8 +38,12 @@ impl Stop {
             state.reason = Some(reason.clone());
             std::mem::take(&mut state.waiters)
         };
-        match reason {
-            Stopped::Shutdown | Stopped::Removed(_) => tracing::info!(target: "lovebird", "{reason}"),
+        match (&reason, &self.group) {
+            (Stopped::Shutdown, Some(_)) => {}
+            (_, Some(group)) => {
+                tracing::error!(target: "lovebird", group, %reason, "a group is stopping on this node")
+            }
+            (Stopped::Shutdown | Stopped::Removed(_), None) => tracing::info!(target: "lovebird", "{reason}"),
             _ => tracing::error!(target: "lovebird", %reason, "the node is stopping"),
         }
         for waiter in waiters {
@@ -40,13 +53,13 @@ impl Stop {
 
     /// The reason, or `None` if the node has not stopped.
     pub(crate) fn get(&self) -> Option<Stopped> {
-        lock(&self.0).reason.clone()
+        lock(&self.state).reason.clone()
     }
 
     /// Waits until the node stops, and returns the reason.
     pub(crate) async fn wait(&self) -> Stopped {
         let receiver = {
-            let mut state = lock(&self.0);
+            let mut state = lock(&self.state);
             if let Some(reason) = &state.reason {
                 return reason.clone();
             }

@@ -143,6 +143,11 @@ struct Keys {
 }
 
 impl Sessions {
+    /// Whether this name has a session, or had one that has expired.
+    pub(crate) fn knows_name(&self, name: &str) -> bool {
+        self.names.contains_key(name) || self.gone.contains(name)
+    }
+
     /// Number of open sessions.
     pub(crate) fn open_count(&self) -> usize {
         self.live.len()

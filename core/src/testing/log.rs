@@ -104,7 +104,14 @@ impl<F: Fn() -> Storage + Send + Sync>
             model: Model::StateMachine,
             starts: 0,
         };
-        let replica = Replica::new(&identity, 0, erase(Nothing), policy, Arc::default());
+        let replica = Replica::new(
+            &identity,
+            0,
+            erase(Nothing),
+            policy,
+            Arc::default(),
+            crate::replica::Surroundings::of_first_group(&identity),
+        );
         let adapter = MachineAdapter::new(Arc::new(replica), snapshots.clone(), log.clone());
         Ok((
             guard,

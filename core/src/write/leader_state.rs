@@ -7,6 +7,7 @@
 //! batch and the time. After the first failed entry, the proposer drops the working state. See [`crate::format::fence`] and
 //! [`crate::service::primary_backup`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -30,6 +31,7 @@ use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy, check_version};
 use crate::service::panics::contain;
 use crate::session::{Admission, Opening, Sessions, WhenFull};
+use crate::write::door::{Allowance, Door};
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
 
@@ -63,6 +65,8 @@ pub(crate) struct LeaderState {
     executes_until: Instant,
     /// Whether the service has panicked while it executed a request. After a panic, the working copy may be half-changed.
     is_poisoned: bool,
+    /// `None` in a group without a name.
+    door: Option<Arc<Door>>,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -132,7 +136,13 @@ impl LeaderState {
             copy,
             executes_until: Instant::now(),
             is_poisoned: false,
+            door: None,
         }
+    }
+
+    /// Makes the leader keep the limits of a name.
+    pub(crate) fn behind(self, door: Option<Arc<Door>>) -> Self {
+        LeaderState { door, ..self }
     }
 
     /// Whether the leader needs a new working copy. The plans that the leader has already made remain valid.
@@ -200,14 +210,29 @@ impl LeaderState {
     }
 
     fn openings(&mut self, batch: Batch) -> Plan {
+        let mut allowance = self.door.as_ref().map(Door::allowance);
+        let mut decisions = Vec::new();
         for record in records_in(&batch.batch) {
             let payload = record.expect("the propose server has checked the batch").payload;
             let opening =
                 Bincode::decode::<Opening>(payload).expect("the propose server has checked the opening");
+            if let Some(allowance) = allowance.as_mut().filter(|_| !self.sessions.knows_name(&opening.name))
+                && let Err(refusal) = allowance.check_session(self.sessions.open_count())
+            {
+                decisions.push(Decision::Refused(refusal));
+                continue;
+            }
             self.sessions.open(&opening, self.time, self.when_full());
+            match decisions.last_mut() {
+                Some(Decision::Enter(count)) => *count += 1,
+                _ => decisions.push(Decision::Enter(1)),
+            }
         }
-        let decisions = vec![Decision::Enter(batch.count)];
-        let entry = self.entry(EntryKind::Sessions, batch.codec, batch.batch.clone(), 0);
+        let body = match decisions[..] {
+            [Decision::Enter(_)] => batch.batch.clone(),
+            _ => entering_records(&batch.batch, &decisions),
+        };
+        let entry = self.entry(EntryKind::Sessions, batch.codec, body, 0);
         Plan { batch, decisions, entry: Some(entry) }
     }
 
@@ -217,6 +242,7 @@ impl LeaderState {
         self.executes_until = Instant::now() + EXECUTION_MAX;
         let mut entering = 0;
         let mut confirmed = false;
+        let mut allowance = self.door.as_ref().map(Door::allowance);
         for record in records_in(&batch.batch) {
             let record = record.expect("the propose server has checked the batch");
             let number = record.number;
@@ -224,8 +250,11 @@ impl LeaderState {
                 self.close_range();
             }
             let index = self.last_index + 1 + u64::from(entering);
-            let decision = match self.decide(record, index, &mut outcomes, executing) {
+            let decision = match self.decide(record, index, &mut outcomes, executing, &mut allowance) {
                 Ok(()) => {
+                    if let Some(allowance) = &mut allowance {
+                        allowance.spend(record.payload.len());
+                    }
                     if self.open_range.is_some()
                         || self.sessions.takes_ranges(number.session, self.when_full())
                     {
@@ -326,15 +355,20 @@ impl LeaderState {
         index: u64,
         outcomes: &mut BytesMut,
         executing: &ExecutionTimer,
+        allowance: &mut Option<Allowance>,
     ) -> Result<(), Decision> {
         let number = record.number;
         let admitted = self.admit(number);
+        // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each refused
+        // command would cost a round trip of its own.
+        let is_new =
+            matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })));
+        if let Some(allowance) = allowance.as_mut().filter(|_| is_new) {
+            allowance.check().map_err(Decision::Refused)?;
+        }
         let context = self.copy.is_some().then(|| self.context(index));
         let (Some(copy), Some(context)) = (&mut self.copy, context) else {
-            // After a refused command, the client must send its later commands again. Check these commands now, too. Otherwise each
-            // invalid command would cost a round trip of its own.
-            if matches!(admitted, Ok(()) | Err(Decision::Refused(Outcome::NotCommitted { retry: true, .. })))
-            {
+            if is_new {
                 self.validate(record.payload)?;
             }
             return admitted;

@@ -14,4 +14,5 @@ pub(crate) mod proposal;
 pub(crate) mod forwarder;
 pub(crate) mod proposer;
 pub(crate) mod leader_state;
+pub(crate) mod door;
 pub(crate) mod planner;

@@ -129,6 +129,7 @@ impl ProposeServer {
             crate::sometimes!("a caller's commands exceed its memory");
             return Err(not_committed(self.account.refuse()));
         };
+        self.consensus.wake();
         let now = Instant::now();
         let commands =
             InFlightCommands::new(self.telemetry.clone(), &request, (!open.forwarded).then_some(now));

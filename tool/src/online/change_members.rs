@@ -145,7 +145,7 @@ fn answer(change: &Change, version: MembershipVersion, check: &str) -> Answer {
 
 /// Describes the progress of the node for which the change waits.
 fn progress(catching_up: &CatchingUp) -> Answer {
-    let CatchingUp { node, following, last, remaining } = catching_up;
+    let CatchingUp { node, following, last, remaining, .. } = catching_up;
     let behind = last.saturating_sub(following.held);
     let what = match following.snapshot {
         Some(snapshot) => format!(
@@ -243,7 +243,7 @@ mod tests {
         let heard = |held, silent_ms, snapshot, remaining: Option<u64>| {
             let following = FollowerProgress { held, silent_ms, snapshot };
             let remaining = remaining.map(Duration::from_millis);
-            progress(&CatchingUp { node: 4, following, last: 1000, remaining })
+            progress(&CatchingUp { node: 4, following, last: 1000, remaining, groups_left: 0 })
         };
         let told = |held, snapshot, remaining| heard(held, Some(7), snapshot, remaining);
         assert_eq!(told(0, None, None).text, "node 4 is 1000 records behind");

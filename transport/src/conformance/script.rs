@@ -272,6 +272,7 @@ impl Endpoint for ScriptedNode {
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
         self.receive("hello", &hello).await?;
         Ok(HelloReply {
+            group: hello.group,
             cluster: hello.cluster,
             cluster_name: CLUSTER_NAME.to_owned(),
             id: RaftId::new(2, 22),

@@ -151,6 +151,7 @@ fn following(held: u64) -> FollowerProgress {
 /// never finishes.
 pub(super) fn change_replies(request: ChangeRequest) -> impl Stream<Item = ChangeReply> + Send + 'static {
     let waits = |held| ChangeReply::CatchingUp {
+        groups_left: 0,
         node: 4,
         following: following(held),
         last: 9,

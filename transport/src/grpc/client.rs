@@ -7,14 +7,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt};
+use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::transport::{
-    AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
-    HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
-    SnapshotPiece, SnapshotReply, Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest,
-    Transport, TransportError, TransportResult, VoteReply, VoteRequest,
+    AppendReply, AppendRequest, ArrangeReply, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
+    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, ProposeOpen,
+    ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
+    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply,
+    Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport, TransportError,
+    TransportResult, VoteReply, VoteRequest,
 };
 use prost::Message;
 use tonic::transport::Channel;
@@ -369,6 +371,27 @@ impl Endpoint for Proxy {
             Box::pin(async move { clients(channel).status(request).await })
         };
         self.call(StatusRequest(group), send).await
+    }
+
+    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>> {
+        let send = |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { peers(channel).pulses(request).await })
+        };
+        self.server_stream(route, send).await
+    }
+
+    async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
+        self.call(request, |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { clients(channel).groups(request).await })
+        })
+        .await
+    }
+
+    async fn arrange(&self, arrangement: Arrangement) -> TransportResult<ArrangeReply> {
+        self.call(arrangement, |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { operators(channel).arrange(request).await })
+        })
+        .await
     }
 
     async fn report(&self, group: GroupId) -> TransportResult<Report> {

@@ -13,11 +13,12 @@ use crate::proto::clients_server::Clients;
 use crate::proto::operators_server::Operators;
 use crate::proto::peers_server::Peers;
 use crate::proto::{
-    AppendMessage, AppendReply, ChangeReply, ChangeRequest, ExportPiece, ExportRequest, FetchSnapshotRequest,
-    HandOverReply, HandOverRequest, HelloReply, HelloRequest, ProposeMessage, ProposeReply, QueryMessage,
-    QueryReply, ReadIndexReply, ReadIndexRequest, ReportReply, RoundMessage, RoundReply, SnapshotMessage,
-    SnapshotPiece, SnapshotReply, StatusReply, StatusRequest, SubscribeReply, SubscribeRequest,
-    TakeSnapshotReply, TakeSnapshotRequest, TransferReply, TransferRequest, VoteReply, VoteRequest,
+    AppendMessage, AppendReply, ArrangeReply, ArrangeRequest, ChangeReply, ChangeRequest, ExportPiece,
+    ExportRequest, FetchSnapshotRequest, GroupsReply, GroupsRequest, HandOverReply, HandOverRequest,
+    HelloReply, HelloRequest, ProposeMessage, ProposeReply, Pulse, QueryMessage, QueryReply, ReadIndexReply,
+    ReadIndexRequest, ReportReply, RoundMessage, RoundReply, Route, SnapshotMessage, SnapshotPiece,
+    SnapshotReply, StatusReply, StatusRequest, SubscribeReply, SubscribeRequest, TakeSnapshotReply,
+    TakeSnapshotRequest, TransferReply, TransferRequest, VoteReply, VoteRequest,
 };
 use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming};
 use crate::wire::{self, Frame, Wire};
@@ -115,6 +116,7 @@ fn check_and_convert<R: Wire>(reply: R) -> Result<R::Proto, Status> {
 impl Peers for Handler {
     type AppendStream = ReplyStream<AppendReply>;
     type FetchSnapshotStream = ReplyStream<SnapshotPiece>;
+    type PulsesStream = ReplyStream<Pulse>;
     type ReadRoundsStream = ReplyStream<RoundReply>;
     type SnapshotStream = ReplyStream<SnapshotReply>;
 
@@ -159,6 +161,10 @@ impl Peers for Handler {
         serve(requests, |route, requests| self.0.read_rounds(route, requests)).await
     }
 
+    async fn pulses(&self, request: Request<Route>) -> GrpcResult<Self::PulsesStream> {
+        server_stream(request, |route| self.0.pulses(route)).await
+    }
+
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> GrpcResult<ReadIndexReply> {
         call(request, |wire::ReadIndexRequest(route, confirm)| self.0.read_index(route, confirm)).await
     }
@@ -182,6 +188,10 @@ impl Clients for Handler {
         server_stream(request, |request| self.0.subscribe(request)).await
     }
 
+    async fn groups(&self, request: Request<GroupsRequest>) -> GrpcResult<GroupsReply> {
+        call(request, |request| self.0.groups(request)).await
+    }
+
     async fn status(&self, request: Request<StatusRequest>) -> GrpcResult<StatusReply> {
         call(request, |wire::StatusRequest(group)| self.0.status(group)).await
     }
@@ -198,6 +208,10 @@ impl Operators for Handler {
 
     async fn change(&self, request: Request<ChangeRequest>) -> GrpcResult<Self::ChangeStream> {
         server_stream(request, |request| self.0.change(request)).await
+    }
+
+    async fn arrange(&self, request: Request<ArrangeRequest>) -> GrpcResult<ArrangeReply> {
+        call(request, |arrangement| self.0.arrange(arrangement)).await
     }
 
     async fn hand_over(&self, request: Request<HandOverRequest>) -> GrpcResult<HandOverReply> {

@@ -101,12 +101,12 @@ fn admit(remote: &Arc<Remote>, action: Action) -> TransportResult<Arc<Call>> {
 fn action_of(path: &str) -> Option<Action> {
     Some(match path.strip_prefix("/lovebird.v1.")?.split_once('/')? {
         ("Peers", _) => Action::Replicate,
-        ("Clients", "Status") => Action::Status,
+        ("Clients", "Status" | "Groups") => Action::Status,
         ("Clients", "Propose") => Action::Propose,
         ("Clients", "Queries") => Action::Query,
         ("Clients", "Subscribe") => Action::Subscribe,
         ("Operators", "Report") => Action::Monitor,
-        ("Operators", "Change") => Action::ChangeMembers,
+        ("Operators", "Change" | "Arrange") => Action::ChangeMembers,
         ("Operators", "HandOver") => Action::HandOver,
         ("Operators", "TakeSnapshot") => Action::TakeSnapshot,
         ("Operators", "Export") => Action::Export,

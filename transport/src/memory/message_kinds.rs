@@ -25,6 +25,10 @@ pub(super) const READ_INDEX: CallKind =
     CallKind { action: Action::Replicate, request: "read index", reply: "read index reply" };
 pub(super) const STATUS: CallKind =
     CallKind { action: Action::Status, request: "status", reply: "status reply" };
+pub(super) const GROUPS: CallKind =
+    CallKind { action: Action::Status, request: "groups", reply: "groups reply" };
+pub(super) const ARRANGE: CallKind =
+    CallKind { action: Action::ChangeMembers, request: "arrange", reply: "arrange reply" };
 pub(super) const REPORT: CallKind =
     CallKind { action: Action::Monitor, request: "report", reply: "report reply" };
 pub(super) const HAND_OVER: CallKind =
@@ -80,6 +84,15 @@ pub(super) const FETCH_SNAPSHOT: StreamKind = StreamKind {
     request: "fetch snapshot",
     accepted: "fetch snapshot taken",
     reply: "snapshot piece",
+    // The network would discard the replies to a second delivery.
+    repeatable: false,
+};
+pub(super) const PULSES: StreamKind = StreamKind {
+    action: Action::Replicate,
+    opening: "watch",
+    request: "watch",
+    accepted: "watch taken",
+    reply: "pulse",
     // The network would discard the replies to a second delivery.
     repeatable: false,
 };

@@ -8,23 +8,25 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, AbortRegistration, BoxFuture};
 use futures_util::stream::{BoxStream, StreamExt};
+use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::access::Action;
 use lovebird_core::ports::transport::{
-    AppendReply, AppendRequest, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece, HandOverReply,
-    HandOverRequest, Hello, HelloReply, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
-    QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
-    SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportResult,
-    VoteReply, VoteRequest,
+    AppendReply, AppendRequest, ArrangeReply, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
+    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, ProposeOpen,
+    ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
+    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status,
+    SubscribeReply, SubscribeRequest, TransferRequest, TransportResult, VoteReply, VoteRequest,
 };
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::message_kinds::{
-    APPEND, CHANGE, CallKind, EXPORT, FETCH_SNAPSHOT, HAND_OVER, HELLO, PRE_VOTE, PROPOSE, QUERY, READ_INDEX,
-    READ_ROUNDS, REPORT, SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
+    APPEND, ARRANGE, CHANGE, CallKind, EXPORT, FETCH_SNAPSHOT, GROUPS, HAND_OVER, HELLO, PRE_VOTE, PROPOSE,
+    PULSES, QUERY, READ_INDEX, READ_ROUNDS, REPORT, SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT,
+    TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
 use super::{Delivery, Link, MemoryNetwork, NodeHandle};
@@ -402,6 +404,20 @@ impl Endpoint for Proxy {
             Box::pin(async move { node.status(group).await })
         })
         .await
+    }
+
+    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>> {
+        self.server_stream(PULSES, route, |node, route| Box::pin(async move { node.pulses(route).await }))
+            .await
+    }
+
+    async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
+        self.call(&GROUPS, request, |node, request| Box::pin(async move { node.groups(request).await })).await
+    }
+
+    async fn arrange(&self, arrangement: Arrangement) -> TransportResult<ArrangeReply> {
+        self.call(&ARRANGE, arrangement, |node, change| Box::pin(async move { node.arrange(change).await }))
+            .await
     }
 
     async fn report(&self, group: GroupId) -> TransportResult<Report> {

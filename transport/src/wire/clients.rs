@@ -89,19 +89,34 @@ impl Wire for StatusRequest {
     }
 }
 
+pub(super) fn write_role(role: Role) -> i32 {
+    i32::from(match role {
+        Role::Leader => proto::Role::Leader,
+        Role::Follower => proto::Role::Follower,
+        Role::Candidate => proto::Role::Candidate,
+        Role::Learner => proto::Role::Learner,
+    })
+}
+
+pub(super) fn read_role(role: i32) -> TransportResult<Role> {
+    match proto::Role::try_from(role) {
+        Ok(proto::Role::Leader) => Ok(Role::Leader),
+        Ok(proto::Role::Follower) => Ok(Role::Follower),
+        Ok(proto::Role::Candidate) => Ok(Role::Candidate),
+        Ok(proto::Role::Learner) => Ok(Role::Learner),
+        Ok(proto::Role::Unspecified) | Err(_) => {
+            Err(TransportError::Malformed(format!("unknown role {role}")))
+        }
+    }
+}
+
 impl Wire for Status {
     type Proto = proto::StatusReply;
 
     fn into_proto(self) -> proto::StatusReply {
-        let role = match self.role {
-            Role::Leader => proto::Role::Leader,
-            Role::Follower => proto::Role::Follower,
-            Role::Candidate => proto::Role::Candidate,
-            Role::Learner => proto::Role::Learner,
-        };
         proto::StatusReply {
             id: self.id,
-            role: role.into(),
+            role: write_role(self.role),
             term: self.term,
             leader: self.leader,
             committed: self.committed,
@@ -122,15 +137,7 @@ impl Wire for Status {
     }
 
     fn from_proto(proto: proto::StatusReply) -> TransportResult<Self> {
-        let role = match proto::Role::try_from(proto.role) {
-            Ok(proto::Role::Leader) => Role::Leader,
-            Ok(proto::Role::Follower) => Role::Follower,
-            Ok(proto::Role::Candidate) => Role::Candidate,
-            Ok(proto::Role::Learner) => Role::Learner,
-            Ok(proto::Role::Unspecified) | Err(_) => {
-                return Err(TransportError::Malformed(format!("unknown role {}", proto.role)));
-            }
-        };
+        let role = read_role(proto.role)?;
         Ok(Status {
             id: proto.id,
             role,

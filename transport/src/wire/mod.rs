@@ -8,6 +8,7 @@ mod queries;
 mod subscriptions;
 mod operators;
 mod report;
+mod groups;
 mod common;
 mod peers;
 #[cfg(test)]

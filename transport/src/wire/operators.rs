@@ -205,9 +205,15 @@ impl Wire for ChangeReply {
     fn into_proto(self) -> proto::ChangeReply {
         let in_doubt = matches!(self, ChangeReply::Unknown { .. });
         let kind = match self {
-            ChangeReply::CatchingUp { node, following, last, remaining_ms } => {
+            ChangeReply::CatchingUp { node, following, last, remaining_ms, groups_left } => {
                 let following = Some(following.into_proto());
-                change_reply::Kind::CatchingUp(proto::CatchingUp { node, following, last, remaining_ms })
+                change_reply::Kind::CatchingUp(proto::CatchingUp {
+                    node,
+                    following,
+                    last,
+                    remaining_ms,
+                    groups_left,
+                })
             }
             ChangeReply::Unknown { reason } => {
                 change_reply::Kind::Refused(proto::Refused { reason, retry: true })
@@ -222,9 +228,15 @@ impl Wire for ChangeReply {
 
     fn from_proto(proto: proto::ChangeReply) -> TransportResult<Self> {
         Ok(match required(proto.kind, "kind")? {
-            change_reply::Kind::CatchingUp(proto::CatchingUp { node, following, last, remaining_ms }) => {
+            change_reply::Kind::CatchingUp(proto::CatchingUp {
+                node,
+                following,
+                last,
+                remaining_ms,
+                groups_left,
+            }) => {
                 let following = convert_required(following, "progress of the node")?;
-                ChangeReply::CatchingUp { node, following, last, remaining_ms }
+                ChangeReply::CatchingUp { node, following, last, remaining_ms, groups_left }
             }
             change_reply::Kind::Refused(proto::Refused { reason, .. }) if proto.in_doubt => {
                 ChangeReply::Unknown { reason }

@@ -279,6 +279,7 @@ impl Wire for Hello {
 
     fn into_proto(self) -> proto::HelloRequest {
         proto::HelloRequest {
+            group: self.group,
             cluster: self.cluster.0,
             cluster_key: self.cluster_key,
             from: Some(self.from.into_proto()),
@@ -292,6 +293,7 @@ impl Wire for Hello {
 
     fn from_proto(proto: proto::HelloRequest) -> TransportResult<Self> {
         Ok(Hello {
+            group: proto.group,
             cluster: ClusterId(proto.cluster),
             cluster_key: proto.cluster_key,
             from: convert_required(proto.from, "sender")?,
@@ -309,6 +311,7 @@ impl Wire for HelloReply {
 
     fn into_proto(self) -> proto::HelloReply {
         proto::HelloReply {
+            group: self.group,
             cluster: self.cluster.0,
             cluster_key: self.cluster_key,
             cluster_name: self.cluster_name,
@@ -331,6 +334,7 @@ impl Wire for HelloReply {
 
     fn from_proto(proto: proto::HelloReply) -> TransportResult<Self> {
         Ok(HelloReply {
+            group: proto.group,
             cluster: ClusterId(proto.cluster),
             cluster_key: proto.cluster_key,
             cluster_name: proto.cluster_name,

@@ -222,8 +222,9 @@ impl CommandSender {
     }
 
     async fn exchange(&mut self, stream: &mut Stream) -> Result<(), ()> {
-        let waiting = self.waiting.clone();
+        let (waiting, redirects) = (self.waiting.clone(), self.nodes.redirects());
         loop {
+            stream.failed |= self.nodes.redirects() != redirects;
             let now = Instant::now();
             if self.next_check <= now {
                 self.check_deadlines(Some(stream));

@@ -3,6 +3,7 @@
 mod discovery;
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::ClientOptions;
@@ -20,6 +21,8 @@ pub(crate) struct Nodes {
     pub(crate) cluster: ClusterName,
     pub(crate) group: GroupId,
     ring: Mutex<Ring>,
+    /// Counts the calls of [`Nodes::redirect`].
+    redirects: AtomicUsize,
     /// The reason why no node will ever answer again. Not set while a node may still answer.
     end: OnceLock<String>,
 }
@@ -37,7 +40,13 @@ impl Nodes {
     pub(super) fn new(nodes: Vec<KnownNode>, options: &ClientOptions) -> Self {
         assert!(!nodes.is_empty(), "a client needs the address of at least one node");
         let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0, members: Vec::new() });
-        Nodes { cluster: options.cluster, group: options.group, ring, end: OnceLock::new() }
+        Nodes {
+            cluster: options.cluster,
+            group: options.group,
+            ring,
+            redirects: AtomicUsize::new(0),
+            end: OnceLock::new(),
+        }
     }
 
     /// Stores the reason why no node will ever answer again. Keeps the first reason if this is called twice.
@@ -82,6 +91,29 @@ impl Nodes {
         if ring.turn == turn {
             ring.nodes.rotate_left(1);
             ring.turn = turn.wrapping_add(1);
+        }
+    }
+
+    /// Replaces the nodes, and prefers the first one. Streams to another node end after their requests in flight.
+    pub(super) fn redirect(&self, nodes: Vec<KnownNode>) {
+        let mut ring = lock(&self.ring);
+        (ring.nodes, ring.turn) = (nodes.into(), ring.turn.wrapping_add(1));
+        self.redirects.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Changes with each call of [`Nodes::redirect`].
+    pub(super) fn redirects(&self) -> usize {
+        self.redirects.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the nodes, but keeps the preferred one if it is among them.
+    pub(super) fn replace(&self, nodes: Vec<KnownNode>) {
+        let mut ring = lock(&self.ring);
+        let preferred = nodes.iter().position(|(address, _)| *address == ring.nodes[0].0);
+        ring.nodes = nodes.into();
+        match preferred {
+            Some(place) => ring.nodes.rotate_left(place),
+            None => ring.turn = ring.turn.wrapping_add(1),
         }
     }
 

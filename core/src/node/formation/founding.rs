@@ -60,7 +60,7 @@ pub(super) fn listen_time(identity: &Identity, options: &Options) -> Duration {
 
 impl Formation {
     fn founder(&self) -> Option<NodeId> {
-        self.identity.initial_members.first().copied()
+        self.identity.initial_members.first().copied().filter(|_| !self.is_further)
     }
 
     // ----- the other members -----

@@ -73,6 +73,8 @@ pub(crate) struct Formation {
     log: Arc<dyn LogStore>,
     metadata: Arc<NodeMetadata>,
     if_empty: IfEmpty,
+    /// Whether this is one of the node's further groups. The directory founds them, and the first group keeps the claims and the runs.
+    is_further: bool,
     /// The versions that this build supports.
     versions: Versions,
     /// The number of this node's next claim. Only the founder uses it.
@@ -108,6 +110,7 @@ impl Formation {
             log,
             metadata,
             if_empty,
+            is_further: false,
             versions,
             next_claim,
             existing_member: Mutex::default(),
@@ -116,6 +119,11 @@ impl Formation {
             leaders,
             entering,
         }
+    }
+
+    /// Turns this into the formation of one of the node's further groups.
+    pub(crate) fn further(self) -> Self {
+        Formation { is_further: true, ..self }
     }
 
     /// Whether this node should replace its former incarnation, whose disk is lost.
@@ -137,8 +145,17 @@ impl Formation {
     ) -> TransportResult<HelloReply> {
         let Identity { cluster, cluster_name, id, model, .. } = self.identity.clone();
         let (cluster_key, versions) = (self.cluster.key(), self.versions);
-        let mut answer =
-            HelloReply { cluster, cluster_key, cluster_name, id, model, versions, ..HelloReply::default() };
+        let group = hello.group;
+        let mut answer = HelloReply {
+            cluster,
+            cluster_key,
+            cluster_name,
+            id,
+            model,
+            versions,
+            group,
+            ..HelloReply::default()
+        };
         if self.cluster.excludes(hello.cluster, hello.cluster_key) {
             answer.formed = self.is_formed();
             return Ok(answer);
@@ -159,7 +176,9 @@ impl Formation {
         answer.acknowledged = consensus.acknowledged(hello.from);
         answer.held = self.leaders.held_by(hello.from);
         answer.run = self.metadata.get().runs.last().copied();
-        self.check_sender_runs(hello, membership, peers, &mut answer).await;
+        if !self.is_further {
+            self.check_sender_runs(hello, membership, peers, &mut answer).await;
+        }
         Ok(answer)
     }
 

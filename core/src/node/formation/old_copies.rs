@@ -26,6 +26,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 
 use super::{Formation, REPLY_TIMEOUT};
 use crate::error::{StartError, Stopped};
@@ -252,6 +253,23 @@ impl Formation {
             while let Some((_, answer)) = round.next().await {
                 self.check_copy(consensus, &answer).await?;
             }
+        }
+        self.takes_part.send_replace(true);
+        Ok(())
+    }
+
+    /// Like [`Formation::take_part`], for one of the node's further groups. The first group has already compared the runs. But a copy from
+    /// the last run shows only in the groups that have written since then. So each group asks its members once.
+    pub(crate) async fn take_part_in_further_group(
+        &self,
+        consensus: &Consensus,
+        peers: &Peers,
+    ) -> Result<(), StartError> {
+        let (_, membership) = consensus.membership_now().await.map_err(StartError::Internal)?;
+        let others = membership.members.keys().filter(|id| **id != peers.local() && peers.seems_up(**id));
+        let answers = join_all(others.map(|id| peers.greet(*id, &membership, REPLY_TIMEOUT))).await;
+        for answer in answers.into_iter().flatten() {
+            self.check_copy(consensus, &answer).await?;
         }
         self.takes_part.send_replace(true);
         Ok(())

@@ -4,6 +4,7 @@
 //! The build with `--cfg madsim` uses virtual time and seeded random numbers. The runtime is chosen at compile time. So other code needs no
 //! type parameter for the runtime.
 
+mod signal;
 mod sync;
 mod time_limit;
 pub mod trace;
@@ -22,7 +23,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-pub use chosen::{Instant, Task, Worker};
+pub use chosen::{Instant, Task, Worker, WorkerPool};
+pub(crate) use signal::Signal;
 pub(crate) use sync::lock;
 pub(crate) use time_limit::TimeLimit;
 // The runtime for openraft. It is public only because test suites check it.

@@ -19,7 +19,7 @@ pub struct Pulse {
     pub takes_leaders: bool,
     /// The names under which the node's program has registered state machines.
     pub machines: Vec<String>,
-    /// The groups that have stopped on this node.
+    /// The groups that the node holds, but that have stopped or have not started yet.
     pub stopped: Vec<GroupId>,
 }
 
@@ -71,6 +71,23 @@ pub enum ReplicaActivity {
     Awake,
     /// The replica sends no messages and has no timers. The next request wakes it.
     Asleep,
-    /// The replica has stopped for this reason. The other groups of its node continue.
+    /// The replica does not run, for this reason. The other groups of its node continue.
     Stopped(String),
+}
+
+/// The result of an [`Arrangement`](crate::format::directory::Arrangement).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArrangeReply {
+    /// The change is durable.
+    Done {
+        /// The directory's [index](Directory::index) after the change.
+        index: u64,
+    },
+    /// The change was refused, or its outcome is unknown.
+    Refused {
+        /// The reason, as a sentence.
+        reason: String,
+        /// Whether a retry may help. Always true if the outcome is unknown.
+        retry: bool,
+    },
 }

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use thiserror::Error;
 
+use crate::format::directory::Arrangement;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
 use crate::format::model::Model;
@@ -42,7 +43,7 @@ pub use clients::{
     QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, Read, Role, Status, SubscribeReply,
     SubscribeRequest,
 };
-pub use groups::{GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus};
+pub use groups::{ArrangeReply, GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus};
 pub use operators::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, Member, MembershipVersion, SnapshotProgress,
@@ -194,6 +195,8 @@ pub struct Hello {
     /// Whether the sender already takes part in the cluster. After each start, a node first asks the other nodes, and takes part only if
     /// none of them objects. The receiver remembers the sender's latest start only if this field is true.
     pub takes_part: bool,
+    /// The group about which the sender asks.
+    pub group: GroupId,
 }
 
 /// The reply to a [`Hello`]. The *asking node* has sent the [`Hello`], and the *replying node* sends this reply.
@@ -238,6 +241,8 @@ pub struct HelloReply {
     pub held: Option<Acknowledged>,
     /// The replying node's accepted claim. `None` if the request had no claim, or if the replying node takes no claims any more.
     pub claim: Option<Claim>,
+    /// The group to which this reply applies. An older build ignores [`Hello::group`], and always replies for group 0.
+    pub group: GroupId,
 }
 
 /// The end of a node's durable log, as the node itself has reported it.
@@ -330,6 +335,8 @@ impl TransportError {
     }
 }
 
+const NO_GROUPS: &str = "this node has only one group: its program does not call `NodeBuilder::groups`";
+
 /// The result of a call.
 pub type TransportResult<T> = Result<T, TransportError>;
 
@@ -402,6 +409,11 @@ pub trait Endpoint: Send + Sync + 'static {
         Err(TransportError::Refused("this node has no stream for read rounds".to_owned()))
     }
 
+    /// Sends this node's pulses to another node, until that node drops the stream.
+    async fn pulses(&self, _route: Route) -> TransportResult<Replies<Pulse>> {
+        Err(TransportError::Refused(NO_GROUPS.to_owned()))
+    }
+
     /// Proposes a client's commands. The node sends each reply as soon as the outcome is known. So the replies may arrive in a different
     /// order than the requests.
     async fn propose(
@@ -423,6 +435,16 @@ pub trait Endpoint: Send + Sync + 'static {
 
     /// Returns the status of the node.
     async fn status(&self, group: GroupId) -> TransportResult<Status>;
+
+    /// Returns the node's view of the cluster's many groups.
+    async fn groups(&self, _request: GroupsRequest) -> TransportResult<GroupsReport> {
+        Err(TransportError::Refused(NO_GROUPS.to_owned()))
+    }
+
+    /// Changes the directory of the groups for an operator.
+    async fn arrange(&self, _arrangement: Arrangement) -> TransportResult<ArrangeReply> {
+        Ok(ArrangeReply::Refused { reason: NO_GROUPS.to_owned(), retry: false })
+    }
 
     /// Returns the node's health, measurements and latest events.
     async fn report(&self, _group: GroupId) -> TransportResult<Report> {

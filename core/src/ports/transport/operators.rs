@@ -195,6 +195,9 @@ pub enum ChangeReply {
         last: u64,
         /// Estimated remaining time in milliseconds, if there is an estimate.
         remaining_ms: Option<u64>,
+        /// If this is not 0, the change waits until so many groups have moved to or from the node. Of the other fields, only
+        /// [`FollowerProgress::silent_ms`] is then set: the time since the last group has moved.
+        groups_left: u32,
     },
     /// The change is complete and cannot be lost. This is the last reply.
     Done {

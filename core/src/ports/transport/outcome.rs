@@ -12,6 +12,14 @@ use crate::ports::transport::{Outcome, Part};
 pub(crate) const SESSIONS_FULL: &str = "the memory for sessions is full; try again when clients have received earlier replies, or when \
                                         sessions have expired";
 
+/// Part of the leader's reason if a name has reached one of its limits. Clients recognize it in the same way.
+pub(crate) const LIMIT_REACHED: &str = "has reached its limit of";
+
+/// Whether a later call may succeed, although the leader has refused this one for good.
+pub(crate) fn is_overload(reason: &str) -> bool {
+    reason == SESSIONS_FULL || reason.contains(LIMIT_REACHED)
+}
+
 pub(crate) fn not_committed(reason: impl Into<String>) -> Outcome {
     Outcome::NotCommitted { reason: reason.into(), retry: true }
 }

@@ -46,10 +46,15 @@ impl Consensus {
         if unconfirmed && self.leadership().role == Role::Leader {
             return self.committed().map(|id| id.raft_index).ok_or("nothing is committed yet".to_owned());
         }
+        self.wake();
         let (begun, term) = (Instant::now(), self.leadership().term);
         let policy = match confirm {
+            Confirm::Quorum if !self.may_probe() => return Err("no majority answers this leader".to_owned()),
             Confirm::Quorum => ReadPolicy::ReadIndex,
-            Confirm::Lease => ReadPolicy::LeaseRead,
+            Confirm::Lease => {
+                self.renew_lease().await;
+                ReadPolicy::LeaseRead
+            }
         };
         match self.raft().get_read_log_id(policy).await {
             Ok(_) if !self.is_confirmed_by_quorum(confirm, begun, term).await => {

@@ -86,6 +86,9 @@ pub(crate) struct Follower {
     acknowledged: Mutex<Option<Acknowledged>>,
     /// The latest request that this follower has answered: the leader's term, and the time at which the leader sent it.
     answered: Mutex<Option<(u64, Instant)>>,
+    /// The accepted request with the latest news: the leader's term, the last entry that the request has shown to be committed, and the
+    /// time at which the leader sent it.
+    informed: Mutex<Option<(u64, Option<EntryId>, Instant)>>,
     /// Number of timeouts since this follower last answered a large message quickly.
     timeouts: AtomicU32,
     /// The leader sends this follower entries only if the follower holds the entry with this raft index.
@@ -144,6 +147,18 @@ impl Follower {
         }
         drop(answered);
         self.notify.notify_waiters();
+    }
+
+    /// Called when this follower has accepted a request that shows the entry `committed` to be committed.
+    pub(crate) fn inform(&self, term: u64, committed: Option<EntryId>, sent: Instant) {
+        let mut informed = lock(&self.informed);
+        *informed = (*informed).max(Some((term, committed, sent)));
+    }
+
+    /// Whether a request of `term`, sent since `since`, has told this follower that the entry `committed` is committed.
+    pub(crate) fn is_informed(&self, term: u64, committed: Option<EntryId>, since: Instant) -> bool {
+        lock(&self.informed)
+            .is_some_and(|(of_term, known, sent)| of_term == term && known >= committed && sent >= since)
     }
 
     /// Called when this follower has acknowledged the entry `last` to the leader of `term`.

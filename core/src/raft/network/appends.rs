@@ -1,7 +1,7 @@
 //! A stream of appends to one follower.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
@@ -10,6 +10,7 @@ use openraft::RPCTypes;
 use openraft::entry::RaftEntry;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use tokio::sync::Notify;
 
 use super::Connection;
 use crate::format::entry::EntryId;
@@ -53,7 +54,10 @@ fn to_append_result(reply: AppendReply) -> StreamAppendResult<Types> {
 #[derive(Debug, Default)]
 pub(super) struct SentAppends {
     /// Number of requests, plus one as soon as the request stream has ended.
-    pub(super) requests: AtomicU64,
+    requests: AtomicU64,
+    /// Whether an idle stream waits for the next request.
+    is_awaited: AtomicBool,
+    counted: Notify,
     /// The leader's term; 0 before the first request. All requests have the same term.
     pub(super) term: AtomicU64,
     /// The requests that have no reply yet.
@@ -68,6 +72,7 @@ struct InFlight {
     /// `previous` is the entry before the first entry of the request, and `last` is the last entry of the request.
     previous: Option<EntryId>,
     last: Option<EntryId>,
+    committed: Option<EntryId>,
 }
 
 impl InFlight {
@@ -90,7 +95,26 @@ impl SentAppends {
             trace::mark(Point::AppendSent, entry.index());
         }
         let bytes = request.entries.iter().map(LogEntry::encoded_bytes).sum();
-        lock(&self.in_flight).push_back(InFlight { at: Instant::now(), bytes, previous, last });
+        let committed = request.leader_commit.map(from_log_id);
+        lock(&self.in_flight).push_back(InFlight { at: Instant::now(), bytes, previous, last, committed });
+    }
+
+    /// Counts a request, or the end of the requests. Returns the number before it.
+    pub(super) fn count(&self) -> u64 {
+        let before = self.requests.fetch_add(1, Ordering::SeqCst);
+        if self.is_awaited.load(Ordering::SeqCst) {
+            self.counted.notify_one();
+        }
+        before
+    }
+
+    /// Waits until more than `count` requests were sent.
+    async fn more_than(&self, count: u64) {
+        self.is_awaited.store(true, Ordering::SeqCst);
+        while self.requests.load(Ordering::SeqCst) <= count {
+            self.counted.notified().await;
+        }
+        self.is_awaited.store(false, Ordering::SeqCst);
     }
 
     /// Returns the request that the next reply answers.
@@ -150,10 +174,24 @@ impl AppendStream {
         connection: &Connection,
     ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
         let stall = connection.stall;
+        let mut is_idle = false;
         while !self.ended {
+            // An idle stream needs no timer. Otherwise each sleeping group would wake a core once a second.
+            let mut early = None;
+            if std::mem::take(&mut is_idle) {
+                tokio::select! {
+                    biased;
+                    reply = self.replies.next() => early = Some(reply),
+                    () = self.sent.more_than(self.received) => {}
+                }
+            }
             let in_flight = self.sent.requests.load(Ordering::Relaxed) > self.received;
             let bytes = lock(&self.sent.in_flight).front().map_or(0, |request| request.bytes);
-            match connection.reply_to(bytes, self.replies.next()).await {
+            let reply = match early {
+                Some(reply) => Ok(reply),
+                None => connection.reply_to(bytes, self.replies.next()).await,
+            };
+            match reply {
                 Ok(Some(Ok(reply))) => {
                     self.received += 1;
                     let checked = self.check(connection, reply);
@@ -170,7 +208,7 @@ impl AppendStream {
                     self.ended = true;
                     return Some(Err(connection.timeout(RPCTypes::AppendEntries, stall)));
                 }
-                Err(_) => {}
+                Err(_) => is_idle = true,
             }
         }
         None
@@ -185,6 +223,9 @@ impl AppendStream {
             Some(request) if request.allows(&reply) => {
                 if !matches!(reply, AppendReply::HigherVote(_)) {
                     follower.answer(term, request.at);
+                }
+                if let AppendReply::Accepted(upto) = reply {
+                    follower.inform(term, request.committed.min(upto), request.at);
                 }
             }
             // openraft must not get this reply. Otherwise openraft could commit entries that no majority has.

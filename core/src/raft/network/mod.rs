@@ -73,6 +73,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Longest pause before a retry. When a peer has come back, the leader sends entries to it again within this time.
 const BACKOFF_MAX: Duration = Duration::from_millis(320);
 
+/// In a node's further groups, the leader pauses this long while the pulses say that the peer is down.
+const DOWN_PAUSE: Duration = Duration::from_secs(5);
+
 /// With the default heartbeat interval, a commit index waits at most 2 ms for the next entry.
 const COMMIT_HOLDS_PER_HEARTBEAT: u32 = 50;
 
@@ -264,14 +267,16 @@ impl Connection {
         // After the last request, this node waits until the peer ends the reply stream. This wait needs a timeout, too. So the end of the
         // request stream is counted as one more request.
         let end = stream::poll_fn(move |_| {
-            last.requests.fetch_add(u64::from(!planted::is(Bug::ForgetLostEnd)), Ordering::Relaxed);
+            if !planted::is(Bug::ForgetLostEnd) {
+                last.count();
+            }
             Poll::Ready(None)
         });
         let requests = input
             .map(move |request| {
                 counter.begin(&request);
                 let mut request = to_append_request(request, &clock, &durable);
-                if counter.requests.fetch_add(1, Ordering::Relaxed) == 0 {
+                if counter.count() == 0 {
                     counter.term.store(request.vote.term, Ordering::Relaxed);
                     request.acknowledged = follower.acknowledged(request.vote.term);
                 }
@@ -288,6 +293,7 @@ impl Connection {
         if let Some(doublings) = self.unopened.and_then(|unopened| unopened.checked_sub(1)) {
             crate::sometimes!("a stream of appends that could not be opened is tried again after a while");
             runtime::sleep((BACKOFF_MIN * (1 << doublings.min(8))).min(BACKOFF_MAX)).await;
+            self.peers.wait_while_down(self.target, DOWN_PAUSE).await;
         }
     }
 }

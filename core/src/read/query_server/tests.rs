@@ -53,7 +53,14 @@ fn server() -> QueryServer {
     let policy =
         SnapshotPolicy { records: u64::MAX, bytes: u64::MAX, keep_bytes: u64::MAX, catch_up_bytes: u64::MAX };
     let stop: Arc<Stop> = Arc::default();
-    let replica = Replica::new(&identity, 0, Twice.erase().0, policy, stop.clone());
+    let replica = Replica::new(
+        &identity,
+        0,
+        Twice.erase().0,
+        policy,
+        stop.clone(),
+        crate::replica::Surroundings::of_first_group(&identity),
+    );
     QueryServer::new(Arc::new(replica), Arc::default(), Arc::default(), stop)
 }
 

@@ -42,14 +42,17 @@ impl Proposer {
                     let (clock, membership) = (self.consensus.clock(), || self.consensus.membership());
                     let known = clock.lead(term, start.numbering.time, &self.peers, membership);
                     self.while_leading(term, watch, known).await?;
-                    return Some(LeaderState::new(
-                        self.origin,
-                        self.group,
-                        self.replica.model(),
-                        self.replica.validator(),
-                        term,
-                        start,
-                    ));
+                    return Some(
+                        LeaderState::new(
+                            self.origin,
+                            self.group,
+                            self.replica.model(),
+                            self.replica.validator(),
+                            term,
+                            start,
+                        )
+                        .behind(self.door.clone()),
+                    );
                 }
                 Err(ProposeFailure::NotYet) => {
                     crate::sometimes!(

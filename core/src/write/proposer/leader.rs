@@ -126,6 +126,11 @@ impl Leader<'_> {
 
     /// Proposes the queued commands as one entry. Timers that are due come first.
     async fn propose_commands(&mut self) -> Result<(), Ended> {
+        if let Some(pause) = self.proposer.door.as_ref().and_then(|door| door.pause()) {
+            let until = Instant::now() + pause;
+            self.drain().await?;
+            runtime::sleep(Instant::now().until(until)).await;
+        }
         self.proposer.queue.gather().await;
         let Some(batch) = Batch::take(&self.proposer.queue) else { return Ok(()) };
         let now = self.now()?;

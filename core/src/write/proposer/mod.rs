@@ -48,6 +48,7 @@ use crate::raft::{Consensus, Leadership, LeadershipWatch, ProposeFailure};
 use crate::replica::AppliedEntry;
 use crate::replica::Replica;
 use crate::session::Kept;
+use crate::write::door::Door;
 use crate::write::forwarder::{End, forward_queued};
 use crate::write::leader_state::{Decision, Plan};
 use crate::write::planner::Planner;
@@ -101,6 +102,8 @@ pub(crate) struct Proposer {
     pub(crate) pause: Arc<ProposalPause>,
     pub(crate) tokens: Tokens,
     pub(crate) upgrade: Arc<VersionUpgrade>,
+    /// `None` in a group without a name.
+    pub(crate) door: Option<Arc<Door>>,
 }
 
 impl Proposer {
@@ -114,14 +117,26 @@ impl Proposer {
                 Leadership { leader: Some(leader), .. } if leader != self.peers.local() => {
                     self.forward(leader, now, &mut watch).await;
                 }
-                _ => {
-                    let _ = runtime::timeout(TICK, watch.changed()).await;
-                }
+                _ => self.wait_for_leader(&mut watch).await,
             }
             self.queue.expire();
             if watch.has_ended() || self.consensus.fatal().is_some() {
                 return;
             }
+        }
+    }
+
+    /// Waits until the leadership changes, or until queued proposals may have expired.
+    async fn wait_for_leader(&self, watch: &mut LeadershipWatch) {
+        let may_expire = async {
+            self.queue.wait().await;
+            self.consensus.wake();
+            runtime::sleep(TICK).await;
+        };
+        tokio::select! {
+            biased;
+            _ = watch.changed() => {}
+            () = may_expire => {}
         }
     }
 
@@ -153,8 +168,7 @@ impl Proposer {
     async fn forward(&self, leader: RaftId, now: Leadership, watch: &mut LeadershipWatch) {
         let membership = self.consensus.membership();
         if !membership.members.contains_key(&leader) {
-            let _ = runtime::timeout(TICK, watch.changed()).await;
-            return;
+            return self.wait_for_leader(watch).await;
         }
         let endpoint = self.peers.endpoint_of(leader, &membership);
         let incarnation = leader.incarnation;

@@ -159,6 +159,7 @@ fn runs() -> impl Strategy<Value = Vec<Run>> {
 fn hello() -> impl Strategy<Value = Hello> {
     (any::<(u64, u64, u64, bool)>(), raft_id(), model(), option::of(entry_id()), runs()).prop_map(
         |((cluster, cluster_key, claim, takes_part), from, model, members_at, runs)| Hello {
+            group: claim as u32,
             cluster: ClusterId(cluster),
             cluster_key,
             from,
@@ -184,6 +185,7 @@ fn hello_reply() -> impl Strategy<Value = HelloReply> {
     (any::<(u64, u64, String)>(), any::<[bool; 6]>(), ids, build, progress).prop_map(
         |((cluster, cluster_key, cluster_name), flags, (id, known_as), (model, versions), progress)| {
             HelloReply {
+                group: cluster_key as u32,
                 cluster: ClusterId(cluster),
                 cluster_key,
                 cluster_name,

@@ -79,7 +79,7 @@ fn change_reply() -> impl Strategy<Value = ChangeReply> {
     prop_oneof![
         (any::<(u64, u64, Option<u64>)>(), following()).prop_map(
             |((node, last, remaining_ms), following)| {
-                ChangeReply::CatchingUp { node, following, last, remaining_ms }
+                ChangeReply::CatchingUp { node, following, last, remaining_ms, groups_left: last as u32 }
             }
         ),
         version().prop_map(|version| ChangeReply::Done { version }),

@@ -2,17 +2,19 @@
 //!
 //! No other module of this crate reads clocks or starts threads.
 
+mod pool;
 mod raft;
 
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::ops::Add;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Elapsed;
+pub use pool::WorkerPool;
 pub use raft::Raft;
 
 /// A point in time. The clock never goes back. The value has no meaning outside this process.
@@ -49,6 +51,11 @@ impl Task {
     /// Ends the task at its next await.
     pub fn abort(&self) {
         self.0.abort();
+    }
+
+    /// Whether the task has ended.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.is_finished()
     }
 
     /// Waits until the task has ended, for any reason.
@@ -141,9 +148,32 @@ pub(super) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
     }
 }
 
-/// A thread that runs jobs in order. It ends when its last handle is dropped and its queue is empty.
-#[derive(Clone, Debug)]
-pub struct Worker(mpsc::Sender<Job>);
+/// Starts a thread with a large stack.
+fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let thread = thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
+    let run = move || {
+        IS_DEEP.set(true);
+        run();
+    };
+    thread.spawn(run).map(drop)
+}
+
+/// Runs jobs in order, on a thread of its own or on the threads of a [`WorkerPool`]. Its own thread ends when the last handle is dropped
+/// and the queue is empty.
+#[derive(Clone)]
+pub struct Worker(Threads);
+
+#[derive(Clone)]
+enum Threads {
+    Own(mpsc::Sender<Job>),
+    Shared(Arc<pool::JobQueue>),
+}
+
+impl std::fmt::Debug for Worker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Worker").finish_non_exhaustive()
+    }
+}
 
 impl Worker {
     /// Starts the thread.
@@ -160,18 +190,16 @@ impl Worker {
     /// Returns an error if the system cannot start another thread.
     pub fn try_start(name: &str) -> io::Result<Worker> {
         let (jobs, queue) = mpsc::channel::<Job>();
-        thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
-            IS_DEEP.set(true);
-            for job in queue {
-                job();
-            }
-        })?;
-        Ok(Worker(jobs))
+        start_thread(name, move || queue.into_iter().for_each(|job| job()))?;
+        Ok(Worker(Threads::Own(jobs)))
     }
 
-    /// Queues a job. If a job panics, the thread ends and drops all later jobs.
+    /// Queues a job. If a job panics, the worker ends and drops all later jobs.
     pub fn submit(&self, job: impl FnOnce() + Send + 'static) {
-        // An error means that the thread has ended after a panic. The job is then dropped, and code that waits for the job notices that.
-        let _ = self.0.send(Box::new(job));
+        match &self.0 {
+            // An error means that the thread has ended after a panic. The job is then dropped, and code that waits for it notices that.
+            Threads::Own(jobs) => _ = jobs.send(Box::new(job)),
+            Threads::Shared(queue) => queue.submit(Box::new(job)),
+        }
     }
 }

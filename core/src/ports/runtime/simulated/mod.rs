@@ -34,7 +34,7 @@ pub use instant::Instant;
 pub use node::Clocks;
 pub use raft::Raft;
 pub use simulation::Simulation;
-pub use task::{Task, Worker};
+pub use task::{Task, Worker, WorkerPool};
 
 pub(super) fn spawn<F>(future: F) -> Task
 where

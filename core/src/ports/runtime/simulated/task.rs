@@ -27,6 +27,11 @@ impl Task {
         self.0.abort();
     }
 
+    /// Whether the task has ended.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.is_finished()
+    }
+
     /// Waits until the task has ended, for any reason.
     pub async fn ended(self) {
         // The error means that the task was aborted or its node was killed. In both cases the task has ended.
@@ -74,6 +79,22 @@ impl Worker {
         // An error means that the task has ended, either by a panic or with its node. The job is then dropped, and code that waits for the
         // job notices that.
         let _ = self.0.send(Box::new(job));
+    }
+}
+
+/// Creates workers. In a simulation, each of them is a task of its own.
+#[derive(Clone, Debug)]
+pub struct WorkerPool(&'static str);
+
+impl WorkerPool {
+    /// Creates a pool whose tasks have this name.
+    pub fn new(name: &'static str) -> Self {
+        WorkerPool(name)
+    }
+
+    /// Starts a worker.
+    pub fn worker(&self) -> Worker {
+        Worker::start(self.0)
     }
 }
 

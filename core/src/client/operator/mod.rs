@@ -14,6 +14,8 @@
 //! # }
 //! ```
 
+mod groups;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +56,8 @@ pub struct CatchingUp {
     pub last: u64,
     /// Estimated time until the node has caught up, if known.
     pub remaining: Option<Duration>,
+    /// If this is not 0, the change waits until so many groups have moved to or from the node. Only [`CatchingUp::node`] is then valid.
+    pub groups_left: u32,
 }
 
 /// The request was not carried out, or its outcome is unknown.
@@ -121,6 +125,15 @@ impl Operator {
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    /// Returns a handle for another group of the same nodes. [`Directory::find`](crate::format::directory::Directory::find) gives the id
+    /// of a group. A node that does not hold the group refuses its calls, so give the addresses of all nodes.
+    ///
+    /// The directory decides on the members of its groups. So for them, [`Operator::change`] only sets and releases holds. After
+    /// [`Operator::hand_over`], the group soon returns to the leader that the directory names.
+    pub fn for_group(&self, group: GroupId) -> Self {
+        Operator { group, ..self.clone() }
     }
 
     /// Asks each given node for its status. Returns the status, or the error if the node did not answer. Asks all nodes at the same time,
@@ -375,14 +388,18 @@ async fn follow(
     let began = Instant::now();
     loop {
         match within(SILENCE_MAX, address, async { Ok(replies.next().await) }).await {
-            Ok(Some(Ok(ChangeReply::CatchingUp { node, following, last, remaining_ms }))) => {
+            Ok(Some(Ok(ChangeReply::CatchingUp { node, following, last, remaining_ms, groups_left }))) => {
                 let remaining = remaining_ms.map(Duration::from_millis);
-                progress(CatchingUp { node, following, last, remaining });
+                progress(CatchingUp { node, following, last, remaining, groups_left });
                 let silence = following.silent_ms.map_or(Duration::MAX, Duration::from_millis);
                 if silence.min(began.until(Instant::now())) > timeout.max(REPLY_TIMEOUT) {
-                    return Ok(Err(OperatorError::Unavailable(format!(
-                        "node {node} does not answer the leader, and stays a learner"
-                    ))));
+                    return Ok(Err(OperatorError::Unavailable(match groups_left {
+                        0 => format!("node {node} does not answer the leader, and stays a learner"),
+                        _ => format!(
+                            "{groups_left} groups must still move to or from node {node}, and the cluster keeps trying: \
+                             `lovebird groups` shows them"
+                        ),
+                    })));
                 }
             }
             Ok(Some(Ok(ChangeReply::Done { version }))) => return Ok(Ok(version)),

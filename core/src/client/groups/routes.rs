@@ -1,0 +1,238 @@
+//! Keeps the client of each group at the right node.
+//!
+//! The client of a group knows all nodes: first the leader that the directory names, then the other replicas, then the rest. If a node
+//! fails or no longer holds the group, the client tries the next one. So an old directory costs only time. A task follows the directory,
+//! and sends each client back to its first node when that node can serve it again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+
+use crate::client::nodes::{KnownNode, Nodes, discover};
+use crate::client::{ClientOptions, Core};
+use crate::error::GroupsError;
+use crate::format::directory::Directory;
+use crate::format::identity::{GroupId, NodeId};
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::{
+    Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
+    TransportResult,
+};
+
+/// Time within which a cluster must have created a name that its program declares.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Pause between two attempts to connect.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A new client waits this long to find all nodes. It finds the rest later.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(200);
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Pause between two requests for the directory.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The clients of all groups of one name.
+pub(crate) struct NameClients {
+    pub(super) name: String,
+    pub(super) options: ClientOptions,
+    first: GroupId,
+    /// The nodes of the cluster.
+    nodes: Arc<Nodes>,
+    /// The node in whose process this client runs. It comes first for all groups that it holds.
+    local: Option<NodeId>,
+    directory: Mutex<Arc<Directory>>,
+    cores: Vec<OnceLock<Core>>,
+}
+
+impl NameClients {
+    /// The future is boxed, so that the user's crate need not compile it.
+    pub(crate) fn connect(
+        transport: Arc<dyn Transport>,
+        addresses: Vec<String>,
+        name: String,
+        options: ClientOptions,
+        local: Option<NodeId>,
+    ) -> BoxFuture<'static, Result<Arc<Self>, GroupsError>> {
+        Box::pin(async move {
+            let given = addresses.into_iter().map(|address| (address.clone(), transport.endpoint(&address)));
+            let nodes = Arc::new(Nodes::new(given.collect(), &ClientOptions { group: 0, ..options }));
+            let directory = look_up(&nodes, &name).await?;
+            discover(&nodes, transport);
+            let knows_all = async {
+                let is_known = |address| nodes.all().iter().any(|(known, _)| known == address);
+                while !directory.nodes.values().all(|node| is_known(&node.address)) {
+                    runtime::sleep(RETRY_INTERVAL).await;
+                }
+            };
+            // A timeout only means that a node does not answer.
+            let _ = runtime::timeout(DISCOVERY_TIMEOUT, knows_all).await;
+            let groups = directory.names[&name].groups();
+            let (first, cores) = (groups.start, groups.map(|_| OnceLock::new()).collect());
+            let directory = Mutex::new(Arc::new(directory));
+            let clients = Arc::new(NameClients { name, options, first, nodes, local, directory, cores });
+            runtime::spawn(follow(Arc::downgrade(&clients)));
+            Ok(clients)
+        })
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        self.cores.len() as u32
+    }
+
+    pub(super) fn directory(&self) -> Arc<Directory> {
+        lock(&self.directory).clone()
+    }
+
+    pub(super) fn core(&self, number: u32) -> Core {
+        let count = self.count();
+        assert!(number < count, "{} has the groups 0 to {}, but not {number}", self.name, count - 1);
+        let group = self.first + number;
+        let core = self.cores[number as usize]
+            .get_or_init(|| Core::new(self.route(group), ClientOptions { group, ..self.options }));
+        if let Some(reason) = self.nodes.ended() {
+            core.close(reason);
+        }
+        core.clone()
+    }
+
+    /// Ends the clients of all groups.
+    pub(crate) fn close(&self, reason: &str) {
+        self.nodes.end(reason);
+        self.used().for_each(|(_, core)| core.close(reason));
+    }
+
+    /// Whether a caller waits for the outcome of a command or a query.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.used().any(|(_, core)| core.is_awaited())
+    }
+
+    fn used(&self) -> impl Iterator<Item = (GroupId, &Core)> {
+        (self.first..).zip(&self.cores).filter_map(|(group, core)| Some((group, core.get()?)))
+    }
+
+    /// All nodes, in the order in which the client of a group tries them.
+    fn route(&self, group: GroupId) -> Vec<KnownNode> {
+        let directory = self.directory();
+        let mut nodes = self.nodes.all();
+        let Some(placement) = directory.placements.get(&group) else { return nodes };
+        let rank = |address: &String| {
+            let mut replicas = placement.voters.iter().chain(&placement.learners).map(|replica| replica.node);
+            match replicas.find(|id| directory.nodes.get(id).is_some_and(|node| node.address == *address)) {
+                Some(node) if Some(node) == self.local => 0,
+                Some(node) if node == placement.leader => 1,
+                Some(_) => 2,
+                None => 3,
+            }
+        };
+        nodes.sort_by_cached_key(|(address, _)| rank(address));
+        nodes
+    }
+
+    /// Fetches a newer directory from the first node that answers. Returns whether there was one.
+    async fn refresh_directory(&self) -> bool {
+        let newer_than = lock(&self.directory).index;
+        let request = GroupsRequest { cluster: self.nodes.cluster, newer_than, with_replicas: false };
+        for (_, node) in self.nodes.all() {
+            if let Ok(report) = ask(&*node, request).await {
+                return report.directory.map(|newer| *lock(&self.directory) = Arc::new(newer)).is_some();
+            }
+        }
+        false
+    }
+
+    /// Sends each client back to its first node, if that node leads the group. The local node need not lead.
+    async fn return_to_first_nodes(&self) {
+        let mut away: BTreeMap<String, (Arc<dyn Endpoint>, BTreeSet<GroupId>)> = BTreeMap::new();
+        for (group, core) in self.used() {
+            let (address, first) = self.route(group).swap_remove(0);
+            if core.nodes().all()[0].0 != address {
+                away.entry(address).or_insert((first, BTreeSet::new())).1.insert(group);
+            }
+        }
+        let request =
+            GroupsRequest { cluster: self.nodes.cluster, newer_than: u64::MAX, with_replicas: true };
+        let returns = away.values().map(|(node, groups)| async move {
+            let Ok(report) = ask(&**node, request).await else { return };
+            let serves = |replica: &ReplicaStatus| {
+                let is_local = Some(report.node) == self.local && replica.leader.is_some();
+                (is_local || replica.role == Role::Leader)
+                    && !matches!(replica.activity, ReplicaActivity::Stopped(_))
+            };
+            for replica in report.replicas.iter().filter(|at| groups.contains(&at.group) && serves(at)) {
+                self.core(replica.group - self.first).nodes().redirect(self.route(replica.group));
+            }
+        });
+        join_all(returns).await;
+    }
+}
+
+/// Follows the directory and the members, as long as a handle uses these clients.
+async fn follow(clients: Weak<NameClients>) {
+    let mut known = BTreeSet::new();
+    loop {
+        runtime::sleep(INTERVAL).await;
+        let Some(clients) = clients.upgrade().filter(|clients| clients.nodes.ended().is_none()) else {
+            return;
+        };
+        let is_newer = clients.refresh_directory().await;
+        let addresses: BTreeSet<String> =
+            clients.nodes.all().into_iter().map(|(address, _)| address).collect();
+        if is_newer || addresses != known {
+            clients.used().for_each(|(group, core)| core.nodes().replace(clients.route(group)));
+        }
+        known = addresses;
+        clients.return_to_first_nodes().await;
+    }
+}
+
+/// Returns a directory that contains `name`.
+async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    let request = GroupsRequest { cluster: nodes.cluster, ..GroupsRequest::default() };
+    let mut unknown_since = None;
+    loop {
+        let (mut reason, mut known, mut denials) = (String::new(), None, 0);
+        let all = nodes.all();
+        for (_, node) in &all {
+            match ask(&**node, request).await {
+                Ok(GroupsReport { directory: Some(found), .. }) if found.names.contains_key(name) => {
+                    return Ok(found);
+                }
+                Ok(report) if report.machines.is_empty() => known = Some(Vec::new()),
+                Ok(GroupsReport { directory: Some(found), machines, .. })
+                    if !machines.iter().any(|machine| machine == name) =>
+                {
+                    known = Some(found.names.into_keys().collect());
+                }
+                Ok(_) => {
+                    reason =
+                        "the cluster has not created them yet. It needs an answer from each node".to_owned()
+                }
+                Err(error) => {
+                    denials += usize::from(matches!(error, TransportError::Denied(_)));
+                    reason = error.to_string();
+                }
+            }
+        }
+        let (now, name) = (Instant::now(), name.to_owned());
+        // An operator may have created the name a moment ago, through another node.
+        if let Some(known) = known
+            && unknown_since.get_or_insert(now).until(now) >= REPLY_TIMEOUT
+        {
+            return Err(GroupsError::UnknownName { name, known });
+        }
+        if now >= deadline || 2 * denials > all.len() {
+            return Err(GroupsError::Unavailable { name, reason });
+        }
+        runtime::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn ask(node: &dyn Endpoint, request: GroupsRequest) -> TransportResult<GroupsReport> {
+    let asked = runtime::timeout(REPLY_TIMEOUT, node.groups(request)).await;
+    asked.map_err(|_| crate::ports::transport::request_stream::no_answer())?
+}

@@ -1,0 +1,68 @@
+//! Changes the members of one of a node's further groups, until they match the directory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::sync::mpsc;
+
+use super::changer::Changer;
+use super::goal::Goal;
+use crate::format::identity::{Membership, RaftId};
+use crate::ports::transport::Confirm;
+use crate::raft::Refusal;
+
+/// The members that a group should have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct WantedMembers {
+    pub(crate) voters: BTreeSet<RaftId>,
+    pub(crate) learners: BTreeSet<RaftId>,
+}
+
+impl WantedMembers {
+    pub(crate) fn matches(&self, membership: &Membership) -> bool {
+        membership.voters.as_slice() == std::slice::from_ref(&self.voters)
+            && membership.members.keys().eq(self.voters.union(&self.learners))
+    }
+
+    fn goal(&self) -> Goal {
+        let members = self.voters.union(&self.learners).map(|id| (*id, String::new())).collect();
+        Goal { voters: self.voters.clone(), members, replaces: BTreeMap::new(), learner: None }
+    }
+}
+
+impl Changer {
+    /// Changes the members, on the leader. If this succeeds, the wanted membership is committed, and no earlier leader's change can
+    /// follow it. After an error, call this again on whichever node leads. You can drop the future at any time.
+    pub(crate) async fn reach(&self, wanted: &WantedMembers) -> Result<(), Refusal> {
+        let _turn = self.acquire_permit("follow the directory")?;
+        // The read index is an entry of this leader's term. Once it is committed, the uncommitted entries of earlier leaders are gone.
+        let raft_index = self.consensus.read_index(Confirm::Quorum).await.map_err(Refusal::temporary)?;
+        self.replica.wait_applied(raft_index).await;
+        let (version, now) = self.latest_membership().await?;
+        let (committed, _) = self.consensus.membership_committed().await.map_err(Refusal::temporary)?;
+        if committed != Some(version) || now.is_joint() {
+            return Err(Refusal::temporary("an earlier change is still in progress"));
+        }
+        if wanted.matches(&now) {
+            return Ok(());
+        }
+        let _heartbeats = self.consensus.keep_heartbeats().await;
+        let mut goal = wanted.goal();
+        for id in goal.members.keys().filter(|id| !now.members.contains_key(id)) {
+            let absent = || Refusal::temporary(format!("node {} has not started its replica yet", id.node));
+            let answer = self.peers.greet(*id, &now, self.election * 2).await.ok_or_else(absent)?;
+            self.check_versions(id.node, answer.versions).await?;
+        }
+        // The leader must hand over before it leaves. If no present voter stays, the new voters first join the old ones.
+        let is_final = goal.voters.iter().any(|id| now.is_voter(*id));
+        if !is_final {
+            goal.voters.insert(self.peers.local());
+            goal.members.insert(self.peers.local(), String::new());
+        }
+        self.hand_over_if_removed(&now, &goal).await?;
+        self.check_quorum_is_reachable(&now, &goal, &BTreeSet::new()).await?;
+        // Nobody reads the progress, but a closed channel would cancel the change.
+        let (progress, _unread) = mpsc::channel(1);
+        self.take_steps(version, now, goal, &progress).await?;
+        if is_final { Ok(()) } else { Err(Refusal::temporary("the leader must still leave the group")) }
+    }
+}

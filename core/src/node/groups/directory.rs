@@ -1,0 +1,304 @@
+//! The state machine of the directory.
+//!
+//! It only checks and records decisions. The nodes make these decisions before they propose them (`planner`). So a later build may place
+//! groups differently, and still replays an old log to the same state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::directory::{
+    ClusterNode, DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, Intent, NAMES_MAX, Name, Placement,
+    check_name, replica_id,
+};
+use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
+use crate::format::versions::Versions;
+use crate::ports::runtime::{Signal, lock};
+use crate::service::Model;
+use crate::service::context::Context;
+use crate::service::state_machine::StateMachine;
+
+/// A change of the directory. Each one is safe to repeat. New variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Command {
+    /// Gives the directory to a cluster. After a rescue or an import, the only node holds these `replicas`, and all others are gone.
+    Adopt {
+        cluster: ClusterId,
+        node: NodeId,
+        replicas: BTreeMap<GroupId, u64>,
+        index_min: u64,
+    },
+    /// Copies the members of group 0.
+    Members {
+        version: (u64, u64),
+        nodes: Vec<ClusterNode>,
+    },
+    /// Begins or ends changes of nodes. Refused if the directory shows another membership.
+    Intend {
+        members_version: (u64, u64),
+        intents: BTreeMap<NodeId, Option<Intent>>,
+    },
+    /// Creates a name with one group for each choice.
+    Create {
+        name: String,
+        machine: String,
+        model: Model,
+        replicas: Option<u32>,
+        limits: GroupLimits,
+        choices: Vec<Choice>,
+    },
+    Limit {
+        name: String,
+        limits: GroupLimits,
+    },
+    Rebalance {
+        at_once: u32,
+    },
+    Lead {
+        group: GroupId,
+        node: NodeId,
+    },
+    /// Changes placements. Skips each move whose placement has changed meanwhile.
+    Move(Vec<Move>),
+    /// Drops all replicas of a group, and founds it again.
+    Recreate(Move),
+    Settle(Vec<Settled>),
+}
+
+/// The nodes of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Choice {
+    pub(super) voters: BTreeSet<NodeId>,
+    pub(super) learners: BTreeSet<NodeId>,
+    pub(super) leader: NodeId,
+}
+
+/// New nodes for a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Move {
+    pub(super) group: GroupId,
+    /// The [`Placement::version`] on which this decision is based.
+    pub(super) version: u64,
+    pub(super) to: Choice,
+}
+
+/// A leader's report that the members of its group match this [`Placement::version`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Settled {
+    pub(super) group: GroupId,
+    pub(super) version: u64,
+    pub(super) versions: Versions,
+}
+
+/// Shows the latest state of a node's replica to the node's tasks.
+#[derive(Debug, Default)]
+pub(super) struct LocalDirectory {
+    latest: Mutex<Arc<Directory>>,
+    pub(super) changes: Signal,
+}
+
+impl LocalDirectory {
+    pub(super) fn get(&self) -> Arc<Directory> {
+        lock(&self.latest).clone()
+    }
+
+    fn set(&self, directory: Directory) {
+        *lock(&self.latest) = Arc::new(directory);
+        self.changes.raise();
+    }
+}
+
+/// See the module.
+pub(super) struct DirectoryMachine(Arc<LocalDirectory>);
+
+impl DirectoryMachine {
+    pub(super) fn new(local: Arc<LocalDirectory>) -> Self {
+        DirectoryMachine(local)
+    }
+}
+
+impl StateMachine for DirectoryMachine {
+    type Command = Command;
+    /// The directory's index after the command, or the reason for a refusal.
+    type Reply = Result<u64, String>;
+    type Query = ();
+    type Answer = Directory;
+    type Snapshot = Directory;
+
+    fn apply(&mut self, _: &Context, command: Command) -> Result<u64, String> {
+        let next = changed(&self.0.get(), command)?;
+        let index = next.index;
+        self.0.set(next);
+        Ok(index)
+    }
+
+    fn query(&self, _: &Context, (): ()) -> Directory {
+        (*self.0.get()).clone()
+    }
+
+    fn snapshot(&self, _: u32) -> Directory {
+        (*self.0.get()).clone()
+    }
+
+    fn restore(&mut self, _: u32, directory: Directory) {
+        self.0.set(directory);
+    }
+}
+
+/// Returns the directory after a command.
+pub(super) fn changed(before: &Directory, command: Command) -> Result<Directory, String> {
+    let mut directory = Directory { index: before.index + 1, ..before.clone() };
+    match command {
+        Command::Adopt { cluster, .. } if cluster == before.cluster => {}
+        Command::Adopt { cluster, node, replicas, index_min } => {
+            directory.index = directory.index.max(index_min);
+            adopt(&mut directory, cluster, node, &replicas);
+        }
+        Command::Members { version, .. } if Some(version) <= before.members_version => {}
+        Command::Members { version, nodes } => {
+            directory.members_version = Some(version);
+            directory.nodes =
+                nodes.into_iter().map(|node| (node.disk.node, with_intent(node, before))).collect();
+            if !directory.nodes.values().any(ClusterNode::should_vote) {
+                directory.nodes.values_mut().for_each(|node| node.intent = None);
+            }
+        }
+        Command::Intend { members_version, intents } => intend(&mut directory, members_version, intents)?,
+        Command::Create { name, machine, model, replicas, limits, choices } => {
+            let first = DIRECTORY_GROUP + 1 + directory.placements.len() as u32;
+            let new = Name { machine, model, first, count: choices.len() as u32, replicas, limits };
+            create(&mut directory, name, new, &choices)?;
+        }
+        Command::Limit { name, limits } => {
+            directory.names.get_mut(&name).ok_or("the cluster has no such name")?.limits = limits;
+        }
+        Command::Rebalance { at_once } => directory.rebalance = Some(at_once).filter(|at_once| *at_once > 0),
+        Command::Lead { group, node } => {
+            let placement = directory.placements.get_mut(&group).ok_or(NO_GROUP)?;
+            if !placement.voting_nodes().contains(&node) {
+                return Err(format!(
+                    "node {node} does not vote in this group: choose one of {:?}",
+                    placement.voting_nodes()
+                ));
+            }
+            placement.leader = node;
+        }
+        Command::Move(moves) => moves.iter().for_each(|one| replace(&mut directory, one, moved)),
+        Command::Recreate(one) => replace(&mut directory, &one, |directory, _, to| founded(directory, to)),
+        Command::Settle(reports) => reports.into_iter().for_each(|report| settle(&mut directory, report)),
+    }
+    Ok(directory)
+}
+
+pub(super) const NO_GROUP: &str = "no name has a group with this id";
+
+fn adopt(directory: &mut Directory, cluster: ClusterId, node: NodeId, replicas: &BTreeMap<GroupId, u64>) {
+    (directory.cluster, directory.members_version, directory.rebalance) = (cluster, None, None);
+    directory.nodes.clear();
+    for (group, placement) in &mut directory.placements {
+        let voters =
+            replicas.get(group).map(|incarnation| RaftId::new(node, *incarnation)).into_iter().collect();
+        let (version, versions) = (directory.index, placement.versions);
+        *placement =
+            Placement { version, voters, leader: node, is_settled: true, versions, ..Placement::default() };
+    }
+}
+
+/// Keeps the intent of a node until group 0 has made the same change.
+fn with_intent(node: ClusterNode, before: &Directory) -> ClusterNode {
+    let intent = before.nodes.get(&node.disk.node).and_then(|known| known.intent);
+    ClusterNode { intent: intent.filter(|intent| *intent == Intent::Leave || !node.votes), ..node }
+}
+
+fn intend(
+    directory: &mut Directory,
+    members_version: (u64, u64),
+    intents: BTreeMap<NodeId, Option<Intent>>,
+) -> Result<(), String> {
+    if Some(members_version) != directory.members_version {
+        return Err("the members have changed in the meantime".to_owned());
+    }
+    for (id, node) in &mut directory.nodes {
+        node.intent = intents.get(id).copied().unwrap_or(node.intent);
+    }
+    match directory.nodes.values().any(ClusterNode::should_vote) {
+        true => Ok(()),
+        false => {
+            Err("all other voters are leaving, too: add one of them again, or add another voter first"
+                .to_owned())
+        }
+    }
+}
+
+fn create(directory: &mut Directory, text: String, name: Name, choices: &[Choice]) -> Result<(), String> {
+    check_name(&text, name.count, name.replicas)?;
+    match directory.names.get(&text) {
+        Some(known) if (&known.machine, known.count) == (&name.machine, name.count) => return Ok(()),
+        Some(Name { machine, count, .. }) => {
+            return Err(format!(
+                "{text} exists already, with {count} groups of {machine}: choose another name"
+            ));
+        }
+        None => {}
+    }
+    let total = directory.placements.len() + choices.len();
+    if total > GROUPS_MAX as usize || directory.names.len() >= NAMES_MAX {
+        return Err(format!(
+            "a cluster can have at most {NAMES_MAX} names and {GROUPS_MAX} groups; it would have {total} groups"
+        ));
+    }
+    for (group, choice) in name.groups().zip(choices) {
+        let placement =
+            founded(directory, choice).ok_or("the members have changed in the meantime: try again")?;
+        directory.placements.insert(group, placement);
+    }
+    directory.names.insert(text, name);
+    Ok(())
+}
+
+/// Replaces a placement, if it still has the version on which the move is based.
+fn replace(
+    directory: &mut Directory,
+    one: &Move,
+    make: impl Fn(&Directory, &Placement, &Choice) -> Option<Placement>,
+) {
+    let before = directory.placements.get(&one.group).filter(|before| before.version == one.version);
+    if let Some(after) = before.and_then(|before| make(directory, before, &one.to)) {
+        directory.placements.insert(one.group, after);
+    }
+}
+
+/// The placement of a new group.
+fn founded(directory: &Directory, choice: &Choice) -> Option<Placement> {
+    let placement = moved(directory, &Placement::default(), choice)?;
+    Some(Placement { founders: placement.voters.clone(), ..placement })
+}
+
+/// The placement after a move. A node keeps its replica if it has one. `None` if the choice names an unknown node.
+fn moved(directory: &Directory, before: &Placement, to: &Choice) -> Option<Placement> {
+    let replicas = |nodes: &BTreeSet<NodeId>| -> Option<BTreeSet<RaftId>> {
+        let on = |disk| before.replica_on(disk).unwrap_or(replica_id(disk, directory.index as u32));
+        nodes.iter().map(|node| Some(on(directory.nodes.get(node)?.disk))).collect()
+    };
+    let (voters, learners) = (replicas(&to.voters)?, replicas(&to.learners)?);
+    if !to.voters.contains(&to.leader) {
+        return None;
+    }
+    let after = Placement { leader: to.leader, ..before.clone() };
+    if (&voters, &learners) == (&before.voters, &before.learners) {
+        return Some(after);
+    }
+    let leaving = before.replicas().filter(|id| !voters.contains(id) && !learners.contains(id)).collect();
+    Some(Placement { version: directory.index, voters, learners, leaving, is_settled: false, ..after })
+}
+
+fn settle(directory: &mut Directory, Settled { group, version, versions }: Settled) {
+    if let Some(placement) =
+        directory.placements.get_mut(&group).filter(|placement| placement.version == version)
+    {
+        (placement.is_settled, placement.versions) = (true, placement.versions.latest(versions));
+        placement.leaving.clear();
+        placement.founders.clear();
+    }
+}

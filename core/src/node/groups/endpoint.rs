@@ -1,0 +1,228 @@
+//! Passes each message to the replica of its group.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::stream::{self, BoxStream, StreamExt};
+
+use super::Groups;
+use crate::format::directory::{Arrangement, DIRECTORY_GROUP};
+use crate::format::entry::EntryId;
+use crate::format::identity::GroupId;
+use crate::node::handler::Handler;
+use crate::node::permissions::{Origin, Permissions};
+use crate::planted::{self, Bug};
+use crate::ports::access::{Action, Caller, Rejection};
+use crate::ports::budget::Account;
+use crate::ports::transport::{
+    AppendReply, AppendRequest, ArrangeReply, Change, ChangeReply, ChangeRequest, Confirm, Endpoint,
+    ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, ProposeOpen,
+    ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
+    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status,
+    SubscribeReply, SubscribeRequest, TransferRequest, Transport, TransportError, TransportResult, VoteReply,
+    VoteRequest,
+};
+
+/// The endpoint of a node with further groups, for one connection.
+pub(super) struct Router {
+    /// The handler of the first group. It knows the caller and its account.
+    pub(super) first: Handler,
+    pub(super) groups: Arc<Groups>,
+}
+
+impl Router {
+    /// The handler of a group, for the caller of this connection.
+    fn handler(&self, group: GroupId) -> TransportResult<Handler> {
+        let hosted = match group {
+            0 => return Ok(self.first.clone()),
+            DIRECTORY_GROUP => self.groups.directory_replica.clone(),
+            _ => self.groups.replicas.get(group).map_err(TransportError::Refused)?,
+        };
+        let permissions =
+            Permissions { serves_nodes: group != DIRECTORY_GROUP, ..self.first.permissions.clone() };
+        Ok(Handler { permissions, account: self.first.account.clone(), ..(*hosted.handler).clone() })
+    }
+
+    /// Like [`Router::handler`], for a message from another member. An empty replica of the directory listens only to the cluster's present
+    /// nodes. A removed node may have founded a directory of its own ([`super::steward`]).
+    fn peer_handler(&self, route: &Route) -> TransportResult<Handler> {
+        let handler = self.handler(route.group)?;
+        if route.group == DIRECTORY_GROUP
+            && !handler.formation.is_formed()
+            && !self.first.consensus.membership().members.contains_key(&route.from)
+        {
+            return Err(TransportError::Refused(format!(
+                "this node does not know {} as a member",
+                route.from
+            )));
+        }
+        Ok(handler)
+    }
+}
+
+#[async_trait]
+impl Endpoint for Router {
+    fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
+        let (first, account) = self.first.for_connection(caller);
+        Some((self.groups.endpoint(first), account))
+    }
+
+    fn authorize(&self, action: Action) -> TransportResult<()> {
+        self.first.authorize(action)
+    }
+
+    fn count_rejection(&self, reason: Rejection, text: &str) {
+        self.first.count_rejection(reason, text);
+    }
+
+    async fn append(
+        &self,
+        route: Route,
+        requests: BoxStream<'static, AppendRequest>,
+    ) -> TransportResult<Replies<AppendReply>> {
+        self.peer_handler(&route)?.append(route, requests).await
+    }
+
+    async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
+        self.peer_handler(&route)?.vote(route, request).await
+    }
+
+    async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
+        self.peer_handler(&route)?.pre_vote(route, request).await
+    }
+
+    async fn snapshot(
+        &self,
+        route: Route,
+        offer: SnapshotOffer,
+        chunks: BoxStream<'static, SnapshotChunk>,
+    ) -> TransportResult<Replies<SnapshotReply>> {
+        self.peer_handler(&route)?.snapshot(route, offer, chunks).await
+    }
+
+    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
+        self.peer_handler(&route)?.fetch_snapshot(route, last).await
+    }
+
+    async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {
+        self.peer_handler(&route)?.transfer(route, request).await
+    }
+
+    async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
+        self.handler(hello.group)?.hello(hello).await
+    }
+
+    async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
+        self.peer_handler(&route)?.read_index(route, confirm).await
+    }
+
+    async fn read_rounds(
+        &self,
+        route: Route,
+        requests: BoxStream<'static, RoundRequest>,
+    ) -> TransportResult<Replies<RoundReply>> {
+        self.peer_handler(&route)?.read_rounds(route, requests).await
+    }
+
+    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>> {
+        self.first.admit(&route)?;
+        Ok(self.groups.pulses())
+    }
+
+    async fn propose(
+        &self,
+        mut open: ProposeOpen,
+        requests: BoxStream<'static, ProposeRequest>,
+    ) -> TransportResult<Replies<ProposeReply>> {
+        if open.group == DIRECTORY_GROUP && !open.forwarded {
+            return Err(TransportError::Denied("only the nodes write to the directory".to_owned()));
+        }
+        if planted::is(Bug::WrongGroup)
+            && !open.forwarded
+            && open.group > DIRECTORY_GROUP
+            && self.handler(open.group + 1).is_ok()
+        {
+            open.group += 1;
+        }
+        self.handler(open.group)?.propose(open, requests).await
+    }
+
+    async fn query(
+        &self,
+        open: QueryOpen,
+        requests: BoxStream<'static, QueryRequest>,
+    ) -> TransportResult<Replies<QueryReply>> {
+        self.handler(open.group)?.query(open, requests).await
+    }
+
+    async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
+        self.handler(request.group)?.subscribe(request).await
+    }
+
+    async fn status(&self, group: GroupId) -> TransportResult<Status> {
+        self.handler(group)?.status(group).await
+    }
+
+    async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
+        self.first.check_cluster(request.cluster)?;
+        let report = self.groups.report(request);
+        let items = report.replicas.len()
+            + report.directory.as_ref().map_or(0, |directory| directory.placements.len());
+        match self.first.account.hold(items * REPORT_ITEM_BYTES) {
+            Some(_) => Ok(report),
+            None => Err(TransportError::Refused(self.first.account.refuse())),
+        }
+    }
+
+    async fn arrange(&self, arrangement: Arrangement) -> TransportResult<ArrangeReply> {
+        self.first.permissions.check_origin(Action::ChangeMembers, Origin::Caller)?;
+        self.first.running()?;
+        Ok(self.groups.arrange(arrangement).await)
+    }
+
+    async fn report(&self, group: GroupId) -> TransportResult<Report> {
+        self.handler(group)?.report(group).await
+    }
+
+    async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
+        let handler = self.handler(request.group)?;
+        handler.admit_change(&request)?;
+        Ok(match request.change {
+            Change::Hold { .. } | Change::Release => handler.changer.serve(request).await,
+            _ if request.group != 0 => {
+                let reason = "the directory decides on the members of this group: change the cluster's nodes, or rebalance".to_owned();
+                stream::iter([Ok(ChangeReply::Refused { reason, retry: false })]).boxed()
+            }
+            _ if request.forwarded => handler.changer.serve(request).await,
+            _ => self.groups.change_nodes(request),
+        })
+    }
+
+    async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
+        self.handler(request.group)?.hand_over(request).await
+    }
+
+    async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {
+        self.handler(group)?.take_snapshot(group).await
+    }
+
+    async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
+        self.handler(group)?.export(group).await
+    }
+}
+
+/// Memory that one group takes in a [`GroupsReport`].
+const REPORT_ITEM_BYTES: usize = 128;
+
+/// The transport of a node's own clients. It reaches this node without the network.
+pub(super) struct LocalTransport {
+    pub(super) address: String,
+    pub(super) own: Arc<dyn Endpoint>,
+    pub(super) others: Arc<dyn Transport>,
+}
+
+impl Transport for LocalTransport {
+    fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
+        if address == self.address { self.own.clone() } else { self.others.endpoint(address) }
+    }
+}

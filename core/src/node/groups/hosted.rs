@@ -1,0 +1,239 @@
+//! One replica of a further group. It has the same parts as the replica of the first group, except for the monitor.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::oneshot;
+
+use super::directory::DirectoryMachine;
+use super::sleep::{Founding, Sleeper};
+use super::stores::OpenStores;
+use crate::client::Core;
+use crate::error::{StartError, Stopped};
+use crate::format::directory::{DIRECTORY_GROUP, mix};
+use crate::format::identity::{ClusterId, GroupId, Identity, RaftId};
+use crate::monitoring::journal::Severity;
+use crate::node::Options;
+use crate::node::formation::{Formation, IfEmpty};
+use crate::node::handler::Handler;
+use crate::node::lifecycle::{close, local_client, new_replica, stop_on_drop, watch};
+use crate::node::shutdown::{Shutdown, Tasks};
+use crate::node::wiring::{Wiring, spawn_critical};
+use crate::peers::liveness::Liveness;
+use crate::peers::metadata::NodeMetadata;
+use crate::ports::runtime::{self, Instant, Signal, WorkerPool, lock};
+use crate::ports::transport::Role;
+use crate::raft::{Consensus, ConsensusConfig};
+use crate::replica::Surroundings;
+use crate::replica::stop::Stop;
+use crate::service::{Erased, Service};
+use crate::write::door::Door;
+
+/// The parts that all further groups of a node share.
+#[derive(Clone)]
+pub(super) struct SharedParts {
+    pub(super) first: Arc<Handler>,
+    pub(super) options: Options,
+    pub(super) stores: Arc<OpenStores>,
+    pub(super) metadata: Arc<NodeMetadata>,
+    pub(super) liveness: Arc<Liveness>,
+    pub(super) workers: WorkerPool,
+    pub(super) not_running: Arc<NotRunning>,
+    /// Raised when the leader or the members of any further group have changed.
+    pub(super) leaderships: Arc<Signal>,
+}
+
+/// The groups that have stopped on this node, or have not started since the node's own start. The node's pulses list them.
+pub(super) struct NotRunning {
+    groups: Mutex<BTreeSet<GroupId>>,
+    /// Raised when the node should send a pulse at once.
+    pub(super) changes: Signal,
+}
+
+impl NotRunning {
+    pub(super) fn new(groups: BTreeSet<GroupId>) -> Self {
+        NotRunning { groups: Mutex::new(groups), changes: Signal::default() }
+    }
+
+    pub(super) fn insert(&self, group: GroupId) {
+        lock(&self.groups).insert(group);
+        self.changes.raise();
+    }
+
+    /// The next regular pulse announces this change, unless it is the last one. Each announcement wakes all groups of the other nodes.
+    pub(super) fn remove(&self, group: GroupId) {
+        let mut groups = lock(&self.groups);
+        if groups.remove(&group) && groups.is_empty() {
+            self.changes.raise();
+        }
+    }
+
+    pub(super) fn list(&self) -> Vec<GroupId> {
+        lock(&self.groups).iter().copied().collect()
+    }
+}
+
+/// Describes a replica that should start.
+pub(super) struct NewReplica {
+    pub(super) group: GroupId,
+    pub(super) id: RaftId,
+    pub(super) label: String,
+    pub(super) door: Option<Arc<Door>>,
+}
+
+impl SharedParts {
+    /// Opens the replica of the directory, and a client for it.
+    pub(super) async fn open_directory(
+        &self,
+        machine: DirectoryMachine,
+    ) -> Result<(Arc<Hosted>, Core), StartError> {
+        let (id, label) = (self.first.identity.id, "directory".to_owned());
+        let hosted =
+            self.open(NewReplica { group: DIRECTORY_GROUP, id, label, door: None }, machine.erase()).await?;
+        let client = local_client(&hosted.handler, &self.options);
+        Ok((hosted, client))
+    }
+
+    /// Opens a replica. Returns when it has applied all records that it knows to be committed.
+    pub(super) async fn open(
+        &self,
+        NewReplica { group, id, label, door }: NewReplica,
+        Erased(machine): Erased,
+    ) -> Result<Arc<Hosted>, StartError> {
+        let SharedParts { first, options, metadata, .. } = self;
+        let (log, snapshots) = self.stores.open(group).await.map_err(StartError::Storage)?;
+        let model = machine.model();
+        let identity = Identity { id, model, ..first.identity.clone() };
+        let stop = Arc::new(Stop::of_group(label.clone()));
+        let surroundings = Surroundings {
+            // Otherwise all groups would draw the same random numbers.
+            origin: ClusterId(identity.origin().0 ^ mix(group.into())),
+            worker: self.workers.worker(),
+            telemetry: first.replica.telemetry().for_group(label.clone()),
+        };
+        let replica = new_replica(&identity, group, machine, options, stop.clone(), surroundings);
+        let peers = Arc::new(first.peers.for_group(group, &identity, self.liveness.clone()));
+        let Options { heartbeat, election, wall_clock, .. } = *options;
+        let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: true };
+        let name = identity.cluster_name.clone();
+        let consensus = Consensus::start(
+            name,
+            group,
+            config,
+            peers.clone(),
+            log.clone(),
+            snapshots.clone(),
+            replica.clone(),
+        )
+        .await
+        .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+        let (cluster, versions) = (peers.cluster().clone(), replica.supported());
+        let formation = Formation::new(
+            identity.clone(),
+            cluster,
+            log.clone(),
+            metadata.clone(),
+            IfEmpty::Wait,
+            versions,
+            options,
+        );
+        let (formation, options, tasks) =
+            (Arc::new(formation.further()), *options, Arc::new(Tasks::default()));
+        let wiring = Wiring {
+            identity,
+            group,
+            options,
+            log,
+            snapshots,
+            peers,
+            consensus,
+            formation,
+            replica,
+            stop,
+            door: door.clone(),
+        };
+        let handler = wiring.start(model, &tasks);
+        let (parts, watched) = (self.clone(), handler.clone());
+        tasks.add(runtime::spawn(async move { parts.on_stop(group, &label, watch(watched, None).await) }));
+        Ok(Arc::new(Hosted {
+            shutdown: Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), ()),
+            alive: Mutex::new(Some(stop_on_drop(handler.consensus.clone()))),
+            handler,
+            door,
+            tasks,
+            is_settling: AtomicBool::new(false),
+            is_measuring: AtomicBool::new(false),
+            next_return: Mutex::new(Instant::now()),
+        }))
+    }
+
+    /// Called when a group has stopped or could not start. Only a failure of the state machine or of consensus leaves the others running.
+    pub(super) fn on_stop(&self, group: GroupId, label: &str, reason: Stopped) {
+        match reason {
+            Stopped::Shutdown => {}
+            Stopped::Storage(_) | Stopped::Refused(_) => self.first.stop.set(reason),
+            _ if group == DIRECTORY_GROUP => self.first.stop.set(reason),
+            _ => {
+                crate::sometimes!("one group stops, and its node goes on");
+                self.not_running.insert(group);
+                let text = format!("the group {label} has stopped on this node; the node's log says why");
+                self.first.replica.telemetry().keep(Severity::Warning, text);
+            }
+        }
+    }
+}
+
+/// See the module.
+pub(super) struct Hosted {
+    pub(super) handler: Arc<Handler>,
+    pub(super) door: Option<Arc<Door>>,
+    pub(super) tasks: Arc<Tasks>,
+    shutdown: Shutdown,
+    /// Dropping the sender stops consensus.
+    alive: Mutex<Option<oneshot::Sender<()>>>,
+    /// Whether a task is changing the members.
+    pub(super) is_settling: AtomicBool,
+    /// Whether a task is taking a snapshot to measure the state.
+    pub(super) is_measuring: AtomicBool,
+    /// Before this time, the replica does not try again to return its leadership.
+    pub(super) next_return: Mutex<Instant>,
+}
+
+impl Hosted {
+    /// Lets the replica vote, stand for election and follow a leader.
+    pub(super) async fn take_part(&self, parts: &SharedParts, founding: Option<Founding>) {
+        let Handler { formation, consensus, peers, stop, group, .. } = &*self.handler;
+        match formation.take_part_in_further_group(consensus, peers).await {
+            Ok(()) => parts.not_running.remove(*group),
+            Err(error @ StartError::OldCopy { .. }) => return stop.set(Stopped::Refused(error.to_string())),
+            Err(error) => return stop.set(Stopped::Internal(error.to_string())),
+        }
+        if stop.get().is_some() {
+            return parts.not_running.insert(*group);
+        }
+        self.tasks.add(spawn_critical(stop, Sleeper::new(self.handler.clone(), parts, founding).run()));
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.handler.consensus.leadership().role == Role::Leader && self.handler.stop.get().is_none()
+    }
+
+    /// Refuses new requests, ends the waiting ones with an error, and stops consensus and the tasks.
+    pub(super) fn close(&self) {
+        close(&self.handler, None, Stopped::Shutdown);
+        drop((lock(&self.alive).take(), self.tasks.abort()));
+    }
+
+    /// Closes the replica, and waits until its state machine is dropped.
+    pub(super) async fn end(&self) {
+        self.close();
+        self.shutdown.wait().await;
+    }
+}
+
+impl Drop for Hosted {
+    fn drop(&mut self) {
+        self.close();
+    }
+}

@@ -1,0 +1,232 @@
+//! The duties of a further group's leader: it makes the members match the directory, returns the leadership to the node that the
+//! directory names, and measures the state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Groups;
+use super::directory::{Command, Settled};
+use super::hosted::Hosted;
+use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Name};
+use crate::format::identity::{GroupId, RaftId};
+use crate::members::placement::WantedMembers;
+use crate::node::handler::Handler;
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::Role;
+
+/// Shortest and longest pause between two attempts to change the members.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// A node gets its leaderships back when it has been running for this many election timeouts. So a node that flaps gets none.
+const STABLE_ELECTIONS: u32 = 2;
+
+/// After an attempt to return a leadership, the group waits this many election timeouts before the next one.
+const RETURN_ELECTIONS: u32 = 10;
+
+/// A leader measures a state that may be too large after this part of the limit has been added to the log.
+const MEASURE_DIVISOR: u64 = 8;
+
+/// The members that a group should have, and the version of that decision.
+pub(super) fn wanted(directory: &Directory, group: GroupId) -> Option<(WantedMembers, u64)> {
+    let (wanted, version) = match group {
+        // A node that leaves stays a learner of the directory, so that it learns which groups it may erase.
+        DIRECTORY_GROUP => {
+            let disks = |votes| {
+                directory.nodes.values().filter(move |node| node.should_vote() == votes).map(|node| node.disk)
+            };
+            (WantedMembers { voters: disks(true).collect(), learners: disks(false).collect() }, 0)
+        }
+        _ => {
+            let placement = directory.placements.get(&group)?;
+            (
+                WantedMembers { voters: placement.voters.clone(), learners: placement.learners.clone() },
+                placement.version,
+            )
+        }
+    };
+    (!wanted.voters.is_empty()).then_some((wanted, version))
+}
+
+/// Whether a leader must change the members of its group, or report that they match.
+fn is_unsettled(directory: &Directory, handler: &Handler) -> bool {
+    let placement = directory.placements.get(&handler.group);
+    // A replica of a group that was created again is no longer in the placement. It must not touch the new group.
+    if placement.is_some_and(|placement| !placement.replicas().any(|id| id == handler.identity.id)) {
+        return false;
+    }
+    wanted(directory, handler.group).is_some_and(|(wanted, _)| {
+        placement.is_some_and(|placement| !placement.is_settled)
+            || !wanted.matches(&handler.consensus.membership())
+    })
+}
+
+/// Waits until a replica has applied everything that its group had committed before this call.
+pub(super) async fn catch_up(handler: &Handler, timeout: Duration) -> Result<(), String> {
+    let caught_up = async {
+        let raft_index = handler.query_server.reads.read_index(Instant::now() + timeout).await?;
+        handler.replica.wait_applied(raft_index).await;
+        Ok(())
+    };
+    runtime::timeout(timeout, caught_up)
+        .await
+        .unwrap_or_else(|_| Err("no leader has answered in time".to_owned()))
+}
+
+impl Groups {
+    /// Starts the work that a group needs from its leader. Called regularly.
+    pub(super) fn tend(self: &Arc<Self>, hosted: &Arc<Hosted>, directory: &Directory) {
+        let handler = &hosted.handler;
+        if is_unsettled(directory, handler) {
+            if !hosted.is_settling.swap(true, Ordering::SeqCst) {
+                hosted.tasks.add(runtime::spawn(self.clone().settle(hosted.clone())));
+            }
+        } else if let Some(placement) =
+            directory.placements.get(&handler.group).filter(|placement| placement.is_settled)
+            && !placement.versions.supports(handler.replica.version_entry().versions)
+        {
+            self.report_match(handler, placement.version);
+        }
+    }
+
+    /// Changes the members until they match the directory, or until this leadership ends.
+    async fn settle(self: Arc<Self>, hosted: Arc<Hosted>) {
+        let handler = &hosted.handler;
+        let mut watch = handler.consensus.watch();
+        let term = watch.now().term;
+        let is_deposed = async {
+            while (watch.now().role, watch.now().term) == (Role::Leader, term) && watch.changed().await {}
+        };
+        let attempts = async {
+            let mut pause = PAUSE_MIN;
+            while self.directory().is_some_and(|directory| is_unsettled(&directory, handler)) {
+                if let Err(reason) = self.try_to_settle(handler).await {
+                    tracing::debug!(
+                        group = handler.group,
+                        reason,
+                        "cannot change the members of a group yet"
+                    );
+                    runtime::sleep(pause).await;
+                    pause = (pause * 2).min(PAUSE_MAX);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = is_deposed => {}
+            () = attempts => {}
+        }
+        hosted.is_settling.store(false, Ordering::SeqCst);
+        self.parts.leaderships.raise();
+    }
+
+    async fn try_to_settle(&self, handler: &Handler) -> Result<(), String> {
+        // With an old placement, this leader could undo a move that an earlier leader has reported as settled.
+        catch_up(&self.directory_replica.handler, PAUSE_MAX).await?;
+        let target = || {
+            self.directory()
+                .filter(|directory| is_unsettled(directory, handler))
+                .and_then(|directory| wanted(&directory, handler.group))
+        };
+        let Some((members, version)) = target() else { return Ok(()) };
+        let has_changed = || {
+            let now = self.directory().and_then(|directory| wanted(&directory, handler.group));
+            now.is_none_or(|(other, of_version)| other != members || of_version != version).then_some(())
+        };
+        tokio::select! {
+            biased;
+            () = self.local.changes.until(has_changed) => return Ok(()),
+            reached = handler.changer.reach(&members) => reached.map_err(|refusal| refusal.reason)?,
+        }
+        if handler.group == DIRECTORY_GROUP {
+            return Ok(());
+        }
+        self.report_match(handler, version);
+        let is_recorded =
+            self.local.changes.until(|| target().is_none_or(|(_, now)| now != version).then_some(()));
+        runtime::timeout(PAUSE_MAX, is_recorded)
+            .await
+            .map_err(|_| "the directory has not recorded the change".to_owned())
+    }
+
+    fn report_match(&self, handler: &Handler, version: u64) {
+        let (group, versions) = (handler.group, handler.replica.version_entry().versions);
+        lock(&self.settled).insert(group, Settled { group, version, versions });
+        self.has_settled.raise();
+    }
+
+    /// Writes the reports of this node's leaders to the directory, many in one command.
+    pub(super) async fn report_settled(self: Arc<Self>) {
+        loop {
+            let take =
+                || Some(std::mem::take(&mut *lock(&self.settled))).filter(|reports| !reports.is_empty());
+            let reports = self.has_settled.until(take).await;
+            // After a failure, the leaders report again.
+            if let Err(refusal) = self.propose(Command::Settle(reports.into_values().collect())).await {
+                tracing::debug!(reason = refusal.reason, "cannot report to the directory");
+            }
+            runtime::sleep(PAUSE_MIN).await;
+        }
+    }
+
+    /// Hands the groups that this node leads to the nodes that the directory names, one after the other.
+    pub(super) async fn return_leaderships(self: Arc<Self>) {
+        let election = self.parts.options.election;
+        loop {
+            runtime::sleep(election).await;
+            for hosted in self.replicas.started() {
+                let Some(successor) = self.intended_leader(&hosted) else { continue };
+                *lock(&hosted.next_return) = Instant::now() + election * RETURN_ELECTIONS;
+                match hosted.handler.changer.hand_over.run(Some(BTreeSet::from([successor]))).await {
+                    Ok(_) => crate::sometimes!("a group returns to its intended leader"),
+                    Err(refusal) => tracing::debug!(
+                        group = hosted.handler.group,
+                        reason = refusal.reason,
+                        "cannot return a leadership"
+                    ),
+                }
+            }
+        }
+    }
+
+    /// The replica to which this node should hand a group now.
+    fn intended_leader(&self, hosted: &Hosted) -> Option<RaftId> {
+        let (directory, liveness, now) = (self.directory()?, &self.parts.liveness, Instant::now());
+        let group = hosted.handler.group;
+        let placement =
+            directory.placements.get(&group).filter(|placement| placement.leader != self.disk().node)?;
+        if !placement.is_settled || !hosted.leads() || now < *lock(&hosted.next_return) {
+            return None;
+        }
+        let successor = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
+        let is_stable =
+            liveness.up_since(successor, group)?.until(now) >= self.parts.options.election * STABLE_ELECTIONS;
+        let stays = directory.nodes.get(&successor.node)?.intent != Some(Intent::Leave);
+        (is_stable && stays && liveness.with_pulse(successor, |pulse| pulse.takes_leaders)?)
+            .then_some(successor)
+    }
+}
+
+/// Closes the door of a group whose newest snapshot is too large. A leader takes a new snapshot if the state may have become too large.
+pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
+    let Handler { replica, .. } = &*hosted.handler;
+    let limit = name.limits.state_bytes.map_or(u64::MAX, |bytes| bytes / u64::from(name.count));
+    let (measured, added) =
+        (replica.telemetry().snapshot_bytes.load(Ordering::Relaxed), replica.bytes_since_snapshot());
+    if let Some(door) = &hosted.door {
+        door.set_full(measured > limit);
+    }
+    let may_be_full = measured <= limit && measured + added > limit && added > limit / MEASURE_DIVISOR;
+    if may_be_full && hosted.leads() && !hosted.is_measuring.swap(true, Ordering::SeqCst) {
+        let measuring = hosted.clone();
+        hosted.tasks.add(runtime::spawn(async move {
+            // The snapshot manager reports its own failures.
+            if measuring.handler.source.snapshots.take_now().await.is_err() {
+                runtime::sleep(PAUSE_MAX).await;
+            }
+            measuring.is_measuring.store(false, Ordering::SeqCst);
+        }));
+    }
+}

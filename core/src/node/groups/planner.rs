@@ -1,0 +1,204 @@
+//! Decides on which nodes the groups should be, and which node should lead each. Pure functions.
+//!
+//! - A *repair* is necessary if a group has a replica on a lost disk or on a node that leaves, or if it has too few replicas.
+//! - A *rebalance* is optional. It moves groups, and then leaders, from the nodes that have most to those that have least.
+//!
+//! Each name is spread by itself, because the names may have very different loads. The total of all names breaks ties.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::directory::{Choice, Move};
+use crate::format::directory::{Directory, Intent, MOVES_AT_ONCE, Name, Placement, is_on_disk};
+use crate::format::identity::{GroupId, NodeId};
+
+/// Counts replicas or leaders on each node.
+#[derive(Clone, Debug, Default)]
+struct Counts {
+    /// By the first group of each name, and by node.
+    of_name: BTreeMap<(GroupId, NodeId), i64>,
+    total: BTreeMap<NodeId, i64>,
+}
+
+impl Counts {
+    fn add(&mut self, name: GroupId, node: NodeId, amount: i64) {
+        *self.of_name.entry((name, node)).or_default() += amount;
+        *self.total.entry(node).or_default() += amount;
+    }
+
+    fn get(&self, name: GroupId, node: NodeId) -> (i64, i64) {
+        (self.of_name.get(&(name, node)).copied().unwrap_or(0), self.total.get(&node).copied().unwrap_or(0))
+    }
+
+    /// Whether the spread becomes more even if one moves between these nodes. Only finitely many such moves can follow each other.
+    fn improves(&self, name: GroupId, from: NodeId, to: NodeId) -> bool {
+        let (from, to) = (self.get(name, from), self.get(name, to));
+        from.0 - to.0 >= 2 || (from.0 - to.0 == 1 && from.1 - to.1 >= 2)
+    }
+}
+
+/// Plans changes of one directory.
+pub(super) struct Planner<'a> {
+    directory: &'a Directory,
+    /// The nodes that answer.
+    up: &'a BTreeSet<NodeId>,
+    /// The nodes that should vote.
+    voters: Vec<NodeId>,
+    replicas: Counts,
+    leaders: Counts,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(directory: &'a Directory, up: &'a BTreeSet<NodeId>) -> Self {
+        let voters =
+            directory.nodes.iter().filter(|(_, node)| node.should_vote()).map(|(id, _)| *id).collect();
+        let mut planner =
+            Planner { directory, up, voters, replicas: Counts::default(), leaders: Counts::default() };
+        for (name, _, placement) in groups(directory) {
+            planner.count(name.first, &choice_of(placement), 1);
+        }
+        planner
+    }
+
+    fn count(&mut self, name: GroupId, choice: &Choice, amount: i64) {
+        choice.voters.iter().for_each(|node| self.replicas.add(name, *node, amount));
+        self.leaders.add(name, choice.leader, amount);
+    }
+
+    /// Chooses the nodes of new groups. `name` is the first group of their name.
+    pub(super) fn place(mut self, name: GroupId, count: u32, replicas: Option<u32>) -> Vec<Choice> {
+        let place_one = |_| {
+            let choice = self.completed(name, replicas, &Choice::default());
+            self.count(name, &choice, 1);
+            choice
+        };
+        (0..count).map(place_one).collect()
+    }
+
+    /// Keeps the voters of `now` that may stay, and adds the nodes that have least.
+    fn completed(&self, name: GroupId, replicas: Option<u32>, now: &Choice) -> Choice {
+        let mut best = self.voters.clone();
+        best.sort_by_key(|node| {
+            (!now.voters.contains(node), !self.up.contains(node), self.replicas.get(name, *node))
+        });
+        best.truncate(replicas.map_or(usize::MAX, |replicas| replicas as usize));
+        let learns = |id: &&NodeId| {
+            replicas.is_none()
+                && !self.voters.contains(id)
+                && self.directory.nodes[id].intent != Some(Intent::Leave)
+        };
+        let leader =
+            best.iter().min_by_key(|node| (**node != now.leader, self.leaders.get(name, **node), **node));
+        Choice {
+            leader: leader.copied().unwrap_or_default(),
+            voters: best.into_iter().collect(),
+            learners: self.directory.nodes.keys().filter(learns).copied().collect(),
+        }
+    }
+
+    /// The repair that a group needs, if it needs one.
+    pub(super) fn repair_of(&self, name: &Name, placement: &Placement) -> Option<Choice> {
+        let now = choice_of(placement);
+        let wanted = self.completed(name.first, name.replicas, &now);
+        let has_disk = |id: &_| self.directory.nodes.values().any(|node| is_on_disk(*id, node.disk));
+        let is_sound = wanted == now && placement.voters.iter().chain(&placement.learners).all(has_disk);
+        (!is_sound && !placement.is_lost() && !wanted.voters.is_empty()).then_some(wanted)
+    }
+
+    /// Whether a majority of a group's replicas answers. Otherwise the group cannot change its members.
+    pub(super) fn can_move(&self, placement: &Placement) -> bool {
+        let answers = |id: &&_| {
+            self.directory.nodes.iter().any(|(node, at)| self.up.contains(node) && is_on_disk(**id, at.disk))
+        };
+        2 * placement.voters.iter().filter(answers).count() > placement.voters.len()
+    }
+
+    /// The moves that should begin now. `rebalance` is the number of groups that may move at the same time in a rebalance.
+    pub(super) fn next_moves(mut self, rebalance: Option<u32>) -> Vec<Move> {
+        // A move that waits for an absent node must not hold up the others.
+        let is_moving = |placement: &Placement| {
+            !placement.is_settled
+                && placement.founders.is_empty()
+                && placement.voting_nodes().is_subset(self.up)
+        };
+        let moving = groups(self.directory).filter(|(_, _, placement)| is_moving(placement)).count();
+        let unsettled = self.directory.unsettled().count();
+        let mut room = (rebalance.unwrap_or(MOVES_AT_ONCE) as usize).saturating_sub(moving);
+        let mut moves = Vec::new();
+        for (name, group, placement) in groups(self.directory) {
+            let Some(to) = self.repair_of(name, placement) else { continue };
+            let is_ready = self.can_move(placement)
+                && to.voters.difference(&placement.voting_nodes()).all(|node| self.up.contains(node));
+            // An unsettled group may wait for a node that is gone. So it gets its new nodes at once.
+            if !placement.is_settled || (is_ready && room > 0) {
+                room = room.saturating_sub(1);
+                moves.push(self.take(name, group, to));
+            }
+        }
+        if moves.is_empty() && rebalance.is_some() {
+            moves = self.spread(room, Planner::better_voters);
+            if moves.is_empty() && unsettled == 0 {
+                moves = self.spread(usize::MAX, Planner::better_leader);
+            }
+        }
+        moves
+    }
+
+    /// Counts a move as made.
+    fn take(&mut self, name: &Name, group: GroupId, to: Choice) -> Move {
+        let placement = &self.directory.placements[&group];
+        self.count(name.first, &choice_of(placement), -1);
+        self.count(name.first, &to, 1);
+        Move { group, version: placement.version, to }
+    }
+
+    /// Moves each settled group at most once, and at most `room` groups.
+    fn spread(&mut self, room: usize, better: fn(&Self, &Name, Choice) -> Option<Choice>) -> Vec<Move> {
+        let mut moves = Vec::new();
+        for (name, group, placement) in groups(self.directory) {
+            let is_free =
+                placement.is_settled && self.can_move(placement) && self.repair_of(name, placement).is_none();
+            if moves.len() < room
+                && is_free
+                && let Some(to) = better(self, name, choice_of(placement))
+            {
+                moves.push(self.take(name, group, to));
+            }
+        }
+        moves
+    }
+
+    /// Replaces the voter that has most by the node that has least. No other node may have more than that voter: this keeps the number of
+    /// moves low.
+    fn better_voters(&self, name: &Name, mut choice: Choice) -> Option<Choice> {
+        let load = |node: &NodeId| self.replicas.get(name.first, *node);
+        let available = || self.voters.iter().copied().filter(|node| self.up.contains(node));
+        let from = available().filter(|node| choice.voters.contains(node)).max_by_key(load)?;
+        let to = available().filter(|node| !choice.voters.contains(node)).min_by_key(load)?;
+        if !self.replicas.improves(name.first, from, to)
+            || available().any(|node| load(&node).0 > load(&from).0)
+        {
+            return None;
+        }
+        choice.voters.remove(&from);
+        choice.voters.insert(to);
+        Some(Choice { leader: if choice.leader == from { to } else { choice.leader }, ..choice })
+    }
+
+    fn better_leader(&self, name: &Name, choice: Choice) -> Option<Choice> {
+        let available = choice.voters.iter().copied().filter(|node| self.up.contains(node));
+        let leader = available.min_by_key(|node| self.leaders.get(name.first, *node))?;
+        self.leaders.improves(name.first, choice.leader, leader).then_some(Choice { leader, ..choice })
+    }
+}
+
+/// All groups, each with its name and its placement.
+pub(super) fn groups(directory: &Directory) -> impl Iterator<Item = (&Name, GroupId, &Placement)> {
+    directory.names.values().flat_map(|name| {
+        directory.placements.range(name.groups()).map(move |(group, placement)| (name, *group, placement))
+    })
+}
+
+fn choice_of(placement: &Placement) -> Choice {
+    let learners = placement.learners.iter().map(|replica| replica.node).collect();
+    Choice { voters: placement.voting_nodes(), learners, leader: placement.leader }
+}

@@ -1,0 +1,148 @@
+//! Nodes watch nodes. Each node reads a stream of pulses from each other node, whatever the number of groups.
+//!
+//! A node counts as down as soon as its stream has ended and cannot be opened again. That takes a moment after `kill -9`. A silent node
+//! counts as down after one and a half election timeouts, which is when the first group would begin an election.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use tokio::sync::oneshot;
+
+use super::Groups;
+use crate::format::identity::RaftId;
+use crate::ports::runtime::{self, Task};
+use crate::ports::transport::{Pulse, Replies};
+
+/// Number of pulses in one election timeout.
+const PULSES_PER_ELECTION: u32 = 3;
+
+/// Shortest time between two pulses, and between two attempts to open a stream.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// The task that watches one node. Dropping this value ends the task.
+struct Watcher(Task);
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Groups {
+    /// The stream of this node's pulses. It ends when the node stops.
+    pub(super) fn pulses(self: &Arc<Self>) -> Replies<Pulse> {
+        let pulses = stream::unfold((self.clone(), None), async |(groups, seen)| {
+            let changes = &groups.parts.not_running.changes;
+            if let Some(seen) = seen {
+                let interval = groups.parts.options.election / PULSES_PER_ELECTION;
+                if runtime::timeout(interval, changes.after(seen)).await.is_ok() {
+                    runtime::sleep(PAUSE_MIN).await;
+                }
+            }
+            let seen = Some(changes.count());
+            Some((Ok(groups.pulse()), (groups, seen)))
+        });
+        let stop = self.first().stop.clone();
+        pulses.take_until(async move { stop.wait().await }).boxed()
+    }
+
+    fn pulse(&self) -> Pulse {
+        let first = &self.first().consensus;
+        // The order matters: the steward relies on a `has_directory` that is newer than the term and the membership.
+        let (term, members_at) = (
+            first.leadership().term,
+            first.membership_and_version().0.map_or(0, |version| version.raft_index),
+        );
+        let has_directory =
+            self.is_founding.load(Ordering::SeqCst) || self.directory_replica.handler.formation.is_formed();
+        Pulse {
+            run: self.parts.metadata.get().runs.last().map_or(0, |run| run.token),
+            term,
+            members_at,
+            has_directory,
+            takes_leaders: self.first().groups_are_ready.load(Ordering::Relaxed)
+                && !self.is_leaving.load(Ordering::SeqCst),
+            machines: self.definitions.keys().cloned().collect(),
+            stopped: self.parts.not_running.list(),
+        }
+    }
+
+    /// Begins to watch the members of the first group, including those that join later. Returns when each present member has sent a pulse
+    /// or has failed to.
+    pub(super) async fn watch_nodes(self: &Arc<Self>) {
+        let mut watchers = BTreeMap::new();
+        let mut members = self.first().consensus.watch();
+        let tried = self.update_watchers(&mut watchers);
+        let groups = self.clone();
+        self.spawn(async move {
+            while members.changed().await {
+                groups.update_watchers(&mut watchers);
+            }
+        });
+        join_all(tried).await;
+    }
+
+    /// Returns a receiver for each new watcher. It completes after the watcher's first attempt.
+    fn update_watchers(
+        self: &Arc<Self>,
+        watchers: &mut BTreeMap<RaftId, Watcher>,
+    ) -> Vec<oneshot::Receiver<()>> {
+        let members = self.first().consensus.membership().members;
+        for (disk, watcher) in watchers.extract_if(.., |disk, _| !members.contains_key(disk)) {
+            drop(watcher);
+            self.parts.liveness.forget(disk);
+        }
+        let mut tried = Vec::new();
+        for disk in members.into_keys().filter(|disk| *disk != self.disk()) {
+            watchers.entry(disk).or_insert_with(|| {
+                let (first_attempt, ended) = oneshot::channel();
+                tried.push(ended);
+                Watcher(runtime::spawn(self.clone().watch_node(disk, first_attempt)))
+            });
+        }
+        tried
+    }
+
+    async fn watch_node(self: Arc<Self>, disk: RaftId, first_attempt: oneshot::Sender<()>) {
+        let mut first_attempt = Some(first_attempt);
+        loop {
+            if self.read_pulses(disk, &mut first_attempt).await {
+                runtime::sleep(PAUSE_MIN).await;
+                continue;
+            }
+            if self.parts.liveness.lose(disk) {
+                crate::sometimes!("a node misses the pulses of another node");
+                tracing::debug!(peer = disk.node, "a node sends no pulses: its groups elect new leaders");
+            }
+            first_attempt = None;
+            self.first().peers.report_failure(disk);
+            runtime::sleep(self.parts.options.election / PULSES_PER_ELECTION).await;
+        }
+    }
+
+    /// Opens a stream and reads it to its end. Returns whether the node may still run: it has sent pulses until the stream broke.
+    async fn read_pulses(&self, disk: RaftId, first_attempt: &mut Option<oneshot::Sender<()>>) -> bool {
+        let (first, election) = (self.first(), self.parts.options.election);
+        let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
+        let opening = runtime::timeout(election * 3 / 2, endpoint.pulses(first.peers.route(disk)));
+        let Ok(Ok(mut pulses)) = opening.await else { return false };
+        let mut has_heard = false;
+        loop {
+            let next = match runtime::timeout(election * 5 / 4, pulses.next()).await {
+                // Perhaps this process was paused, and the pulses wait in its socket.
+                Err(_) => runtime::timeout(election / 4, pulses.next()).await,
+                next => next,
+            };
+            match next {
+                Ok(Some(Ok(pulse))) => self.parts.liveness.hear(disk, pulse),
+                Ok(_) => return has_heard,
+                Err(_) => return false,
+            }
+            (has_heard, *first_attempt) = (true, None);
+        }
+    }
+}

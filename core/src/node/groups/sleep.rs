@@ -1,0 +1,239 @@
+//! Decides when a replica of a further group sends heartbeats, stands for election, or sleeps.
+//!
+//! A sleeping replica has no timer and sends nothing. Three things wake it: a request that needs the leader, a change of the leader or the
+//! members, and news in the pulses of another node.
+//!
+//! - **A leader** sends heartbeats only while a member that seems to run lacks the latest commit index.
+//! - **A follower** runs its election timer only if it doubts its leader. If the leader's node is down, it does so at once. If that node
+//!   has restarted, or if a request has arrived, it waits for a message from the leader. If none comes, it asks the leader.
+//!
+//! So a group needs no pulses to find a new leader: the next request is enough. The pulses only let it do so before that request.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::hosted::SharedParts;
+use crate::error::Stopped;
+use crate::format::directory::{Placement, mix};
+use crate::format::identity::RaftId;
+use crate::node::handler::Handler;
+use crate::peers::liveness::Liveness;
+use crate::planted::{self, Bug};
+use crate::ports::runtime::{self, Instant, Signal};
+use crate::ports::transport::{Confirm, Role};
+use crate::raft::{Leadership, OnDemand};
+
+/// The first members of a new group. Each of them may write the same first entry.
+pub(super) struct Founding {
+    founders: BTreeSet<RaftId>,
+    /// Number of founders that get their chance before this one.
+    rank: u32,
+}
+
+impl Founding {
+    /// `None` if the replica `own` is no founder of a new group. The intended leader goes first.
+    pub(super) fn of(placement: &Placement, own: RaftId) -> Option<Self> {
+        let mut founders: Vec<RaftId> = placement.founders.iter().copied().collect();
+        founders.sort_by_key(|founder| founder.node != placement.leader);
+        let rank = founders.iter().position(|founder| *founder == own)? as u32;
+        Some(Founding { founders: placement.founders.clone(), rank })
+    }
+}
+
+/// The task of one replica.
+pub(super) struct Sleeper {
+    handler: Arc<Handler>,
+    liveness: Arc<Liveness>,
+    leaderships: Arc<Signal>,
+    founding: Option<Founding>,
+    heartbeat: Duration,
+    election: Duration,
+    started: Instant,
+}
+
+impl Sleeper {
+    pub(super) fn new(handler: Arc<Handler>, parts: &SharedParts, founding: Option<Founding>) -> Self {
+        Sleeper {
+            handler,
+            liveness: parts.liveness.clone(),
+            leaderships: parts.leaderships.clone(),
+            founding,
+            heartbeat: parts.options.heartbeat,
+            election: parts.options.election,
+            started: Instant::now(),
+        }
+    }
+
+    /// Runs until consensus has stopped.
+    pub(super) async fn run(self) {
+        let mut watch = self.handler.consensus.watch();
+        while !watch.has_ended() {
+            let now = watch.now();
+            self.leaderships.raise();
+            self.on_demand().set_asleep(false);
+            tokio::select! {
+                biased;
+                _ = watch.changed() => {}
+                () = self.act(now) => {}
+            }
+        }
+    }
+
+    async fn act(&self, now: Leadership) {
+        let leader = now.leader.filter(|leader| *leader != self.handler.identity.id);
+        if leader.is_some() || now.role == Role::Leader {
+            self.handler.consensus.set_ticks(false);
+        }
+        match leader {
+            _ if now.role == Role::Leader => self.lead().await,
+            Some(leader) => self.follow(leader, now.term).await,
+            None if self.handler.formation.is_formed() => loop {
+                self.campaign().await;
+            },
+            None => self.found().await,
+        }
+    }
+
+    fn on_demand(&self) -> &OnDemand {
+        self.handler.consensus.on_demand().expect("only further groups sleep")
+    }
+
+    /// Sleeps until a request arrives, or until the pulses have brought more than `news` changes.
+    async fn sleep(&self, news: u64) {
+        crate::sometimes!("a replica falls asleep");
+        self.on_demand().set_asleep(true);
+        tokio::select! {
+            biased;
+            () = self.on_demand().until_demand() => {}
+            () = self.liveness.changes.after(news), if !planted::is(Bug::SleepThroughFailure) => {}
+        }
+        self.on_demand().set_asleep(false);
+    }
+
+    fn up_since(&self, id: RaftId) -> Option<Instant> {
+        self.liveness.up_since(id, self.handler.group)
+    }
+
+    fn has_majority(&self) -> bool {
+        self.handler.consensus.membership().is_majority(|id| self.up_since(id).is_some())
+    }
+
+    /// Writes the first entry of a new group, unless another founder is faster.
+    async fn found(&self) {
+        let Handler { consensus, formation, stop, .. } = &*self.handler;
+        if let Some(Founding { founders, rank }) = &self.founding {
+            runtime::sleep(self.election * 4 * *rank).await;
+            crate::sometimes!(*rank > 0, "a new group is founded without its intended leader");
+            let members = founders.iter().map(|id| (*id, String::new())).collect();
+            // Consensus refuses this if the replica has voted already. That candidate will send the first entry.
+            if let Err(error) = consensus.initialize(members).await
+                && !formation.is_formed()
+                && self.handler.log.state().vote.is_none()
+            {
+                stop.set(Stopped::Internal(format!("the group cannot be founded: {error}")));
+            }
+        }
+        self.on_demand().set_asleep(true);
+        pending().await
+    }
+
+    async fn lead(&self) {
+        let Handler { consensus, log, replica, identity, .. } = &*self.handler;
+        loop {
+            let (news, before) = (self.liveness.changes.count(), log.state().last);
+            self.on_demand().take_demand();
+            runtime::sleep(self.heartbeat).await;
+            if self.on_demand().wants_heartbeats() {
+                consensus.send_heartbeat().await;
+                continue;
+            }
+            let (last, committed) = (log.state().last, consensus.committed());
+            if last != before {
+                continue;
+            }
+            let is_behind = |id: &RaftId| {
+                self.up_since(*id).is_some_and(|since| !consensus.has_informed(*id, committed, since))
+            };
+            if consensus.membership().members.keys().filter(|id| **id != identity.id).any(is_behind) {
+                consensus.send_heartbeat().await;
+            } else if replica.position().last == last
+                || (replica.position().last == committed && !self.has_majority())
+            {
+                self.sleep(news).await;
+            }
+        }
+    }
+
+    async fn follow(&self, leader: RaftId, term: u64) {
+        let mut confirmed = None;
+        loop {
+            let news = self.liveness.changes.count();
+            let Some(up_since) = self.up_since(leader) else {
+                self.replace(leader).await;
+                continue;
+            };
+            let has_demand = self.on_demand().take_demand();
+            let since = if has_demand { Instant::now() } else { up_since.max(self.started) };
+            let has_heard =
+                || confirmed >= Some(since) || self.handler.leader_contact.has_followed_since(term, since);
+            if !has_demand && has_heard() {
+                self.sleep(news).await;
+                continue;
+            }
+            let is_down = self.liveness.changes.until(|| self.up_since(leader).is_none().then_some(()));
+            if runtime::timeout(self.election, is_down).await.is_ok() || has_heard() {
+                continue;
+            }
+            confirmed = Some(self.doubt(leader, term).await);
+        }
+    }
+
+    /// Stands for election until a leader that seems to run shows that it still leads. Returns the time of that proof.
+    async fn doubt(&self, leader: RaftId, term: u64) -> Instant {
+        let Handler { consensus, peers, leader_contact, .. } = &*self.handler;
+        let begun = Instant::now();
+        loop {
+            let asked = Instant::now();
+            let endpoint = peers.endpoint_of(leader, &consensus.membership());
+            let answer =
+                runtime::timeout(self.election, endpoint.read_index(peers.route(leader), Confirm::Lease))
+                    .await;
+            if matches!(answer, Ok(Ok(_))) || leader_contact.has_followed_since(term, begun) {
+                return asked;
+            }
+            crate::sometimes!("a follower doubts a leader whose node sends pulses");
+            self.campaign().await;
+            consensus.set_ticks(false);
+        }
+    }
+
+    /// Stands for election as long as the leader's node is down.
+    async fn replace(&self, leader: RaftId) {
+        // The election timers of all followers have expired long ago. If they all stood at once, they would split the vote.
+        let Handler { consensus, identity, group, .. } = &*self.handler;
+        let order = |id: &RaftId| mix(id.node ^ (u64::from(*group) << 32));
+        let goes_first = |id: &&RaftId| self.up_since(**id).is_some() && order(id) < order(&identity.id);
+        let rank =
+            consensus.membership().voters.last().map_or(0, |voters| voters.iter().filter(goes_first).count());
+        runtime::sleep(self.election * rank as u32).await;
+        while self.up_since(leader).is_none() {
+            crate::sometimes!("a sleeping group elects a leader after a node has failed");
+            self.campaign().await;
+        }
+        consensus.set_ticks(false);
+    }
+
+    /// Runs the election timer for a while. If this replica cannot win and nobody needs it, sleeps instead.
+    async fn campaign(&self) {
+        let (consensus, news) = (&self.handler.consensus, self.liveness.changes.count());
+        let may_win = consensus.leadership().role != Role::Learner && self.has_majority();
+        let stands = self.on_demand().take_demand() || may_win;
+        consensus.set_ticks(stands);
+        match stands {
+            true => runtime::sleep(self.election).await,
+            false => self.sleep(news).await,
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Founds the directory, and keeps it up to date. The leader of the first group founds it; the directory's own leader does the rest.
+//!
+//! # Why only one directory gets followers
+//!
+//! The leader of term *t* of the first group founds the directory only if every member's pulse shows term *t*, the same membership, and no
+//! directory. A member in term *t* will never found a directory as the leader of an earlier term. If it has done so already, its pulse
+//! says so. That leaves a former leader that has been removed. All members know of the removal, and an empty replica of the directory
+//! listens only to members.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Groups;
+use super::directory::Command;
+use super::leading::{catch_up, wanted};
+use super::planner::Planner;
+use crate::error::ProposeError;
+use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
+use crate::format::identity::{ClusterId, NodeId};
+use crate::ports::runtime;
+use crate::ports::transport::Role;
+use crate::raft::Refusal;
+
+/// Shortest time between two decisions.
+const PAUSE: Duration = Duration::from_millis(5);
+
+impl Groups {
+    /// Runs until the node stops.
+    pub(super) async fn run_steward(self: Arc<Self>) {
+        let (mut members, election) = (self.first().consensus.watch(), self.parts.options.election);
+        // Planning looks at every group. So the steward plans again only after the directory or the running nodes have changed.
+        let mut planned = None;
+        while !members.has_ended() {
+            let (changes, news) = (self.local.changes.count(), self.parts.liveness.changes.count());
+            members.now();
+            let is_formed = self.directory_replica.handler.formation.is_formed();
+            let outcome = match is_formed {
+                false => self.found_directory().await,
+                true if self.directory_replica.leads() => {
+                    self.update_directory(planned != Some((changes, news))).await
+                }
+                true => Err(Refusal::temporary("another node leads the directory")),
+            };
+            planned = outcome
+                .inspect_err(|refusal| tracing::trace!(reason = refusal.reason, "the steward waits"))
+                .ok()
+                .map(|()| (changes, news));
+            let is_new = self.local.get().names.is_empty() && self.is_directory_near();
+            tokio::select! {
+                biased;
+                () = self.local.changes.after(changes) => {}
+                _ = members.changed() => {}
+                () = runtime::sleep(if is_new { election / 10 } else { election }) => {}
+            }
+            runtime::sleep(PAUSE).await;
+        }
+    }
+
+    /// Whether all members send pulses. Only then can a new cluster create its groups.
+    fn is_directory_near(&self) -> bool {
+        self.first().consensus.membership().members.keys().all(|disk| self.parts.liveness.is_node_up(*disk))
+            && self.definitions.values().any(|definition| definition.count > 0)
+    }
+
+    /// Proposes a command to the directory. Returns the directory's index after it.
+    pub(super) async fn propose(&self, command: Command) -> Result<u64, Refusal> {
+        match self.directory_client.propose(command).await {
+            Ok(committed) => committed.reply.map_err(Refusal::permanent),
+            Err(error @ ProposeError::NotCommitted { .. }) => {
+                Err(Refusal::temporary(format!("the directory is unavailable: {error}")))
+            }
+            Err(error) => Err(Refusal::unknown(format!("the directory does not answer: {error}"))),
+        }
+    }
+
+    /// The nodes that send pulses, and this node.
+    pub(super) fn nodes_up(&self, directory: &Directory) -> BTreeSet<NodeId> {
+        directory
+            .nodes
+            .iter()
+            .filter(|(_, node)| self.parts.liveness.is_node_up(node.disk))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Writes the first entry of the directory, if the rule in the module documentation allows it.
+    async fn found_directory(&self) -> Result<(), Refusal> {
+        let first = self.first();
+        let leadership = first.consensus.leadership();
+        let (version, membership) = first.consensus.membership_and_version();
+        let members_at = version.map_or(0, |version| version.raft_index);
+        let agrees = |disk| {
+            let is_empty = self.parts.liveness.with_pulse(disk, |pulse| {
+                (pulse.term, pulse.members_at, pulse.has_directory) == (leadership.term, members_at, false)
+            });
+            disk == self.disk() || is_empty == Some(true)
+        };
+        let is_applied = first.replica.position().membership_at.map(|at| at.raft_index) == Some(members_at);
+        let is_steady = is_applied
+            && !membership.is_joint()
+            && membership.is_voter(self.disk())
+            && first.peers.cluster().key() != 0;
+        if leadership.role != Role::Leader || !is_steady || !membership.members.keys().copied().all(agrees) {
+            return Err(Refusal::temporary("not all nodes are ready for the directory"));
+        }
+        self.is_founding.store(true, Ordering::SeqCst);
+        let founded = match first.consensus.leadership() == leadership {
+            true => {
+                let founders = membership.voters[0].iter().map(|disk| (*disk, String::new())).collect();
+                self.directory_replica.handler.consensus.initialize(founders).await
+            }
+            false => Err("the leader has changed".to_owned()),
+        };
+        self.is_founding.store(false, Ordering::SeqCst);
+        founded.map_err(Refusal::temporary)
+    }
+
+    /// Makes the next change that the directory needs. Plans moves only if `may_have_moves`.
+    async fn update_directory(&self, may_have_moves: bool) -> Result<(), Refusal> {
+        let Some(directory) = self.directory() else { return self.adopt_directory().await };
+        if let Some(members) = self.newer_members(&directory) {
+            return self.propose(members).await.map(drop);
+        }
+        if let Some(contradiction) = self.contradiction(&directory) {
+            crate::throttled!(warn, "{contradiction}");
+        }
+        for definition in
+            self.definitions.values().filter(|one| one.count > 0 && !directory.names.contains_key(&one.name))
+        {
+            let (name, count) = (&definition.name, definition.count);
+            match self.create(&directory, name, name, count, definition.replicas, definition.limits).await {
+                Ok(_) => return Ok(()),
+                Err(refusal) if refusal.retry => {
+                    tracing::debug!(name, reason = refusal.reason, "cannot create the groups yet")
+                }
+                Err(refusal) => {
+                    crate::throttled!(info, name, reason = refusal.reason, "cannot create the groups yet")
+                }
+            }
+        }
+        if !may_have_moves {
+            return Ok(());
+        }
+        let up = self.nodes_up(&directory);
+        let rebalance = directory.rebalance.or(self.rebalances.then_some(MOVES_AT_ONCE));
+        let moves = Planner::new(&directory, &up).next_moves(rebalance);
+        if !moves.is_empty() {
+            crate::sometimes!("the directory moves groups");
+            self.propose(Command::Move(moves)).await?;
+        } else if directory.rebalance.is_some() && directory.unsettled().next().is_none() {
+            self.propose(Command::Rebalance { at_once: 0 }).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives this cluster's id to a new directory, or to the directory of the cluster before a rescue or an import.
+    async fn adopt_directory(&self) -> Result<(), Refusal> {
+        let handler = &self.directory_replica.handler;
+        // This replica may only be behind. It must not adopt a directory twice.
+        catch_up(handler, self.parts.options.election * 2).await.map_err(Refusal::temporary)?;
+        let (directory, cluster) = (self.local.get(), self.first().identity.cluster);
+        let is_alone = handler.consensus.membership().members.len() == 1;
+        if directory.cluster == cluster || !(is_alone || directory.cluster == ClusterId::default()) {
+            return Ok(());
+        }
+        let (replicas, index) = {
+            let metadata = self.parts.metadata.get();
+            (metadata.replicas.clone(), metadata.directory_index)
+        };
+        self.propose(Command::Adopt { cluster, node: self.disk().node, replicas, index_min: index + 1 })
+            .await
+            .map(drop)
+    }
+
+    /// The command that copies the members of the first group, if they are newer than the directory's and not in the middle of a change.
+    fn newer_members(&self, directory: &Directory) -> Option<Command> {
+        let applied = self.first().replica.position();
+        let version = applied.membership_at.map(|at| (at.term, at.raft_index))?;
+        let membership = applied.membership;
+        let nodes: BTreeSet<NodeId> = membership.members.keys().map(|disk| disk.node).collect();
+        if Some(version) <= directory.members_version
+            || membership.is_joint()
+            || nodes.len() < membership.members.len()
+        {
+            return None;
+        }
+        let node = |(disk, address): (&_, &String)| ClusterNode {
+            disk: *disk,
+            address: address.clone(),
+            votes: membership.is_voter(*disk),
+            intent: None,
+        };
+        Some(Command::Members { version, nodes: membership.members.iter().map(node).collect() })
+    }
+
+    /// Creates a name, if all nodes have its state machine.
+    pub(super) async fn create(
+        &self,
+        directory: &Directory,
+        name: &str,
+        machine: &str,
+        count: u32,
+        replicas: Option<u32>,
+        limits: GroupLimits,
+    ) -> Result<u64, Refusal> {
+        let lacks = |node| {
+            Refusal::permanent(format!(
+                "the program of node {node} does not define the groups of {machine:?}"
+            ))
+        };
+        let model = self.definitions.get(machine).ok_or_else(|| lacks(self.disk().node))?.model;
+        for (id, node) in directory.nodes.iter().filter(|(_, node)| node.disk != self.disk()) {
+            match self
+                .parts
+                .liveness
+                .with_pulse(node.disk, |pulse| pulse.machines.iter().any(|known| known == machine))
+            {
+                Some(true) => {}
+                Some(false) => return Err(lacks(*id)),
+                None => {
+                    return Err(Refusal::temporary(format!(
+                        "node {id} has not said which state machines it has"
+                    )));
+                }
+            }
+        }
+        if wanted(directory, DIRECTORY_GROUP).is_none() {
+            return Err(Refusal::temporary("the directory does not know the nodes yet"));
+        }
+        let first = DIRECTORY_GROUP + 1 + directory.placements.len() as u32;
+        let choices = Planner::new(directory, &self.nodes_up(directory)).place(first, count, replicas);
+        let (name, machine) = (name.to_owned(), machine.to_owned());
+        self.propose(Command::Create { name, machine, model, replicas, limits, choices }).await
+    }
+}

@@ -1,0 +1,81 @@
+//! The open logs and snapshots of a node's further groups.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::try_join_all;
+use tokio::sync::oneshot;
+
+use crate::format::identity::GroupId;
+use crate::ports::group_stores::GroupStores;
+use crate::ports::log_store::LogStore;
+use crate::ports::runtime::{self, lock};
+use crate::ports::snapshot_store::SnapshotStore;
+
+type Stores = (Arc<dyn LogStore>, Arc<dyn SnapshotStore>);
+
+/// Knows all open stores, so that nothing writes to the data directory after the node has ended.
+pub(crate) struct OpenStores {
+    stores: Arc<dyn GroupStores>,
+    /// `None` after the node has ended. Locked during each call to the disk.
+    open: Mutex<Option<BTreeMap<GroupId, Stores>>>,
+}
+
+impl OpenStores {
+    pub(in crate::node) fn new(stores: Arc<dyn GroupStores>) -> Self {
+        OpenStores { stores, open: Mutex::new(Some(BTreeMap::new())) }
+    }
+
+    /// Runs a job on a thread that may wait for the disk, unless the node has ended.
+    async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&dyn GroupStores, &mut BTreeMap<GroupId, Stores>) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let this = self.clone();
+        runtime::blocking(move || match &mut *lock(&this.open) {
+            Some(open) => job(&*this.stores, open),
+            None => Err(io::Error::other("the node has ended")),
+        })
+        .await
+    }
+
+    pub(super) async fn open(self: &Arc<Self>, group: GroupId) -> io::Result<Stores> {
+        self.run(move |stores, open| {
+            let opened = stores.open(group)?;
+            open.insert(group, opened.clone());
+            Ok(opened)
+        })
+        .await
+    }
+
+    pub(super) async fn stored(self: &Arc<Self>) -> io::Result<Vec<GroupId>> {
+        self.run(|stores, _| stores.stored()).await
+    }
+
+    /// Closes and erases groups. Returns when that is durable.
+    pub(super) async fn erase(self: &Arc<Self>, groups: Vec<GroupId>) -> io::Result<()> {
+        let erase_one = |stores: &dyn GroupStores, open: &mut BTreeMap<GroupId, Stores>, group| {
+            open.remove(&group).inspect(close);
+            stores.erase_snapshots(group)?;
+            let (done, erased) = oneshot::channel();
+            // An error means that the node has ended, and no longer waits.
+            stores.erase_log(group, Box::new(move |result| _ = done.send(result)));
+            Ok(async { erased.await.map_err(io::Error::other)? })
+        };
+        let erasing = self.run(move |stores, open| {
+            groups.into_iter().map(|group| erase_one(stores, open, group)).collect::<io::Result<Vec<_>>>()
+        });
+        try_join_all(erasing.await?).await.map(drop)
+    }
+
+    /// Closes all stores for good. May wait for the disk.
+    pub(in crate::node) fn close_all(&self) {
+        lock(&self.open).take().unwrap_or_default().values().for_each(close);
+    }
+}
+
+fn close((log, snapshots): &Stores) {
+    log.close();
+    snapshots.close();
+}

@@ -1,0 +1,197 @@
+//! Threads that many [`Worker`]s share.
+//!
+//! The pool starts one thread for each core. A job may block its thread for long. So if a worker has waited for [`WAIT_MAX`], the pool
+//! starts another thread. At worst, each busy worker has a thread of its own. Idle threads end.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::{Job, Threads, Worker, rest, start_thread};
+use crate::ports::runtime::{Instant, lock};
+
+/// Longest time for which a worker waits for a thread, before the pool starts another one.
+const WAIT_MAX: Duration = Duration::from_millis(4);
+
+/// A thread ends after this time without work.
+const IDLE_MAX: Duration = Duration::from_secs(2);
+
+/// Creates workers that share threads. A slow worker delays the others by a few milliseconds at most.
+#[derive(Clone)]
+pub struct WorkerPool(Arc<Pool>);
+
+impl std::fmt::Debug for WorkerPool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("WorkerPool").field(&self.0.name).finish()
+    }
+}
+
+impl WorkerPool {
+    /// Creates a pool whose threads have this name. It starts no thread before the first job.
+    pub fn new(name: &'static str) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        WorkerPool(Arc::new(Pool { name, cores, state: Mutex::default(), has_work: Condvar::new() }))
+    }
+
+    /// Creates a worker.
+    pub fn worker(&self) -> Worker {
+        Worker(Threads::Shared(Arc::new(JobQueue { pool: self.0.clone(), state: Mutex::default() })))
+    }
+}
+
+struct Pool {
+    name: &'static str,
+    cores: usize,
+    state: Mutex<PoolState>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct PoolState {
+    /// The workers that wait for a thread, each with the time at which it began to wait.
+    ready: VecDeque<(Instant, Arc<JobQueue>)>,
+    threads: usize,
+    /// Threads that have no job, including those that are starting.
+    idle: usize,
+    /// Whether a thread runs [`Pool::watch`].
+    is_watched: bool,
+}
+
+impl Pool {
+    fn schedule(self: &Arc<Self>, queue: Arc<JobQueue>) {
+        let mut state = lock(&self.state);
+        state.ready.push_back((Instant::now(), queue));
+        if state.idle >= state.ready.len() {
+            drop(state);
+            return self.has_work.notify_one();
+        }
+        if state.threads < self.cores {
+            self.add_thread(&mut state);
+        }
+        if !state.is_watched {
+            let pool = self.clone();
+            // If the system refuses the thread, the next job tries again.
+            state.is_watched = start_thread(self.name, move || pool.watch()).is_ok();
+        }
+    }
+
+    fn add_thread(self: &Arc<Self>, state: &mut PoolState) {
+        let pool = self.clone();
+        match start_thread(self.name, move || pool.work()) {
+            Ok(()) => (state.threads, state.idle) = (state.threads + 1, state.idle + 1),
+            Err(error) => crate::throttled!(error, %error, "cannot start a thread for the state machines"),
+        }
+    }
+
+    fn work(&self) {
+        let mut state = lock(&self.state);
+        loop {
+            let waited = self.has_work.wait_timeout_while(state, IDLE_MAX, |state| state.ready.is_empty());
+            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            state.idle -= 1;
+            let Some((_, queue)) = state.ready.pop_front() else { return state.threads -= 1 };
+            drop(state);
+            let unfinished = queue.run_one();
+            state = lock(&self.state);
+            state.idle += 1;
+            state.ready.extend(unfinished.map(|queue| (Instant::now(), queue)));
+        }
+    }
+
+    /// Adds threads while workers wait too long. Ends when no worker has waited for a while.
+    fn watch(self: &Arc<Self>) {
+        let mut last_wait = Instant::now();
+        loop {
+            rest(WAIT_MAX / 2);
+            let (mut state, now) = (lock(&self.state), Instant::now());
+            match state.ready.get(state.idle) {
+                Some((since, _)) if since.until(now) >= WAIT_MAX => self.add_thread(&mut state),
+                Some(_) => {}
+                None if last_wait.until(now) > IDLE_MAX / 10 => return state.is_watched = false,
+                None => continue,
+            }
+            last_wait = now;
+        }
+    }
+}
+
+/// The jobs of one worker.
+pub(super) struct JobQueue {
+    pool: Arc<Pool>,
+    state: Mutex<QueueState>,
+}
+
+#[derive(Default)]
+struct QueueState {
+    jobs: VecDeque<Job>,
+    /// Whether the worker waits for a thread, or runs on one.
+    is_scheduled: bool,
+    has_panicked: bool,
+}
+
+impl JobQueue {
+    pub(super) fn submit(self: &Arc<Self>, job: Job) {
+        let mut state = lock(&self.state);
+        if state.has_panicked {
+            return drop((state, job));
+        }
+        state.jobs.push_back(job);
+        if !std::mem::replace(&mut state.is_scheduled, true) {
+            drop(state);
+            self.pool.schedule(self.clone());
+        }
+    }
+
+    /// Runs the next job. Returns this queue if it has more jobs.
+    fn run_one(self: Arc<Self>) -> Option<Arc<Self>> {
+        let job = lock(&self.state).jobs.pop_front()?;
+        let has_panicked = catch_unwind(AssertUnwindSafe(job)).is_err();
+        let mut state = lock(&self.state);
+        let dropped = if has_panicked { std::mem::take(&mut state.jobs) } else { VecDeque::new() };
+        (state.has_panicked, state.is_scheduled) = (has_panicked, !state.jobs.is_empty());
+        let has_more = state.is_scheduled;
+        drop((state, dropped));
+        has_more.then_some(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(30);
+
+    #[test]
+    fn blocked_workers_do_not_stop_another_one() {
+        let pool = WorkerPool::new("test");
+        let gates: Vec<mpsc::Sender<()>> = (0..pool.0.cores + 8)
+            .map(|_| {
+                let (gate, closed) = mpsc::channel();
+                pool.worker().submit(move || _ = closed.recv());
+                gate
+            })
+            .collect();
+        let (done, ran) = mpsc::channel();
+        pool.worker().submit(move || done.send(()).unwrap());
+        ran.recv_timeout(LONG).unwrap();
+        drop(gates);
+    }
+
+    #[test]
+    fn each_worker_runs_its_jobs_in_order_and_ends_at_a_panic() {
+        let pool = WorkerPool::new("test");
+        let (broken, sound) = (pool.worker(), pool.worker());
+        let (done, ran) = mpsc::channel();
+        broken.submit(|| std::panic::resume_unwind(Box::new(())));
+        for n in 0..1000 {
+            let (wrong, right) = (done.clone(), done.clone());
+            broken.submit(move || wrong.send(-1).unwrap());
+            sound.submit(move || right.send(n).unwrap());
+        }
+        drop(done);
+        assert!(ran.into_iter().eq(0..1000));
+    }
+}

@@ -1,0 +1,81 @@
+//! The settings of a node's further groups.
+
+use std::collections::BTreeMap;
+
+use lovebird_core::error::StartError;
+use lovebird_core::format::directory::GroupLimits;
+use lovebird_core::node::groups::{Group, GroupDefinition};
+use lovebird_core::service::Service;
+
+use super::NodeBuilder;
+
+#[derive(Clone, Default)]
+pub(super) struct GroupSettings {
+    definitions: Vec<GroupDefinition>,
+    replicas: Option<u32>,
+    limits: BTreeMap<String, GroupLimits>,
+    pub(super) rebalances: bool,
+}
+
+impl GroupSettings {
+    /// The definitions, with their numbers of replicas and their limits.
+    pub(super) fn definitions(&self) -> Result<Vec<GroupDefinition>, StartError> {
+        let is_defined = |name: &&String| self.definitions.iter().any(|definition| definition.name == **name);
+        if let Some(name) = self.limits.keys().find(|name| !is_defined(name)) {
+            return Err(StartError::Config(format!(
+                "there are limits for {name}, but no groups: correct the name"
+            )));
+        }
+        if self.definitions.is_empty() && (self.replicas.is_some() || self.rebalances) {
+            return Err(StartError::Config(
+                "the node has settings for groups, but no groups: call `NodeBuilder::groups`".to_owned(),
+            ));
+        }
+        let mut definitions = self.definitions.clone();
+        for definition in &mut definitions {
+            definition.replicas = self.replicas;
+            definition.limits = self.limits.get(&definition.name).copied().unwrap_or_default();
+        }
+        Ok(definitions)
+    }
+}
+
+impl<S: Service> NodeBuilder<S> {
+    /// Adds a service that is split into `count` groups, beside the node's first state machine. Each group has its own log and its own
+    /// leader. `make` creates the initial state of one group. [The guide](crate::guide::groups) has an example.
+    ///
+    /// Call this once for each name; their state machines may have different types. The cluster creates the groups when all of its nodes
+    /// run a program with this name. So a rolling restart can add a name. [`Node::groups`](crate::Node::groups) and
+    /// [`connect_groups`](crate::connect_groups) return clients.
+    ///
+    /// **The number of groups of a name can never change.** A cluster has at most 4,096 groups. With a `count` of 0, the cluster creates no
+    /// groups, but an operator can create names that use this state machine.
+    pub fn groups<G: Service>(
+        mut self,
+        name: impl Into<String>,
+        count: u32,
+        make: impl Fn(&Group) -> G + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.groups.definitions.push(GroupDefinition::new(name, count, make));
+        self
+    }
+
+    /// Puts each group on this many nodes. By default, each node holds every group. This applies to all names of
+    /// [`NodeBuilder::groups`], at the moment when the cluster creates them. The first state machine is always on all nodes.
+    pub fn replicas(mut self, count: u32) -> Self {
+        self.settings.groups.replicas = Some(count);
+        self
+    }
+
+    /// Sets the limits with which the cluster creates a name. Later, only an operator changes them, with `lovebird groups limit`.
+    pub fn group_limits(mut self, name: impl Into<String>, limits: GroupLimits) -> Self {
+        self.settings.groups.limits.insert(name.into(), limits);
+        self
+    }
+
+    /// Moves groups and leaders to a new node without waiting for `lovebird rebalance`. Give all nodes the same setting.
+    pub fn rebalance_automatically(mut self) -> Self {
+        self.settings.groups.rebalances = true;
+        self
+    }
+}
