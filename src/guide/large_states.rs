@@ -101,4 +101,4 @@
 //!
 //! The metrics `lovebird_snapshot_fetches_total` and `lovebird_snapshot_fetch_failures_total` show whether the followers deliver.
 //!
-//! Next: [the limits](super::limits).
+//! Next: [many groups](super::groups).

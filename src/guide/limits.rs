@@ -1,4 +1,4 @@
-//! Page 10: the limits, and what happens when you exceed a limit.
+//! Page 11: the limits, and what happens when you exceed a limit.
 //!
 //! If a limit is exceeded, the caller gets an error or has to wait. Acknowledged commands are never lost.
 //!

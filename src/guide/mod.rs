@@ -14,9 +14,10 @@
 //! | 7. [Members](members) | to add and remove nodes, replace a lost disk, and make backups |
 //! | 8. [Upgrades](upgrades) | to change the service while it runs |
 //! | 9. [Large states](large_states) | to take snapshots of gigabytes without stopping the writes |
-//! | 10. [Limits](limits) | what happens when a limit is exceeded |
-//! | 11. [Security](crate::security) | to encrypt connections, and to decide who may do what |
-//! | 12. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
+//! | 10. [Many groups](groups) | to split a service into many logs, and to spread them over the nodes |
+//! | 11. [Limits](limits) | what happens when a limit is exceeded |
+//! | 12. [Security](crate::security) | to encrypt connections, and to decide who may do what |
+//! | 13. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
 //!
 //! # The words
 //!
@@ -37,6 +38,7 @@
 //! | apply | to carry out a committed command on a node's own state |
 //! | acknowledged | the client has received the reply. This happens only after the command is committed |
 //! | replica | one node's copy of the state |
+//! | group | one log, with its own leader and its own replicas. A cluster has one, unless you add [more](groups) |
 //! | snapshot | a copy of the state at one log index. The snapshot replaces the log up to that index |
 
 pub mod first_service;
@@ -48,5 +50,6 @@ pub mod timers;
 pub mod members;
 pub mod upgrades;
 pub mod large_states;
+pub mod groups;
 pub mod limits;
 pub mod monitoring;

@@ -1,4 +1,4 @@
-//! Page 12: metrics, logs, health checks and traces for your service.
+//! Page 13: metrics, logs, health checks and traces for your service.
 //!
 //! `lovebird dashboard` and `lovebird top` work with every service, without any code. Everything else needs a few lines.
 //! `docs/monitoring.md` in the repository lists all metrics, and the log line for each trouble.

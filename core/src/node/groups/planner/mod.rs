@@ -5,6 +5,9 @@
 //!
 //! Each name is spread by itself, because the names may have very different loads. The total of all names breaks ties.
 
+#[cfg(all(test, not(madsim)))]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::directory::{Choice, Move};

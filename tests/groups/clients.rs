@@ -1,0 +1,178 @@
+//! Keys, names, and the independence of the groups.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use lovebird::{
+    Arrangement, Client, ClientOptions, Event, GroupLimits, GroupsError, OperatorError, Read,
+    ReplicaActivity, group_of,
+};
+use lovebird_core::node::groups::GroupDefinition;
+use lovebird_tests::in_memory::{Gate, LONG, List, Sum};
+
+use crate::cluster::{Cluster, FIRST, NAME, address, counts, keys, write_to_all};
+use crate::service::{Count, Counts, Get, count};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_key_has_one_group_and_each_group_its_own_log() {
+    let cluster = Cluster::with_counts(3, 6, None).await;
+    let client = cluster.client().await;
+    let mut logs = vec![Vec::new(); 6];
+    let mut first_random_numbers = BTreeSet::new();
+    for key in (0..60).map(|n| format!("key-{}", n % 40)) {
+        let committed = client.propose(count(&key)).await.unwrap();
+        assert_eq!(committed.reply.group, group_of(key.as_bytes(), 6));
+        let log = &mut logs[committed.reply.group as usize];
+        log.push(count(&key));
+        assert_eq!(committed.index, log.len() as u64);
+        if committed.index == 1 {
+            assert!(first_random_numbers.insert(committed.reply.random), "two groups draw the same numbers");
+        }
+        for read in [Read::Linearizable, Read::Lease, Read::AtLeast(committed.index)] {
+            assert_eq!(client.query(Get(key.clone()), read).await.unwrap().answer, committed.reply.count);
+        }
+    }
+    for (number, log) in (0..).zip(logs) {
+        let mut subscription = client.group(number).subscribe(1);
+        for command in log {
+            assert!(
+                matches!(subscription.next().await.unwrap(), Event::Record(logged) if logged.command == command)
+            );
+        }
+    }
+    let leaders: Vec<u64> = cluster.leaders().into_values().collect();
+    assert!((1..=3).all(|id| leaders.iter().filter(|leader| **leader == id).count() == 2), "{leaders:?}");
+    assert_eq!(
+        cluster.nodes[&1].client().propose(5).await.unwrap().index,
+        1,
+        "the first group has a log of its own"
+    );
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_node_reaches_the_groups_that_it_does_not_hold() {
+    let cluster = Cluster::with_counts(5, 10, Some(3)).await;
+    for (id, node) in &cluster.nodes {
+        assert_eq!(cluster.replicas(*id).len(), 6);
+        write_to_all(&node.groups(NAME).await.unwrap().with_timeout(LONG), *id).await;
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_type() {
+    let mut cluster = Cluster::new(3, |_| Vec::new()).started().await;
+    cluster.nodes[&1].client().propose(5).await.unwrap();
+    for names in 1..=2 {
+        cluster.define = Box::new(move |_| {
+            [counts(4, None), GroupDefinition::new("lists", 2, |_| List::default())]
+                .into_iter()
+                .take(names)
+                .collect()
+        });
+        for id in 1..=3 {
+            assert_eq!(cluster.directory().names.len(), names - 1, "a name needs all nodes");
+            cluster.shut_down(id).await;
+            cluster.start(id).await;
+            cluster
+                .until("the node is ready", || cluster.nodes[&id].health() == lovebird::Health::Ready)
+                .await;
+        }
+        cluster.until_in_place().await;
+        write_to_all(&cluster.client().await, names as u64).await;
+    }
+    assert_eq!(cluster.client_of::<List>("lists").await.group(1).propose(7).await.unwrap().index, 1);
+    assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 10);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_creates_a_name_on_a_running_cluster() {
+    let cluster = Cluster::new(3, |_| vec![counts(0, None)]).started().await;
+    let create = |name: &str, machine: &str, count| {
+        let (name, machine, limits) = (name.to_owned(), machine.to_owned(), GroupLimits::default());
+        let operator = cluster.operator();
+        async move { operator.arrange(Arrangement::Create { name, machine, count, replicas: None, limits }).await }
+    };
+    for _ in 0..2 {
+        create("tenant-1", NAME, 3).await.unwrap();
+    }
+    write_to_all(&cluster.client_of("tenant-1").await, 1).await;
+    for (name, machine, count, text) in [
+        ("tenant-1", NAME, 4, "exists already, with 3 groups"),
+        ("tenant-2", "orders", 1, "does not define the groups of \"orders\""),
+        ("a/b", NAME, 1, "invalid name"),
+        ("tenant-2", NAME, u32::MAX, "choose a number from 1 to 4096"),
+        ("tenant-2", NAME, 4094, "at most 256 names and 4096 groups"),
+    ] {
+        let refusal = create(name, machine, count).await.unwrap_err();
+        assert!(matches!(&refusal, OperatorError::Refused(reason) if reason.contains(text)), "{refusal}");
+    }
+    let unknown = cluster.nodes[&1].groups::<Counts>("tenant-2").await.unwrap_err();
+    assert_eq!(
+        unknown,
+        GroupsError::UnknownName { name: "tenant-2".to_owned(), known: vec!["tenant-1".to_owned()] }
+    );
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_cannot_write_to_the_directory() {
+    let cluster = Cluster::with_counts(1, 1, None).await;
+    let options = ClientOptions { group: 1, ..ClientOptions::default() };
+    let client = Client::<Sum>::over_with(&cluster.network.transport("client"), [address(1)], options);
+    let refusal = client.propose(1).await.unwrap_err();
+    assert!(refusal.to_string().contains("only the nodes write to the directory"), "{refusal}");
+    cluster.end().await;
+}
+
+fn hooked(groups: u32, hook: impl Fn(u64, u32, &Count) + Clone + Send + Sync + 'static) -> Cluster {
+    Cluster::new(3, move |id| {
+        let hook = hook.clone();
+        vec![GroupDefinition::new(NAME, groups, move |group| {
+            let (hook, number) = (hook.clone(), group.number);
+            Counts::hooked(group, Arc::new(move |command| hook(id, number, command)))
+        })]
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocked_groups_delay_no_other() {
+    let gate = Gate::default();
+    let blocking = gate.clone();
+    let cluster = hooked(12, move |_, number, _| (number > 0).then(|| blocking.pass()).unwrap_or_default())
+        .started()
+        .await;
+    let (client, closed) = (cluster.client().await, gate.close());
+    let write = |key| {
+        let client = client.clone();
+        tokio::spawn(async move { client.propose(count(key)).await.unwrap() })
+    };
+    let blocked: Vec<_> = keys(&client).into_iter().skip(1).map(write).collect();
+    cluster.until("eleven groups block on each node", || gate.waiting() == 33).await;
+    for _ in 0..20 {
+        write(keys(&client).remove(0)).await.unwrap();
+    }
+    drop(closed);
+    for committed in blocked {
+        assert_eq!(committed.await.unwrap().reply.count, 1);
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
+    let cluster =
+        hooked(3, |id, number, _| assert!((id, number) != (1, 0), "this replica is broken")).started().await;
+    assert_eq!(cluster.leaders()[&FIRST], 1);
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    write_to_all(&client, 2).await;
+    let is_stopped =
+        |replica: &lovebird::ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
+    assert_eq!(cluster.replicas(1).iter().map(is_stopped).collect::<Vec<_>>(), [true, false, false]);
+    assert_ne!(cluster.leaders()[&FIRST], 1);
+    assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 5);
+    cluster.end().await;
+}

@@ -1,0 +1,127 @@
+//! The limits of a name are kept before the log.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use lovebird::{Arrangement, GroupLimits, Key, ProposeError, Read};
+use lovebird_core::node::groups::GroupDefinition;
+
+use crate::cluster::{Cluster, NAME, counts, keys};
+use crate::service::{Counts, Get, count};
+
+async fn limited(groups: u32, limits: GroupLimits) -> Cluster {
+    let define = move |_| {
+        let mut definition = counts(groups, None);
+        definition.limits = limits;
+        vec![definition, GroupDefinition::new("free", 3, Counts::new)]
+    };
+    Cluster::new(3, define).started().await
+}
+
+fn assert_limit(error: &ProposeError, text: &str) {
+    assert!(matches!(error, ProposeError::NotCommitted { .. }) && error.is_retryable(), "{error:?}");
+    assert!(error.to_string().contains(&format!("counts has reached its limit of {text}")), "{error}");
+}
+
+async fn set(cluster: &Cluster, limits: GroupLimits) {
+    cluster.operator().arrange(Arrangement::Limit { name: NAME.to_owned(), limits }).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_beyond_a_rate_never_enter_the_log() {
+    let commands = GroupLimits { commands_per_second: Some(60), ..GroupLimits::default() };
+    // Each command has 7 or 8 bytes.
+    let bytes = GroupLimits { bytes_per_second: Some(420), ..GroupLimits::default() };
+    for (limits, text) in [(commands, "60 commands a second"), (bytes, "420 bytes a second")] {
+        let cluster = limited(3, limits).await;
+        let (client, began) = (cluster.client().await, Instant::now());
+        let flood = async |key: String| {
+            let mut accepted = 0;
+            for _ in 0..10 {
+                for outcome in join_all((0..50).map(|_| client.propose(count(&key)))).await {
+                    outcome.map_or_else(|error| assert_limit(&error, text), |_| accepted += 1);
+                }
+            }
+            let answered = client.query(Get(key), Read::Linearizable).await.unwrap();
+            assert_eq!((answered.answer, answered.index), (accepted, accepted));
+            accepted
+        };
+        let accepted: u64 = join_all(keys(&client).into_iter().map(flood)).await.into_iter().sum();
+        let allowed = 60.0 * (began.elapsed().as_secs_f64() + 1.0) + 3.0;
+        assert!((50.0..=allowed).contains(&(accepted as f64)), "{accepted} of {allowed}");
+        let free = cluster.client_of::<Counts>("free").await;
+        for outcome in join_all((0..500).map(|_| free.propose(count("a")))).await {
+            outcome.unwrap();
+        }
+        cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_of_a_committed_command_gets_its_reply_even_at_a_limit() {
+    let cluster = limited(1, GroupLimits::default()).await;
+    let (first, second) = (cluster.client().await.group(0), cluster.client().await.group(0));
+    let committed = first.propose_as(&Key { name: "web".to_owned(), number: 1 }, count("a")).await.unwrap();
+    set(&cluster, GroupLimits { commands_per_second: Some(0), sessions: Some(0), ..GroupLimits::default() })
+        .await;
+    let mut sequence = 2;
+    let refusal = loop {
+        match first.propose_as(&Key { name: "web".to_owned(), number: sequence }, count("a")).await {
+            Ok(_) => sequence += 1,
+            Err(refusal) => break refusal,
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    // Another client may have used the same key, so a refused key has an unknown outcome.
+    assert!(refusal.to_string().contains("limit of 0 commands a second"), "{refusal}");
+    assert_eq!(
+        second.propose_as(&Key { name: "web".to_owned(), number: 1 }, count("a")).await.unwrap().reply,
+        committed.reply
+    );
+    assert_limit(&second.propose(count("a")).await.unwrap_err(), "0 sessions");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_refuses_sessions_beyond_the_limit() {
+    let cluster = limited(1, GroupLimits { sessions: Some(2), ..GroupLimits::default() }).await;
+    let clients = join_all((0..5).map(|_| cluster.client())).await;
+    let outcomes = join_all(clients.iter().map(|client| client.propose(count("a")))).await;
+    assert_eq!(outcomes.iter().flatten().count(), 2);
+    outcomes
+        .iter()
+        .filter_map(|outcome| outcome.as_ref().err())
+        .for_each(|error| assert_limit(error, "2 sessions"));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised() {
+    let mut cluster = Cluster::new(3, |_| {
+        let mut definition = counts(1, None);
+        definition.limits.state_bytes = Some(20_000);
+        vec![definition]
+    });
+    cluster.options.snapshot_records = u64::MAX;
+    let cluster = cluster.started().await;
+    let client = cluster.client().await;
+    let key = || {
+        (0..60).map(|_| format!("{:016x}", lovebird_core::ports::runtime::random_u64())).collect::<String>()
+    };
+    let mut accepted = 0;
+    let refusal = loop {
+        match client.propose(count(key())).await {
+            Ok(_) => accepted += 1,
+            Err(refusal) => break refusal,
+        }
+        assert!(accepted < 500, "the limit is not kept");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert_limit(&refusal, "20000 bytes of state");
+    assert!(accepted >= 18, "only {accepted} kB were accepted");
+    assert_eq!(client.query(Get(key()), Read::Linearizable).await.unwrap().index, accepted);
+    set(&cluster, GroupLimits::default()).await;
+    let is_open = async { while client.propose(count("a")).await.is_err() {} };
+    tokio::time::timeout(lovebird_tests::in_memory::LONG, is_open).await.unwrap();
+    cluster.end().await;
+}

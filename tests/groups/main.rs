@@ -1,0 +1,12 @@
+//! Tests of many groups on one cluster, with nodes in the test's own process.
+#![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
+
+mod service;
+mod cluster;
+
+mod builder;
+mod clients;
+mod limits;
+mod moves;
+mod restarts;
+mod sleep;

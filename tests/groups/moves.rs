@@ -1,0 +1,173 @@
+//! Groups move when nodes join and leave.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lovebird::{Arrangement, Change, NodeId, OperatorError, Read, Standing};
+
+use crate::cluster::{Cluster, FIRST, Load, address, counts, keys, until_stopped, write_to_all};
+use crate::service::{Get, count};
+
+/// The numbers of replicas and of leaders on each node.
+fn spread(cluster: &Cluster) -> Vec<(usize, usize)> {
+    let led = |id: &NodeId| cluster.leaders().values().filter(|leader| *leader == id).count();
+    cluster.nodes.keys().map(|id| (cluster.replicas(*id).len(), led(id))).collect()
+}
+
+async fn until_erased(cluster: &Cluster) {
+    let has_only_its_own = |id: &NodeId| {
+        cluster.stored(*id) == cluster.replicas(*id).iter().map(|replica| replica.group).collect()
+    };
+    cluster.until("each disk holds only its own groups", || cluster.nodes.keys().all(has_only_its_own)).await;
+}
+
+async fn rebalance(cluster: &Cluster, at_once: u32) {
+    let index = cluster.operator().arrange(Arrangement::Rebalance { at_once }).await.unwrap();
+    cluster
+        .until("the rebalance has ended", || {
+            let directory = cluster.directory();
+            assert!(directory.unsettled().count() <= at_once as usize, "{directory:?}");
+            directory.index > index && directory.rebalance.is_none()
+        })
+        .await;
+    cluster.until_in_place().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_move_to_a_new_node_and_back_a_few_at_a_time_under_load() {
+    let mut cluster = Cluster::with_counts(3, 12, Some(3)).await;
+    let load = Load::start(&cluster.client().await).await;
+    cluster.add(4).await;
+    assert_eq!(cluster.replicas(4), []);
+    rebalance(&cluster, 2).await;
+    assert_eq!(spread(&cluster), [(9, 3); 4]);
+    until_erased(&cluster).await;
+
+    cluster.change(Change::Remove { node: 4 }).await;
+    assert!(
+        cluster
+            .directory()
+            .placements
+            .values()
+            .all(|placement| placement.replicas().all(|replica| replica.node != 4))
+    );
+    until_stopped(&cluster.nodes[&4]).await;
+    cluster.kill(4).await;
+    cluster.until_in_place().await;
+    assert!(spread(&cluster).iter().all(|(replicas, _)| *replicas == 12));
+    load.finish().await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_replica_of_a_group_leaves_before_its_node() {
+    let mut cluster = Cluster::with_counts(3, 6, Some(1)).await;
+    let load = Load::start(&cluster.client().await).await;
+    cluster.start(4).await;
+    let change = Change::Replace { old: 1, node: 4, address: address(4) };
+    let expected = cluster.nodes[&1].status().version;
+    cluster.operator().change(change, expected, |_| {}).await.unwrap();
+    cluster.kill(1).await;
+    cluster.change(Change::Voters { nodes: [4].into() }).await;
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    load.finish().await;
+    assert_eq!(spread(&cluster), [(6, 6)]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_number_of_replicas_each_group_has_the_members_of_the_cluster() {
+    let mut cluster = Cluster::with_counts(3, 10, None).await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    let members = async |cluster: &Cluster, group| {
+        let status =
+            cluster.operator().for_group(group).leader(&cluster.network.transport("operator")).await.unwrap();
+        (status.voters(), status.learners())
+    };
+    cluster.start(4).await;
+    let learner = Change::Add { node: 4, address: address(4), standing: Standing::Learner };
+    for change in [learner, Change::Promote { node: 4 }] {
+        cluster.change(change).await;
+        for group in 1..FIRST + 10 {
+            assert_eq!(members(&cluster, group).await, members(&cluster, 0).await, "group {group}");
+        }
+    }
+    let refusal = cluster
+        .operator()
+        .for_group(FIRST)
+        .change(Change::Remove { node: 4 }, None, |_| {})
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("the directory decides"), "{refusal}");
+    cluster.kill(1).await;
+    cluster.change(Change::Remove { node: 1 }).await;
+    cluster.kill(2).await;
+    write_to_all(&client, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebalance_starts_by_itself_and_continues_after_crashes() {
+    let mut cluster =
+        Cluster { rebalances: true, ..Cluster::new(3, |_| vec![counts(24, Some(3))]) }.started().await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    cluster.add(4).await;
+    for id in [4, 1, 2, 3] {
+        cluster.disks[&id].crash();
+        cluster.kill(id).await;
+        cluster.start(id).await;
+    }
+    cluster.until("the spread is even", || spread(&cluster) == [(18, 6); 4]).await;
+    until_erased(&cluster).await;
+    write_to_all(&client, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_that_would_stop_the_groups_are_refused_before_any_group_moves() {
+    let mut cluster = Cluster::with_counts(3, 3, None).await;
+    cluster.define = Box::new(|id| [counts(3, None)].into_iter().filter(|_| id != 4).collect());
+    cluster.start(4).await;
+    let add = Change::Add { node: 4, address: address(4), standing: Standing::Voter };
+    let refusal = cluster.operator().change(add, None, |_| {}).await.unwrap_err();
+    assert!(
+        matches!(&refusal, OperatorError::Refused(reason) if reason.contains("node 4 does not define")),
+        "{refusal}"
+    );
+    cluster.kill(4).await;
+    cluster.kill(3).await;
+    cluster.until("node 3 is missed", || cluster.leaders().len() == 3).await;
+    let operator = cluster.operator().with_timeout(Duration::from_secs(2));
+    let refusal = operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap_err();
+    assert!(refusal.to_string().contains("the nodes [3] do not answer"), "{refusal}");
+    assert!(cluster.directory().nodes.values().all(|node| node.intent.is_none()));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_up() {
+    let mut cluster = Cluster::with_counts(3, 3, Some(1)).await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    let (lost, recreate) = (keys(&client).remove(0), Arrangement::Recreate { group: FIRST });
+    cluster.kill(1).await;
+    let refusal = cluster.operator().arrange(recreate.clone()).await.unwrap_err();
+    assert!(refusal.to_string().contains("may still have a majority"), "{refusal}");
+    let mut left = BTreeSet::new();
+    let operator = cluster.operator().with_timeout(Duration::from_secs(5));
+    let stalled = operator
+        .change(Change::Remove { node: 1 }, None, |progress| _ = left.insert(progress.groups_left))
+        .await;
+    assert!(stalled.unwrap_err().to_string().contains("1 groups must still move"), "{left:?}");
+    for _ in 0..2 {
+        cluster.operator().arrange(recreate.clone()).await.unwrap();
+    }
+    cluster.change(Change::Remove { node: 1 }).await;
+    let client = cluster.client().await;
+    assert_eq!(client.propose(count(&lost)).await.unwrap().reply.count, 1);
+    assert_eq!(client.query(Get(keys(&client).remove(1)), Read::Linearizable).await.unwrap().answer, 1);
+    cluster.end().await;
+}

@@ -1,0 +1,114 @@
+//! Nodes with many groups stop and start.
+
+use std::path::Path;
+
+use lovebird::{Health, StartError};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_storage::Disk;
+
+use crate::cluster::{Cluster, Load, counts, until_stopped, write_to_all};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leaders_leave_and_come_back_in_a_rolling_restart_without_an_error() {
+    let mut cluster = Cluster::with_counts(3, 9, None).await;
+    let load = Load::start(&cluster.client().await).await;
+    for id in 1..=3 {
+        cluster.shut_down(id).await;
+        cluster.start(id).await;
+        cluster.until_in_place().await;
+    }
+    load.finish().await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_hands_its_groups_over_before_it_shuts_down() {
+    let mut cluster = Cluster::new(3, |_| vec![counts(9, None)]);
+    cluster.options.election = std::time::Duration::from_secs(1);
+    let mut cluster = cluster.started().await;
+    cluster.until_asleep().await;
+    cluster.shut_down(1).await;
+    assert_eq!(cluster.leaders().len(), 9);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_groups_survive_power_cuts_of_all_nodes() {
+    let mut cluster = Cluster::with_counts(3, 8, None).await;
+    let client = cluster.client().await;
+    for round in 0..3 {
+        for nth in 1..=15 {
+            write_to_all(&client, round * 15 + nth).await;
+        }
+        for id in 1..=3 {
+            cluster.disks[&id].crash();
+            cluster.kill(id).await;
+        }
+        cluster.start_all(1..=3).await;
+    }
+    write_to_all(&client, 46).await;
+    cluster.until_in_place().await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_refuses_a_program_or_a_disk_that_contradicts_its_groups() {
+    let mut cluster = Cluster::with_counts(1, 4, None).await;
+    write_to_all(&cluster.client().await, 1).await;
+    cluster.shut_down(1).await;
+    for (groups, text) in [
+        (Some(5), "was created with 4 groups, but this program asks for 5"),
+        (None, "start it with `NodeBuilder::groups`"),
+    ] {
+        cluster.define = Box::new(move |_| groups.map(|groups| counts(groups, None)).into_iter().collect());
+        let refusal = cluster.try_start(1, IfEmpty::Form).await.unwrap_err();
+        assert!(matches!(&refusal, StartError::Config(reason) if reason.contains(text)), "{refusal}");
+    }
+    cluster.define = Box::new(|_| vec![counts(4, None)]);
+    let sound = cluster.disks[&1].copy();
+    cluster.disks[&1].remove(Path::new("/data/metadata")).unwrap();
+    let refusal = cluster.try_start(1, IfEmpty::Form).await.unwrap_err();
+    assert!(refusal.to_string().contains("the file `metadata`, which lists them, is lost"), "{refusal}");
+    cluster.disks.insert(1, sound);
+    cluster.start(1).await;
+    write_to_all(&cluster.client().await, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_copy_is_refused_even_if_only_a_further_group_has_written_since() {
+    let mut cluster = Cluster::with_counts(3, 3, None).await;
+    let client = cluster.client().await;
+    cluster.until_asleep().await;
+    let copy = cluster.disks[&3].copy();
+    write_to_all(&client, 1).await;
+    cluster.until_asleep().await;
+    cluster.kill(3).await;
+    cluster.disks.insert(3, copy);
+    let refusal = match cluster.try_start(3, IfEmpty::Form).await {
+        Err(refusal) => refusal.to_string(),
+        Ok(()) => {
+            until_stopped(&cluster.nodes[&3]).await;
+            cluster.nodes[&3].stopped().await.to_string()
+        }
+    };
+    assert!(refusal.contains("older copy"), "{refusal}");
+    cluster.kill(3).await;
+    write_to_all(&client, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_disks_are_replaced_one_after_the_other_as_soon_as_each_node_is_ready() {
+    let mut cluster = Cluster::with_counts(3, 12, None).await;
+    let load = Load::start(&cluster.client().await).await;
+    for id in 1..=3 {
+        cluster.kill(id).await;
+        cluster.disks.remove(&id);
+        cluster.try_start(id, IfEmpty::Replace).await.unwrap();
+        cluster.until("the node is ready", || cluster.nodes[&id].health() == Health::Ready).await;
+    }
+    load.finish().await;
+    cluster.until_in_place().await;
+    cluster.end().await;
+}

@@ -1,0 +1,146 @@
+//! Quiet groups send nothing, and wake when they are needed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lovebird::{Event, Read};
+use lovebird_tests::network::{Fault, Firewall, faulty_network};
+
+use crate::cluster::{Cluster, FIRST, address, counts, keys, write_to_all};
+use crate::service::{Count, Get, count};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quiet_groups_send_no_messages_even_with_subscribers() {
+    let sent = Arc::new(Mutex::new(BTreeMap::<&str, u64>::new()));
+    let counter = sent.clone();
+    let mut cluster = Cluster::new(3, |_| vec![counts(40, None)]);
+    cluster.options.election = Duration::from_secs(1);
+    cluster.options.heartbeat = Duration::from_millis(200);
+    cluster.network = faulty_network(move |envelope| {
+        if envelope.from != "client" && envelope.to != "client" {
+            *counter.lock().unwrap().entry(envelope.kind).or_default() += 1;
+        }
+        None
+    });
+    let cluster = cluster.started().await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    let subscribe = |number| {
+        let mut subscription = client.group(number).subscribe(2);
+        tokio::spawn(async move { subscription.next().await.unwrap() })
+    };
+    let subscribers: Vec<_> = (0..40).map(subscribe).collect();
+    cluster.until_asleep().await;
+    sent.lock().unwrap().clear();
+    // Six streams carry three pulses a second. A subscriber's node would check its leader after three seconds.
+    cluster
+        .until("four seconds of pulses have passed", || sent.lock().unwrap().get("pulse") >= Some(&72))
+        .await;
+    let mut sent = sent.lock().unwrap().clone();
+    let (pulses, heartbeats) = (
+        sent.remove("pulse").unwrap(),
+        sent.remove("append").unwrap() + sent.remove("append reply").unwrap(),
+    );
+    // The first group sends 80 such messages in this time. One heartbeat of each further group would be 160.
+    assert!(sent.is_empty() && heartbeats < 2 * pulses, "{sent:?}, {heartbeats} heartbeats, {pulses} pulses");
+    write_to_all(&client, 2).await;
+    for subscriber in subscribers {
+        assert!(matches!(subscriber.await.unwrap(), Event::Record(logged) if logged.index == 2));
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_wakes_its_group_without_an_election_or_an_error() {
+    let mut cluster = Cluster::new(3, |_| vec![counts(3, None)]);
+    cluster.options.election = Duration::from_secs(1);
+    let cluster = cluster.started().await;
+    let terms = || cluster.replicas(1).iter().map(|replica| replica.term).collect::<Vec<_>>();
+    let before = terms();
+    // Commands without a session show a refusal as an error. Node 1 leads one group and follows in two.
+    let client = cluster.nodes[&1].groups(crate::cluster::NAME).await.unwrap();
+    for read in [None, Some(Read::Lease), Some(Read::Linearizable)] {
+        cluster.until_asleep().await;
+        // The leases end.
+        tokio::time::sleep(cluster.options.election).await;
+        for key in keys(&client) {
+            match read {
+                None => assert_eq!(
+                    client.for_key(key.as_bytes()).without_session().propose(count(key)).await.unwrap().index,
+                    1
+                ),
+                Some(read) => assert_eq!(client.query(Get(key), read).await.unwrap().answer, 1),
+            }
+        }
+    }
+    assert_eq!(terms(), before);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sleeping_groups_elect_leaders_when_a_node_dies_falls_silent_or_restarts() {
+    let mut cluster = Cluster::with_counts(3, 12, None).await;
+    let client = cluster.client().await;
+    cluster.until_asleep().await;
+    cluster.kill(1).await;
+    cluster.until("each group has a leader, without any request", || cluster.leaders().len() == 12).await;
+    cluster.until_asleep().await;
+    cluster.start(1).await;
+    cluster.until_in_place().await;
+
+    cluster.until_asleep().await;
+    [2, 3].iter().for_each(|id| cluster.network.cut(&address(1), &address(*id)));
+    let led =
+        |id| cluster.replicas(id).iter().filter(|replica| replica.role == lovebird::Role::Leader).count();
+    cluster.until("the others lead all groups", || led(2) + led(3) == 12).await;
+    [2, 3].iter().for_each(|id| cluster.network.heal(&address(1), &address(*id)));
+    write_to_all(&client, 1).await;
+    cluster.until_in_place().await;
+
+    cluster.until_asleep().await;
+    cluster.kill(2).await;
+    cluster.start(2).await;
+    cluster.until_in_place().await;
+    write_to_all(&client, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_replaces_a_leader_that_hears_nothing_but_whose_pulses_arrive() {
+    let (firewall, network) =
+        Firewall::closed(Fault::Loss, |envelope| envelope.to == "node-1" && envelope.kind != "pulse");
+    firewall.open();
+    let cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(3, None)]) }.started().await;
+    assert_eq!(cluster.leaders()[&FIRST], 1);
+    let (client, deaf) =
+        (cluster.client().await, cluster.nodes[&1].groups(crate::cluster::NAME).await.unwrap());
+    cluster.until_asleep().await;
+    firewall.close();
+    // The deaf leader's own reads make it send heartbeats.
+    let reading = tokio::spawn(async move {
+        loop {
+            deaf.query(Get(keys(&deaf).remove(0)), Read::Linearizable).await.unwrap_err();
+        }
+    });
+    write_to_all(&client, 1).await;
+    reading.abort();
+    assert!(reading.await.unwrap_err().is_cancelled());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timer_wakes_a_sleeping_group_even_after_its_leader_has_died() {
+    let mut cluster = Cluster::with_counts(3, 3, None).await;
+    let client = cluster.client().await;
+    for key in keys(&client) {
+        client.propose(Count::Later(key, Duration::from_secs(2))).await.unwrap();
+    }
+    cluster.until_asleep().await;
+    cluster.kill(1).await;
+    cluster
+        .until("all timers have fired", || cluster.replicas(2).iter().all(|replica| replica.applied == 2))
+        .await;
+    write_to_all(&client, 2).await;
+    cluster.end().await;
+}
