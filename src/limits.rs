@@ -30,6 +30,7 @@
 //! | replies and answers that the caller has not read | client | memory | instead of further replies, the caller gets "unknown" or "try again later" |
 //! | records and state for subscribers | client | memory | the node sends more slowly; it drops a subscriber that reads nothing for 30 s |
 //! | a snapshot export | operator | memory, 2 MiB | the export is refused |
+//! | commands and bytes a second, state and sessions of a [name](crate::guide::groups) | client | [`GroupLimits`](crate::GroupLimits) | the leader refuses the command |
 //! | sessions and idempotency keys | client | [`lovebird_core::session`] | new ones are refused |
 //!
 //! If there are too many new connections, the node groups them by IP address, and by whether they have sent a byte. It closes the oldest

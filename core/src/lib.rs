@@ -5,17 +5,17 @@
 //! | folder | content |
 //! |---|---|
 //! | [`service`] | the traits that users implement: state machines in both models |
-//! | [`mod@format`] | the data in the log, on the network and on disk: identities, records, entries, versions |
+//! | [`mod@format`] | the data in the log, on the network and on disk: identities, records, entries, versions, the directory of the groups |
 //! | [`session`] | exactly-once commands: the rules and the table of sessions |
 //! | [`ports`] | interfaces to runtime, log, snapshots, metadata and network. A simulator replaces their implementations |
 //! | [`client`] | handles to propose commands, ask queries, subscribe to the log and operate a cluster |
 //! | `write` | the path of a command through a node: stream, queue, leader, log. The leader also writes wakes |
 //! | `read` | the path of a query through a node, and subscriptions |
 //! | `replica` | the state machine, and how far it has applied the log |
-//! | `peers` | the other nodes: their addresses, their cluster, and the check for older copies of data directories |
+//! | `peers` | the other nodes: their addresses, their cluster, their pulses, and the check for older copies of data directories |
 //! | `raft` | the adapters for openraft; log time; taking, fetching and receiving snapshots |
 //! | `members` | changes of the members and of the versions, and handing over leadership |
-//! | [`node`] | builds, starts and stops a node; forms a cluster |
+//! | [`node`] | builds, starts and stops a node; forms a cluster; hosts [many groups](node::groups) |
 //! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
 //! | [`mod@error`] | the errors that users see, with their HTTP statuses and gRPC codes |
 //!
