@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lovebird::{Event, Read};
+use lovebird::{Event, Operator, Read};
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
 use crate::cluster::{Cluster, FIRST, address, counts, keys, write_to_all};
@@ -142,5 +142,25 @@ async fn a_timer_wakes_a_sleeping_group_even_after_its_leader_has_died() {
         .until("all timers have fired", || cluster.replicas(2).iter().all(|replica| replica.applied == 2))
         .await;
     write_to_all(&client, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_group_gets_a_leader_after_a_hand_over_whose_messages_were_lost() {
+    let (firewall, network) = Firewall::closed(Fault::Loss, |envelope| envelope.kind == "transfer");
+    firewall.open();
+    let cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(1, None)]) }.started().await;
+    firewall.close();
+    let (leader, term) = (cluster.leaders()[&FIRST], cluster.replicas(1)[0].term);
+    let operator = Operator::over(&cluster.network.transport("operator"), [address(leader)])
+        .for_group(FIRST)
+        .with_timeout(Duration::ZERO);
+    operator.hand_over(None).await.unwrap_err();
+    firewall.open();
+    cluster
+        .until("the group has had an election", || {
+            cluster.replicas(leader)[0].term > term && cluster.leaders().len() == 1
+        })
+        .await;
     cluster.end().await;
 }

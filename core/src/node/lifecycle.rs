@@ -12,13 +12,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::groups::{self, Groups, Hosting, OpenStores};
-use super::wiring::Wiring;
+use super::wiring::{Foundation, GroupKind};
 use super::{Options, Parts};
 use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::members::replace_lost_disk::replace_lost_disk;
-use crate::node::formation::Formation;
 use crate::node::handler::Handler;
 use crate::node::shutdown::{OpenStorage, Shutdown, Tasks};
 use crate::peers::Peers;
@@ -26,7 +25,7 @@ use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::runtime;
 use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role};
-use crate::raft::{Consensus, ConsensusConfig};
+use crate::raft::Consensus;
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, SnapshotPolicy, Surroundings};
 use crate::service::machine::Machine;
@@ -182,41 +181,22 @@ async fn open(
     let surroundings = Surroundings::of_first_group(&identity);
     let replica = new_replica(&identity, group, machine, &options, stop.clone(), surroundings);
     let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
-    let peers =
-        Peers::new(transport.clone(), group, &identity, cluster.clone(), metadata.clone(), members, contacts);
+    let peers = Peers::new(transport.clone(), group, &identity, cluster, metadata.clone(), members, contacts);
     let peers = Arc::new(peers);
-    let Options { heartbeat, election, wall_clock, .. } = options;
-    let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: false };
-    let name = identity.cluster_name.clone();
-    let consensus =
-        Consensus::start(name, group, config, peers.clone(), log.clone(), snapshots.clone(), replica.clone())
-            .await
-            .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
-    let supported = replica.supported();
-    let formation = Formation::new(
-        identity.clone(),
-        cluster,
-        log.clone(),
-        metadata.clone(),
-        if_empty,
-        supported,
-        &options,
-    );
-    let (formation, tasks) = (Arc::new(formation), Arc::new(Tasks::default()));
-    let wiring = Wiring {
+    let (kind, tasks) = (GroupKind::First(if_empty), Arc::new(Tasks::default()));
+    let foundation = Foundation {
         identity,
         group,
+        kind,
         options,
         log,
         snapshots,
+        metadata: metadata.clone(),
         peers,
-        consensus,
-        formation,
         replica,
         stop,
-        door: None,
     };
-    let handler = wiring.start(model, &tasks);
+    let handler = foundation.start(&tasks).await?;
     let client = local_client(&handler, &options);
     tasks.add(runtime::spawn(watch(handler.clone(), Some(client.clone())).map(drop)));
     let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);

@@ -12,27 +12,28 @@ use tokio::sync::watch;
 
 use super::Options;
 use crate::client::queue::Queue;
-use crate::error::Stopped;
+use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::monitoring::NodeState;
-use crate::node::formation::Formation;
+use crate::node::formation::{Formation, IfEmpty};
 use crate::node::handler::{Handler, seems_available};
 use crate::node::monitor::Monitor;
 use crate::node::permissions::Permissions;
 use crate::node::shutdown::Tasks;
 use crate::node::supervisor::{LeaderContact, Supervisor};
 use crate::peers::Peers;
+use crate::peers::metadata::NodeMetadata;
 use crate::ports::budget::Budget;
 use crate::ports::limits::OPERATOR_HELD_BYTES;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::Confirm;
-use crate::raft::Consensus;
 use crate::raft::snapshots::{SnapshotFetcher, SnapshotInstaller, SnapshotManager};
+use crate::raft::{Consensus, ConsensusConfig};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
 use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
@@ -47,24 +48,90 @@ use crate::write::planner::Planner;
 use crate::write::proposal::Proposal;
 use crate::write::proposer::{Proposer, Tokens};
 
-/// The first parts of a node. [`Wiring::start`] builds the other parts from these.
-pub(super) struct Wiring {
+/// The parts from which a node builds one of its groups.
+pub(super) struct Foundation {
     pub(super) identity: Identity,
     pub(super) group: GroupId,
+    pub(super) kind: GroupKind,
     pub(super) options: Options,
     pub(super) log: Arc<dyn LogStore>,
     pub(super) snapshots: Arc<dyn SnapshotStore>,
+    pub(super) metadata: Arc<NodeMetadata>,
     pub(super) peers: Arc<Peers>,
-    pub(super) consensus: Consensus,
-    pub(super) formation: Arc<Formation>,
     pub(super) replica: Arc<Replica>,
     pub(super) stop: Arc<Stop>,
-    pub(super) door: Option<Arc<Door>>,
+}
+
+/// Says whether a group is the node's first one.
+pub(super) enum GroupKind {
+    First(IfEmpty),
+    /// One of the [further groups](super::groups). The directory has no door.
+    Further(Option<Arc<Door>>),
+}
+
+impl Foundation {
+    /// Starts consensus and the group's tasks. Returns when the replica has applied all records that it knows to be committed.
+    pub(super) async fn start(self, tasks: &Tasks) -> Result<Arc<Handler>, StartError> {
+        let Foundation { identity, group, kind, options, log, snapshots, metadata, peers, replica, stop } =
+            self;
+        let (if_empty, door, is_further) = match kind {
+            GroupKind::First(if_empty) => (if_empty, None, false),
+            GroupKind::Further(door) => (IfEmpty::Wait, door, true),
+        };
+        let Options { heartbeat, election, wall_clock, .. } = options;
+        let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further };
+        let name = identity.cluster_name.clone();
+        let consensus = Consensus::start(
+            name,
+            group,
+            config,
+            peers.clone(),
+            log.clone(),
+            snapshots.clone(),
+            replica.clone(),
+        )
+        .await
+        .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+        let (cluster, versions) = (peers.cluster().clone(), replica.supported());
+        let formation =
+            Formation::new(identity.clone(), cluster, log.clone(), metadata, if_empty, versions, &options);
+        let formation = Arc::new(if is_further { formation.further() } else { formation });
+        let model = replica.model();
+        let wiring = Wiring {
+            identity,
+            group,
+            options,
+            log,
+            snapshots,
+            peers,
+            consensus,
+            formation,
+            replica,
+            stop,
+            door,
+        };
+        Ok(wiring.start(model, tasks))
+    }
+}
+
+/// The first parts of a group. [`Wiring::start`] builds the other parts from these.
+struct Wiring {
+    identity: Identity,
+    group: GroupId,
+    options: Options,
+    log: Arc<dyn LogStore>,
+    snapshots: Arc<dyn SnapshotStore>,
+    peers: Arc<Peers>,
+    consensus: Consensus,
+    formation: Arc<Formation>,
+    replica: Arc<Replica>,
+    stop: Arc<Stop>,
+    door: Option<Arc<Door>>,
 }
 
 impl Wiring {
     /// Starts the node's tasks. Returns the handler for the node's messages.
-    pub(super) fn start(self, model: Model, tasks: &Tasks) -> Arc<Handler> {
+    fn start(self, model: Model, tasks: &Tasks) -> Arc<Handler> {
         let election = self.options.election;
         let queue = Arc::new(Queue::default());
         let planner = Arc::new(Planner::new(model, self.stop.clone()));

@@ -1,5 +1,7 @@
 //! Reads and changes the membership, and transfers the leadership, through openraft.
 
+use std::sync::atomic::Ordering;
+
 use openraft::ChangeMembers;
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::entry::RaftPayload;
@@ -194,6 +196,10 @@ impl Consensus {
     /// Asks `successor` to stand for election at once. After this call, openraft accepts no proposals on this node until a leader is
     /// elected in a new term. Returns `false` if consensus has stopped.
     pub(crate) async fn transfer_to(&self, successor: RaftId) -> bool {
+        if let Some(on_demand) = self.on_demand() {
+            on_demand.transfers_in.store(self.leadership().term, Ordering::SeqCst);
+            self.wake();
+        }
         self.raft().trigger().transfer_leader(successor).await.is_ok()
     }
 }

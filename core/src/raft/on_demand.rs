@@ -6,7 +6,7 @@
 //! openraft's `quorum_loss_probe_interval` is off in these groups, because it would hold that renewal back. [`Probes`] replaces it.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -32,6 +32,8 @@ pub(crate) struct OnDemand {
     /// A term, and a time until which this leader's lease in that term needs no renewal.
     lease: Mutex<Option<(u64, Instant)>>,
     probes: Mutex<Probes>,
+    /// The last term in which this node has begun to transfer its leadership. It then serves nothing until an election.
+    pub(super) transfers_in: AtomicU64,
 }
 
 impl OnDemand {
@@ -51,6 +53,11 @@ impl OnDemand {
         if self.is_asleep.swap(is_asleep, Ordering::SeqCst) && !is_asleep {
             self.wakes.raise();
         }
+    }
+
+    /// Whether the leader of `term` has begun to transfer its leadership.
+    pub(crate) fn is_transferring(&self, term: u64) -> bool {
+        self.transfers_in.load(Ordering::SeqCst) == term
     }
 
     /// Whether somebody needs regular heartbeats.

@@ -16,6 +16,7 @@ use crate::error::GroupsError;
 use crate::format::directory::Directory;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::request_stream::no_answer;
 use crate::ports::transport::{
     Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
     TransportResult,
@@ -234,5 +235,5 @@ async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
 
 async fn ask(node: &dyn Endpoint, request: GroupsRequest) -> TransportResult<GroupsReport> {
     let asked = runtime::timeout(REPLY_TIMEOUT, node.groups(request)).await;
-    asked.map_err(|_| crate::ports::transport::request_stream::no_answer())?
+    asked.map_err(|_| no_answer())?
 }

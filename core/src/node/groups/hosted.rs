@@ -9,26 +9,27 @@ use tokio::sync::oneshot;
 use super::directory::DirectoryMachine;
 use super::sleep::{Founding, Sleeper};
 use super::stores::OpenStores;
-use crate::client::Core;
+use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, mix};
 use crate::format::identity::{ClusterId, GroupId, Identity, RaftId};
 use crate::monitoring::journal::Severity;
 use crate::node::Options;
-use crate::node::formation::{Formation, IfEmpty};
 use crate::node::handler::Handler;
 use crate::node::lifecycle::{close, local_client, new_replica, stop_on_drop, watch};
 use crate::node::shutdown::{Shutdown, Tasks};
-use crate::node::wiring::{Wiring, spawn_critical};
+use crate::node::wiring::{Foundation, GroupKind, spawn_critical};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::runtime::{self, Instant, Signal, WorkerPool, lock};
 use crate::ports::transport::Role;
-use crate::raft::{Consensus, ConsensusConfig};
 use crate::replica::Surroundings;
 use crate::replica::stop::Stop;
 use crate::service::{Erased, Service};
 use crate::write::door::Door;
+
+/// The directory takes a snapshot after at most this many records.
+const DIRECTORY_SNAPSHOT_RECORDS: u64 = 200;
 
 /// The parts that all further groups of a node share.
 #[derive(Clone)]
@@ -89,9 +90,19 @@ impl SharedParts {
         machine: DirectoryMachine,
     ) -> Result<(Arc<Hosted>, Core), StartError> {
         let (id, label) = (self.first.identity.id, "directory".to_owned());
+        // Each record of the directory takes time in proportion to the number of groups. So a start must replay only a few.
+        let options = Options {
+            snapshot_records: self.options.snapshot_records.min(DIRECTORY_SNAPSHOT_RECORDS),
+            keep_records: self.options.keep_records.min(DIRECTORY_SNAPSHOT_RECORDS),
+            snapshot_fetch_timeout: None,
+            applies_in_place: false,
+            client: ClientOptions::default(),
+            ..self.options
+        };
+        let parts = SharedParts { options, ..self.clone() };
         let hosted =
-            self.open(NewReplica { group: DIRECTORY_GROUP, id, label, door: None }, machine.erase()).await?;
-        let client = local_client(&hosted.handler, &self.options);
+            parts.open(NewReplica { group: DIRECTORY_GROUP, id, label, door: None }, machine.erase()).await?;
+        let client = local_client(&hosted.handler, &options);
         Ok((hosted, client))
     }
 
@@ -103,8 +114,7 @@ impl SharedParts {
     ) -> Result<Arc<Hosted>, StartError> {
         let SharedParts { first, options, metadata, .. } = self;
         let (log, snapshots) = self.stores.open(group).await.map_err(StartError::Storage)?;
-        let model = machine.model();
-        let identity = Identity { id, model, ..first.identity.clone() };
+        let identity = Identity { id, model: machine.model(), ..first.identity.clone() };
         let stop = Arc::new(Stop::of_group(label.clone()));
         let surroundings = Surroundings {
             // Otherwise all groups would draw the same random numbers.
@@ -114,46 +124,21 @@ impl SharedParts {
         };
         let replica = new_replica(&identity, group, machine, options, stop.clone(), surroundings);
         let peers = Arc::new(first.peers.for_group(group, &identity, self.liveness.clone()));
-        let Options { heartbeat, election, wall_clock, .. } = *options;
-        let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: true };
-        let name = identity.cluster_name.clone();
-        let consensus = Consensus::start(
-            name,
-            group,
-            config,
-            peers.clone(),
-            log.clone(),
-            snapshots.clone(),
-            replica.clone(),
-        )
-        .await
-        .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
-        let (cluster, versions) = (peers.cluster().clone(), replica.supported());
-        let formation = Formation::new(
-            identity.clone(),
-            cluster,
-            log.clone(),
-            metadata.clone(),
-            IfEmpty::Wait,
-            versions,
-            options,
-        );
-        let (formation, options, tasks) =
-            (Arc::new(formation.further()), *options, Arc::new(Tasks::default()));
-        let wiring = Wiring {
+        let (kind, tasks, metadata) =
+            (GroupKind::Further(door.clone()), Arc::new(Tasks::default()), metadata.clone());
+        let foundation = Foundation {
             identity,
             group,
-            options,
+            kind,
+            options: *options,
             log,
             snapshots,
+            metadata,
             peers,
-            consensus,
-            formation,
             replica,
             stop,
-            door: door.clone(),
         };
-        let handler = wiring.start(model, &tasks);
+        let handler = foundation.start(&tasks).await?;
         let (parts, watched) = (self.clone(), handler.clone());
         tasks.add(runtime::spawn(async move { parts.on_stop(group, &label, watch(watched, None).await) }));
         Ok(Arc::new(Hosted {

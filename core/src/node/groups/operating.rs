@@ -20,10 +20,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Groups;
-use super::directory::{Command, Move, NO_GROUP};
+use super::directory::{Command, Move, NO_GROUP, changed};
 use super::leading::{catch_up, wanted};
 use super::planner::{Planner, groups};
-use crate::format::directory::{Arrangement, DIRECTORY_GROUP, Directory, Intent, check_name};
+use crate::format::directory::{Arrangement, DIRECTORY_GROUP, Directory, Intent, check_name, is_on_disk};
 use crate::format::identity::{GroupId, Membership, NodeId};
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant};
@@ -90,9 +90,10 @@ impl Groups {
             version = self.change_first_group(ChangeRequest { change, ..request.clone() }, progress).await?;
             request.expected = request.expected.map(|_| version);
         }
-        self.intend(&intents, version).await?;
+        // The new learner has changed the version of the membership. So the caller could not repeat a request that expects a version.
+        retry(|| self.intend(&intents, version)).await?;
         self.wait_for_groups(leaving, &intents, progress).await;
-        self.change_first_group(request, progress).await
+        retry(|| self.change_first_group(request.clone(), progress)).await
     }
 
     /// Passes a change to the first group, and its progress to the caller.
@@ -166,7 +167,7 @@ impl Groups {
         let directory = self.directory_with(version).await?;
         let members_version = directory.members_version.unwrap_or_default();
         let command = Command::Intend { members_version, intents: intents.clone() };
-        let after = super::directory::changed(&directory, command.clone()).map_err(Refusal::permanent)?;
+        let after = changed(&directory, command.clone()).map_err(Refusal::permanent)?;
         let (voters, up) = (after.nodes.iter().filter(|(_, node)| node.should_vote()), self.nodes_up(&after));
         let voters: Vec<NodeId> = voters.map(|(id, _)| *id).collect();
         let absent: Vec<NodeId> = voters.iter().copied().filter(|id| !up.contains(id)).collect();
@@ -313,9 +314,7 @@ impl Groups {
             directory.nodes.iter().filter(|(_, node)| node.intent != Some(Intent::Leave)).map(|(id, _)| *id),
         );
         let is_left = |id: &_| {
-            directory.nodes.iter().any(|(node, at)| {
-                remaining.contains(node) && crate::format::directory::is_on_disk(*id, at.disk)
-            })
+            directory.nodes.iter().any(|(node, at)| remaining.contains(node) && is_on_disk(*id, at.disk))
         };
         let (left, gone): (Vec<_>, Vec<_>) =
             placement.voters.iter().chain(&placement.leaving).copied().partition(is_left);
@@ -335,6 +334,19 @@ impl Groups {
                     .remove(0);
                 Ok(Some(Move { group, version: placement.version, to }))
             }
+        }
+    }
+}
+
+/// Repeats a step while it is refused for the moment, for example because the leader that leaves has handed over.
+async fn retry<T, F: Future<Output = Result<T, Refusal>>>(step: impl Fn() -> F) -> Result<T, Refusal> {
+    let deadline = Instant::now() + REPLY_TIMEOUT;
+    loop {
+        match step().await {
+            Err(Refusal { retry: true, in_doubt: false, .. }) if Instant::now() < deadline => {
+                runtime::sleep(POLL_INTERVAL).await
+            }
+            outcome => return outcome,
         }
     }
 }

@@ -16,7 +16,7 @@ use super::hosted::{Hosted, NewReplica, SharedParts};
 use super::sleep::Founding;
 use super::{GROUPS_AT_ONCE, Group, Groups};
 use crate::error::{StartError, Stopped};
-use crate::format::directory::{DIRECTORY_GROUP, Directory, Name};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Task, lock};
@@ -120,7 +120,7 @@ impl Groups {
 
     /// Takes the list of replicas from the directory. Erases the replicas that are not in it.
     async fn update_list(&self, directory: &Directory) -> io::Result<()> {
-        let own = |(group, placement): (&GroupId, &crate::format::directory::Placement)| {
+        let own = |(group, placement): (&GroupId, &Placement)| {
             Some((*group, placement.replica_on(self.disk())?.incarnation))
         };
         let wanted: BTreeMap<GroupId, u64> = directory.placements.iter().filter_map(own).collect();

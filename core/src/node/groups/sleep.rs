@@ -87,7 +87,7 @@ impl Sleeper {
             self.handler.consensus.set_ticks(false);
         }
         match leader {
-            _ if now.role == Role::Leader => self.lead().await,
+            _ if now.role == Role::Leader => self.lead(now.term).await,
             Some(leader) => self.follow(leader, now.term).await,
             None if self.handler.formation.is_formed() => loop {
                 self.campaign().await;
@@ -139,12 +139,15 @@ impl Sleeper {
         pending().await
     }
 
-    async fn lead(&self) {
+    async fn lead(&self, term: u64) {
         let Handler { consensus, log, replica, identity, .. } = &*self.handler;
         loop {
             let (news, before) = (self.liveness.changes.count(), log.state().last);
             self.on_demand().take_demand();
             runtime::sleep(self.heartbeat).await;
+            if self.on_demand().is_transferring(term) {
+                return self.repeat_transfer().await;
+            }
             if self.on_demand().wants_heartbeats() {
                 consensus.send_heartbeat().await;
                 continue;
@@ -162,6 +165,21 @@ impl Sleeper {
                 || (replica.position().last == committed && !self.has_majority())
             {
                 self.sleep(news).await;
+            }
+        }
+    }
+
+    /// Only an election ends a transfer of the leadership. If the successor has failed, the sleeping followers would not begin one. So this
+    /// leader asks the other voters in turn.
+    async fn repeat_transfer(&self) {
+        let Handler { consensus, identity, .. } = &*self.handler;
+        for turn in 0_usize.. {
+            runtime::sleep(self.election * 2).await;
+            let mut voters = consensus.membership().voters.pop().unwrap_or_default();
+            voters.retain(|id| *id != identity.id && self.up_since(*id).is_some());
+            if let Some(successor) = voters.iter().cycle().nth(turn % voters.len().max(1)) {
+                crate::sometimes!("a leader repeats a transfer that nobody has answered");
+                consensus.transfer_to(*successor).await;
             }
         }
     }

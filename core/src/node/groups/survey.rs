@@ -10,7 +10,7 @@ use super::hosted::Hosted;
 use super::leading::keep_state_limit;
 use super::replicas::STARTING;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, is_on_disk};
-use crate::format::identity::GroupId;
+use crate::format::identity::{GroupId, RaftId};
 use crate::monitoring::metrics;
 use crate::node::handler::Handler;
 use crate::ports::runtime::{self, Instant};
@@ -92,8 +92,7 @@ impl Groups {
     /// then, a rolling restart must not stop the next node.
     fn has_caught_up(&self, replicas: &[Arc<Hosted>], directory: &Directory) -> bool {
         let disk = self.disk();
-        let is_on_lost_disk =
-            |id: crate::format::identity::RaftId| id.node == disk.node && !is_on_disk(id, disk);
+        let is_on_lost_disk = |id: RaftId| id.node == disk.node && !is_on_disk(id, disk);
         let unopened = self.replicas.unopened();
         directory.nodes.get(&disk.node).is_some_and(|node| node.disk == disk)
             && directory.index >= self.parts.metadata.get().directory_index

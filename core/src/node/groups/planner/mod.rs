@@ -124,7 +124,6 @@ impl<'a> Planner<'a> {
                 && placement.voting_nodes().is_subset(self.up)
         };
         let moving = groups(self.directory).filter(|(_, _, placement)| is_moving(placement)).count();
-        let unsettled = self.directory.unsettled().count();
         let mut room = (rebalance.unwrap_or(MOVES_AT_ONCE) as usize).saturating_sub(moving);
         let mut moves = Vec::new();
         for (name, group, placement) in groups(self.directory) {
@@ -139,7 +138,7 @@ impl<'a> Planner<'a> {
         }
         if moves.is_empty() && rebalance.is_some() {
             moves = self.spread(room, Planner::better_voters);
-            if moves.is_empty() && unsettled == 0 {
+            if moves.is_empty() && moving == 0 {
                 moves = self.spread(usize::MAX, Planner::better_leader);
             }
         }
