@@ -132,7 +132,8 @@
 //! Queries have no such limit.
 //!
 //! To give each tenant a name and limits of its own, define the state machine with 0 groups. An operator then creates names on the running
-//! cluster with `lovebird groups create`, or your program does with [`Operator::arrange`](crate::Operator::arrange).
+//! cluster with `lovebird groups create`, or your program does with [`Operator::arrange`](crate::Operator::arrange). Names do not separate
+//! permissions: a client that may use one name may use all of them.
 //!
 //! # Upgrades
 //!

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use lovebird::{Arrangement, GroupLimits, Key, ProposeError, Read};
 use lovebird_core::node::groups::GroupDefinition;
 
-use crate::cluster::{Cluster, NAME, counts, keys};
+use crate::cluster::{Cluster, FIRST, NAME, counts, keys};
 use crate::service::{Counts, Get, count};
 
 async fn limited(groups: u32, limits: GroupLimits) -> Cluster {
@@ -123,5 +123,19 @@ async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised()
     set(&cluster, GroupLimits::default()).await;
     let is_open = async { while client.propose(count("a")).await.is_err() {} };
     tokio::time::timeout(lovebird_tests::in_memory::LONG, is_open).await.unwrap();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_of_keys_count_against_the_limits() {
+    let cluster = limited(1, GroupLimits { commands_per_second: Some(0), ..GroupLimits::default() }).await;
+    let client = cluster.client().await.group(0);
+    let log_bytes = async || cluster.nodes[&1].endpoint().report(FIRST).await.unwrap().measurements.log_bytes;
+    let before = log_bytes().await;
+    let keys: Vec<_> = (0..500).map(|n| Key { name: format!("{n:0200}"), number: 1 }).collect();
+    assert!(
+        join_all(keys.iter().map(|key| client.propose_as(key, count("a")))).await.iter().all(Result::is_err)
+    );
+    assert!(log_bytes().await < before + 20_000, "the names have entered the log");
     cluster.end().await;
 }

@@ -1,12 +1,19 @@
 //! Groups move when nodes join and leave.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Arrangement, Change, NodeId, OperatorError, Read, Standing};
+use futures_util::StreamExt;
+use lovebird::{
+    Arrangement, Change, MembershipVersion, NodeId, OperatorError, Read, Standing, SubscribeError,
+};
+use lovebird_core::node::groups::GroupDefinition;
+use lovebird_core::ports::transport::{ChangeReply, ChangeRequest};
+use lovebird_tests::in_memory::Gate;
 
-use crate::cluster::{Cluster, FIRST, Load, address, counts, keys, until_stopped, write_to_all};
-use crate::service::{Get, count};
+use crate::cluster::{Cluster, FIRST, Load, NAME, address, counts, keys, until_stopped, write_to_all};
+use crate::service::{Count, Counts, Get, count};
 
 /// The numbers of replicas and of leaders on each node.
 fn spread(cluster: &Cluster) -> Vec<(usize, usize)> {
@@ -152,6 +159,8 @@ async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_
     let mut cluster = Cluster::with_counts(3, 3, Some(1)).await;
     let client = cluster.client().await;
     write_to_all(&client, 1).await;
+    let mut subscription = client.group(0).subscribe(1);
+    subscription.next().await.unwrap();
     let (lost, recreate) = (keys(&client).remove(0), Arrangement::Recreate { group: FIRST });
     cluster.kill(1).await;
     let refusal = cluster.operator().arrange(recreate.clone()).await.unwrap_err();
@@ -162,12 +171,115 @@ async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_
         .change(Change::Remove { node: 1 }, None, |progress| _ = left.insert(progress.groups_left))
         .await;
     assert!(stalled.unwrap_err().to_string().contains("1 groups must still move"), "{left:?}");
-    for _ in 0..2 {
-        cluster.operator().arrange(recreate.clone()).await.unwrap();
-    }
+    cluster.operator().arrange(recreate).await.unwrap();
     cluster.change(Change::Remove { node: 1 }).await;
     let client = cluster.client().await;
     assert_eq!(client.propose(count(&lost)).await.unwrap().reply.count, 1);
+    assert!(matches!(subscription.next().await, Err(SubscribeError::OtherCluster { next: 2 })));
     assert_eq!(client.query(Get(keys(&client).remove(1)), Read::Linearizable).await.unwrap().answer, 1);
+    cluster.end().await;
+}
+
+/// Starts a removal of node 2 that cannot end, because one of its groups is blocked. Returns when the node is marked.
+async fn stalled_removal(
+    gate: &Gate,
+    expected: bool,
+) -> (Cluster, tokio::task::JoinHandle<Result<MembershipVersion, OperatorError>>) {
+    let blocking = gate.clone();
+    let define = move |_| {
+        let blocking = blocking.clone();
+        let hook = Arc::new(move |_: &Count| blocking.pass());
+        let mut definition = GroupDefinition::new(NAME, 3, move |group| Counts::hooked(group, hook.clone()));
+        definition.replicas = Some(1);
+        vec![definition]
+    };
+    let cluster = Cluster::new(3, define).started().await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    gate.set_closed(true);
+    tokio::spawn(async move { client.propose(count(&keys(&client)[1])).await });
+    gate.until_blocking().await;
+    let (operator, expected) = (cluster.operator(), cluster.nodes[&1].status().version.filter(|_| expected));
+    let removal =
+        tokio::spawn(async move { operator.change(Change::Remove { node: 2 }, expected, |_| {}).await });
+    cluster.until("node 2 is leaving", || cluster.directory().nodes[&2].is_leaving()).await;
+    (cluster, removal)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_removal_keeps_the_node() {
+    let gate = Gate::default();
+    let (cluster, removal) = stalled_removal(&gate, false).await;
+    let (_closed, operator) = (gate.close(), cluster.operator());
+    let cancelling =
+        tokio::spawn(async move { operator.change(Change::Promote { node: 2 }, None, |_| {}).await });
+    let refusal = removal.await.unwrap().unwrap_err();
+    assert!(refusal.to_string().contains("another request has cancelled this change"), "{refusal}");
+    gate.set_closed(false);
+    cancelling.await.unwrap().unwrap();
+    assert_eq!(cluster.nodes[&1].status().voters(), [1, 2, 3].into());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_removals_that_expect_the_same_members_the_second_moves_nothing() {
+    let gate = Gate::default();
+    let (cluster, removal) = stalled_removal(&gate, true).await;
+    let closed = gate.close();
+    let refusal = cluster
+        .operator()
+        .change(Change::Remove { node: 3 }, cluster.nodes[&1].status().version, |_| {})
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("another change is in progress, for node 2"), "{refusal}");
+    assert!(!cluster.directory().nodes[&3].is_leaving());
+    drop(closed);
+    removal.await.unwrap().unwrap();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_that_the_first_group_refuses_move_no_group() {
+    let mut cluster = Cluster::with_counts(3, 2, Some(3)).await;
+    cluster.start(4).await;
+    cluster.change(Change::Add { node: 4, address: address(4), standing: Standing::Learner }).await;
+    for change in [
+        Change::Voters { nodes: [4].into() },
+        Change::Replace { old: 2, node: 3, address: "typo".to_owned() },
+    ] {
+        let refusal = cluster.operator().change(change, None, |_| {}).await.unwrap_err();
+        assert!(matches!(refusal, OperatorError::Refused(_)), "{refusal}");
+        assert!(cluster.directory().nodes.values().all(|node| node.intent.is_none()));
+    }
+    // A node without groups would forward a removal as it is.
+    let leader = cluster.nodes[&1].status().leader.unwrap();
+    let change = Change::Remove { node: leader % 3 + 1 };
+    let request = ChangeRequest { group: 0, change, expected: None, forwarded: true, incarnation: 0 };
+    let reply =
+        cluster.nodes[&leader].endpoint().change(request).await.unwrap().next().await.unwrap().unwrap();
+    assert!(
+        matches!(&reply, ChangeReply::Refused { reason, .. } if reason.contains("may still hold groups")),
+        "{reply:?}"
+    );
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_whose_successors_have_died_is_not_created_again() {
+    let gate = Gate::default();
+    let (mut cluster, removal) = stalled_removal(&gate, false).await;
+    let (_closed, group) = (gate.close(), FIRST + 1);
+    cluster.until("the group has a successor", || !cluster.directory().placements[&group].is_settled).await;
+    let successor = cluster.directory().placements[&group].leader;
+    removal.abort();
+    cluster.kill(successor).await;
+    let operator = cluster.operator();
+    let second =
+        tokio::spawn(async move { operator.change(Change::Remove { node: successor }, None, |_| {}).await });
+    cluster.until("the successor is given up", || cluster.directory().nodes[&successor].is_leaving()).await;
+    let refusal = cluster.operator().arrange(Arrangement::Recreate { group }).await.unwrap_err();
+    assert!(refusal.to_string().contains("may still have a majority"), "{refusal}");
+    second.abort();
+    gate.set_closed(false);
     cluster.end().await;
 }

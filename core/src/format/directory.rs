@@ -137,6 +137,11 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
+    /// Whether an operator has begun to remove this node.
+    pub fn is_leaving(&self) -> bool {
+        matches!(self.intent, Some(Intent::Leave | Intent::Drained))
+    }
+
     /// Whether this node should vote in groups.
     pub fn should_vote(&self) -> bool {
         self.intent.map_or(self.votes, |intent| intent == Intent::Vote)
@@ -148,8 +153,10 @@ impl ClusterNode {
 pub enum Intent {
     /// The node becomes a voter in place of a node that leaves.
     Vote,
-    /// The node leaves the cluster.
+    /// The node leaves the cluster, and its groups move away.
     Leave,
+    /// The node holds no group any more, and never gets one again. Only now may group 0 remove it.
+    Drained,
 }
 
 /// A service that is split into groups.

@@ -47,22 +47,30 @@ impl Changer {
         }
         let _heartbeats = self.consensus.keep_heartbeats().await;
         let mut goal = wanted.goal();
-        for id in goal.members.keys().filter(|id| !now.members.contains_key(id)) {
-            let absent = || Refusal::temporary(format!("node {} has not started its replica yet", id.node));
-            let answer = self.peers.greet(*id, &now, self.election * 2).await.ok_or_else(absent)?;
-            self.check_versions(id.node, answer.versions).await?;
+        for id in wanted.voters.union(&wanted.learners).filter(|id| !now.members.contains_key(id)) {
+            match self.peers.greet(*id, &now, self.election * 2).await {
+                Some(answer) => self.check_versions(id.node, answer.versions).await?,
+                // An absent learner must not hold up a change of the voters.
+                None if wanted.learners.contains(id) => _ = goal.members.remove(id),
+                None => {
+                    return Err(Refusal::temporary(format!(
+                        "node {} has not started its replica yet",
+                        id.node
+                    )));
+                }
+            }
         }
-        // The leader must hand over before it leaves. If no present voter stays, the new voters first join the old ones.
-        let is_final = goal.voters.iter().any(|id| now.is_voter(*id));
-        if !is_final {
+        // The leader must hand over before it leaves. If no present voter stays, the new voters first join the leader.
+        if !goal.voters.iter().any(|id| now.is_voter(*id)) {
             goal.voters.insert(self.peers.local());
             goal.members.insert(self.peers.local(), String::new());
         }
+        let is_final = goal == wanted.goal();
         self.hand_over_if_removed(&now, &goal).await?;
         self.check_quorum_is_reachable(&now, &goal, &BTreeSet::new()).await?;
         // Nobody reads the progress, but a closed channel would cancel the change.
         let (progress, _unread) = mpsc::channel(1);
         self.take_steps(version, now, goal, &progress).await?;
-        if is_final { Ok(()) } else { Err(Refusal::temporary("the leader must still leave the group")) }
+        if is_final { Ok(()) } else { Err(Refusal::temporary("the members must change once more")) }
     }
 }

@@ -218,7 +218,10 @@ impl Handler {
 
     fn cluster_info(&self) -> ClusterInfo {
         let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
-        let key = self.peers.cluster().key();
+        // A further group shows its own key. So its subscribers notice if an operator creates the group again.
+        let is_further = self.consensus.on_demand().is_some();
+        let key =
+            if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
         ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
     }
 }

@@ -268,7 +268,11 @@ impl Peers {
     ) -> Option<Status> {
         let endpoint = self.known_endpoint(id, membership)?;
         let status = runtime::timeout(timeout, endpoint.status(self.group)).await.ok()?.ok()?;
-        let is_ours = !self.cluster.excludes(status.cluster.id, status.cluster.key);
+        let is_ours = match self.shared {
+            None => !self.cluster.excludes(status.cluster.id, status.cluster.key),
+            // A further group shows its own key instead of the cluster's.
+            Some(_) => status.members.iter().any(|member| RaftId::new(member.id, member.incarnation) == id),
+        };
         (status.id == id.node && is_ours).then_some(status)
     }
 

@@ -13,7 +13,7 @@ use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::LIMIT_REACHED;
 
-/// After a refusal, a leader waits this long before it takes the next commands. An empty entry confirms each batch of refusals. Without
+/// After refusing a command, a leader waits this long before it takes the next commands. An empty entry confirms each batch of refusals. Without
 /// the pause, callers that retry at once would flood the disk with these entries.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -93,7 +93,15 @@ impl Door {
         let mut credit = lock(&self.quota.state);
         credit.refill(Instant::now());
         let is_full = self.is_full.load(Ordering::Relaxed);
-        Allowance { door: self.clone(), credit: *credit, is_full, commands: 0.0, bytes: 0.0, refusals: 0 }
+        Allowance {
+            door: self.clone(),
+            credit: *credit,
+            is_full,
+            commands: 0.0,
+            bytes: 0.0,
+            refusals: 0,
+            is_spent: false,
+        }
     }
 }
 
@@ -105,13 +113,15 @@ pub(super) struct Allowance {
     commands: f64,
     bytes: f64,
     refusals: u64,
+    /// Whether the door has refused a command for a reason that applies to all clients.
+    is_spent: bool,
 }
 
 impl Allowance {
     /// Refuses the next command if a limit is reached.
     pub(super) fn check(&mut self) -> Result<(), Outcome> {
         let limits = self.credit.limits;
-        match () {
+        let verdict = match () {
             () if self.is_full => {
                 self.refuse(limits.state_bytes, "bytes of state; an operator must raise it")
             }
@@ -122,7 +132,9 @@ impl Allowance {
                 self.refuse(limits.bytes_per_second, "bytes a second; try again later")
             }
             () => Ok(()),
-        }
+        };
+        self.is_spent |= verdict.is_err();
+        verdict
     }
 
     /// Counts a command that enters the log.
@@ -130,10 +142,13 @@ impl Allowance {
         (self.commands, self.bytes) = (self.commands + 1.0, self.bytes + bytes as f64);
     }
 
-    /// Refuses a new session if `open` sessions have reached the limit.
-    pub(super) fn check_session(&mut self, open: usize) -> Result<(), Outcome> {
+    /// Refuses a new session if `open` sessions have reached the limit. Otherwise its opening of this size counts like a command.
+    pub(super) fn admit_session(&mut self, open: usize, bytes: usize) -> Result<(), Outcome> {
         let reached = self.credit.limits.sessions.filter(|limit| open as u64 >= *limit);
-        self.refuse(reached, "sessions in a group; try again when one has expired")
+        self.refuse(reached, "sessions in a group; try again when one has expired")?;
+        self.check()?;
+        self.spend(bytes);
+        Ok(())
     }
 
     fn refuse(&mut self, limit: Option<u64>, unit: &str) -> Result<(), Outcome> {
@@ -150,8 +165,10 @@ impl Drop for Allowance {
         let mut credit = lock(&self.door.quota.state);
         (credit.commands, credit.bytes) = (credit.commands - self.commands, credit.bytes - self.bytes);
         drop(credit);
-        if self.refusals > 0 {
+        if self.is_spent {
             *lock(&self.door.refused_at) = Some(Instant::now());
+        }
+        if self.refusals > 0 {
             self.door.quota.refusals.increment(self.refusals);
         }
     }

@@ -217,7 +217,7 @@ impl LeaderState {
             let opening =
                 Bincode::decode::<Opening>(payload).expect("the propose server has checked the opening");
             if let Some(allowance) = allowance.as_mut().filter(|_| !self.sessions.knows_name(&opening.name))
-                && let Err(refusal) = allowance.check_session(self.sessions.open_count())
+                && let Err(refusal) = allowance.admit_session(self.sessions.open_count(), payload.len())
             {
                 decisions.push(Decision::Refused(refusal));
                 continue;

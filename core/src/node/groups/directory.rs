@@ -34,11 +34,15 @@ pub(super) enum Command {
         version: (u64, u64),
         nodes: Vec<ClusterNode>,
     },
-    /// Begins or ends changes of nodes. Refused if the directory shows another membership.
+    /// Begins or ends changes of nodes. Refused if the directory shows another membership. An exclusive change is also refused while
+    /// another one is in progress.
     Intend {
         members_version: (u64, u64),
         intents: BTreeMap<NodeId, Option<Intent>>,
+        is_exclusive: bool,
     },
+    /// Records that these leaving nodes hold no group any more.
+    Drained(BTreeSet<NodeId>),
     /// Creates a name with one group for each choice.
     Create {
         name: String,
@@ -164,7 +168,11 @@ pub(super) fn changed(before: &Directory, command: Command) -> Result<Directory,
                 directory.nodes.values_mut().for_each(|node| node.intent = None);
             }
         }
-        Command::Intend { members_version, intents } => intend(&mut directory, members_version, intents)?,
+        Command::Intend { members_version, .. } if Some(members_version) != before.members_version => {
+            return Err("the members have changed in the meantime".to_owned());
+        }
+        Command::Intend { intents, is_exclusive, .. } => intend(&mut directory, &intents, is_exclusive)?,
+        Command::Drained(nodes) => drained(&mut directory, &nodes)?,
         Command::Create { name, machine, model, replicas, limits, choices } => {
             let first = DIRECTORY_GROUP + 1 + directory.placements.len() as u32;
             let new = Name { machine, model, first, count: choices.len() as u32, replicas, limits };
@@ -193,6 +201,8 @@ pub(super) fn changed(before: &Directory, command: Command) -> Result<Directory,
 
 pub(super) const NO_GROUP: &str = "no name has a group with this id";
 
+pub(super) const CANCELLED: &str = "another request has cancelled this change: the node stays a member";
+
 fn adopt(directory: &mut Directory, cluster: ClusterId, node: NodeId, replicas: &BTreeMap<GroupId, u64>) {
     (directory.cluster, directory.members_version, directory.rebalance) = (cluster, None, None);
     directory.nodes.clear();
@@ -207,20 +217,45 @@ fn adopt(directory: &mut Directory, cluster: ClusterId, node: NodeId, replicas: 
 
 /// Keeps the intent of a node until group 0 has made the same change.
 fn with_intent(node: ClusterNode, before: &Directory) -> ClusterNode {
-    let intent = before.nodes.get(&node.disk.node).and_then(|known| known.intent);
-    ClusterNode { intent: intent.filter(|intent| *intent == Intent::Leave || !node.votes), ..node }
+    let intent = before.nodes.get(&node.disk.node).and_then(|known| match known.intent? {
+        Intent::Vote if node.votes => None,
+        // The node may have been removed and added again. An operator must be able to keep it.
+        Intent::Drained if known.disk != node.disk => Some(Intent::Leave),
+        intent => Some(intent),
+    });
+    ClusterNode { intent, ..node }
 }
 
 fn intend(
     directory: &mut Directory,
-    members_version: (u64, u64),
-    intents: BTreeMap<NodeId, Option<Intent>>,
+    intents: &BTreeMap<NodeId, Option<Intent>>,
+    is_exclusive: bool,
 ) -> Result<(), String> {
-    if Some(members_version) != directory.members_version {
-        return Err("the members have changed in the meantime".to_owned());
+    let is_other = |(id, node): &(&NodeId, &ClusterNode)| {
+        node.intent.is_some() && intents.get(id).copied().flatten().is_none()
+    };
+    if let Some((other, _)) = directory.nodes.iter().find(is_other).filter(|_| is_exclusive) {
+        return Err(format!(
+            "another change is in progress, for node {other}: wait for it, and look at the members again"
+        ));
+    }
+    // A node votes only in place of one that leaves.
+    if directory.nodes.iter().any(|(id, node)| node.is_leaving() && intents.get(id) == Some(&None)) {
+        directory
+            .nodes
+            .values_mut()
+            .for_each(|node| _ = node.intent.take_if(|intent| *intent == Intent::Vote));
     }
     for (id, node) in &mut directory.nodes {
-        node.intent = intents.get(id).copied().unwrap_or(node.intent);
+        match (node.intent, intents.get(id)) {
+            (_, None) | (Some(Intent::Drained), Some(Some(Intent::Leave))) => {}
+            (Some(Intent::Drained), Some(_)) => {
+                return Err(format!(
+                    "node {id} has given up its groups for good: remove it, and add it again with an empty directory"
+                ));
+            }
+            (_, Some(intent)) => node.intent = *intent,
+        }
     }
     match directory.nodes.values().any(ClusterNode::should_vote) {
         true => Ok(()),
@@ -228,6 +263,22 @@ fn intend(
             Err("all other voters are leaving, too: add one of them again, or add another voter first"
                 .to_owned())
         }
+    }
+}
+
+fn drained(directory: &mut Directory, nodes: &BTreeSet<NodeId>) -> Result<(), String> {
+    let holds_groups =
+        directory.placements.values().flat_map(Placement::replicas).any(|id| nodes.contains(&id.node));
+    for (_, node) in directory.nodes.iter_mut().filter(|(id, _)| nodes.contains(id)) {
+        if !node.is_leaving() {
+            return Err(CANCELLED.to_owned());
+        }
+        node.intent = Some(Intent::Drained);
+    }
+    if holds_groups {
+        Err("the node has just got another group: repeat the request".to_owned())
+    } else {
+        Ok(())
     }
 }
 
@@ -275,11 +326,12 @@ fn founded(directory: &Directory, choice: &Choice) -> Option<Placement> {
     Some(Placement { founders: placement.voters.clone(), ..placement })
 }
 
-/// The placement after a move. A node keeps its replica if it has one. `None` if the choice names an unknown node.
+/// The placement after a move. A node keeps its replica if it has one. `None` if the choice names an unknown or drained node.
 fn moved(directory: &Directory, before: &Placement, to: &Choice) -> Option<Placement> {
     let replicas = |nodes: &BTreeSet<NodeId>| -> Option<BTreeSet<RaftId>> {
         let on = |disk| before.replica_on(disk).unwrap_or(replica_id(disk, directory.index as u32));
-        nodes.iter().map(|node| Some(on(directory.nodes.get(node)?.disk))).collect()
+        let usable = |id| directory.nodes.get(id).filter(|node| node.intent != Some(Intent::Drained));
+        nodes.iter().map(|id| Some(on(usable(id)?.disk))).collect()
     };
     let (voters, learners) = (replicas(&to.voters)?, replicas(&to.learners)?);
     if !to.voters.contains(&to.leader) {

@@ -134,7 +134,10 @@ impl Endpoint for Router {
         mut open: ProposeOpen,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
-        if open.group == DIRECTORY_GROUP && !open.forwarded {
+        let is_stranger = |node| self.first.consensus.membership().find(node).is_none();
+        if open.group == DIRECTORY_GROUP
+            && (!open.forwarded || self.first.permissions.caller.node().is_some_and(is_stranger))
+        {
             return Err(TransportError::Denied("only the nodes write to the directory".to_owned()));
         }
         if planted::is(Bug::WrongGroup)
@@ -193,7 +196,6 @@ impl Endpoint for Router {
                 let reason = "the directory decides on the members of this group: change the cluster's nodes, or rebalance".to_owned();
                 stream::iter([Ok(ChangeReply::Refused { reason, retry: false })]).boxed()
             }
-            _ if request.forwarded => handler.changer.serve(request).await,
             _ => self.groups.change_nodes(request),
         })
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::Groups;
 use super::directory::{Command, Settled};
 use super::hosted::Hosted;
-use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Name};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, Name};
 use crate::format::identity::{GroupId, RaftId};
 use crate::members::placement::WantedMembers;
 use crate::node::handler::Handler;
@@ -203,7 +203,7 @@ impl Groups {
         let successor = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
         let is_stable =
             liveness.up_since(successor, group)?.until(now) >= self.parts.options.election * STABLE_ELECTIONS;
-        let stays = directory.nodes.get(&successor.node)?.intent != Some(Intent::Leave);
+        let stays = !directory.nodes.get(&successor.node)?.is_leaving();
         (is_stable && stays && liveness.with_pulse(successor, |pulse| pulse.takes_leaders)?)
             .then_some(successor)
     }

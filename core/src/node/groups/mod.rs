@@ -14,7 +14,8 @@
 //! | `sleep` | each replica | decides when the replica sends heartbeats, stands for election, or sleeps |
 //! | `leading` | each group's leader | changes the members to match the directory; returns the leadership to the right node |
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
-//! | `operating` | the node that an operator asks | moves the groups before a node leaves; changes the directory |
+//! | `operating` | the node that an operator asks | moves the groups before a node leaves |
+//! | `arranging` | the node that an operator asks | changes the directory |
 //!
 //! # How a group moves
 //!
@@ -33,7 +34,8 @@
 //! 2. A node erases a replica only after the group has committed a membership without it, or after an operator has given the group up.
 //! 3. A node never acts on an older directory than the one from which it last took its list of groups.
 //! 4. A cluster founds at most one directory that gets followers (`steward`).
-//! 5. Pulses and sleep affect only when a group has a leader. Elections, commits and reads follow the same rules as in the first group.
+//! 5. A node leaves the cluster only after the directory shows that it holds no group and will get none.
+//! 6. Pulses and sleep affect only when a group has a leader. Elections, commits and reads follow the same rules as in the first group.
 //!
 //! # What is not here
 //!
@@ -50,6 +52,7 @@ mod sleep;
 mod leading;
 mod steward;
 mod operating;
+mod arranging;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -296,6 +299,9 @@ impl Groups {
     /// Says how the program's definitions contradict the directory, if they do.
     fn contradiction(&self, directory: &Directory) -> Option<String> {
         directory.names.iter().find_map(|(text, name)| {
+            if *text != name.machine && self.definitions.contains_key(text) {
+                return Some(format!("an operator has created {text} with the state machine of {}: choose another name", name.machine));
+            }
             let definition = self.definitions.get(&name.machine)?;
             if definition.model != name.model {
                 return Some(format!("the groups of {text} use the {} model: define them in this model", name.model));

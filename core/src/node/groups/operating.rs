@@ -1,15 +1,16 @@
-//! Serves operators: changes the cluster's nodes together with their groups, and changes the directory.
+//! Changes the cluster's nodes together with their groups.
 //!
 //! A node's groups leave before the node does:
 //!
-//! 1. If another node replaces it, that node joins the first group as a learner.
+//! 1. If another node replaces it, that node joins the first group as a learner. This step also checks its address.
 //! 2. The directory marks the node as leaving. The steward moves its groups away, a few at a time.
-//! 3. The first group makes the change.
+//! 3. The directory marks the node as drained. From then on, the node gets no group any more.
+//! 4. The first group makes the change. Its leader removes only drained nodes, whichever node has asked.
 //!
 //! The groups of a new node follow after the first group has added it. In both cases, the reply comes when all groups have moved.
 //!
-//! If the operator gives up, the mark stays, and the groups still move. The same request continues the change. A request to add or promote
-//! the leaving node removes the mark.
+//! If the operator gives up, the marks stay, and the groups still move. The same request continues the change. Before step 3, a request to
+//! add or promote the leaving node cancels the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,25 +21,28 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Groups;
-use super::directory::{Command, Move, NO_GROUP, changed};
+use super::directory::{CANCELLED, Command, changed};
 use super::leading::{catch_up, wanted};
 use super::planner::{Planner, groups};
-use crate::format::directory::{Arrangement, DIRECTORY_GROUP, Directory, Intent, check_name, is_on_disk};
-use crate::format::identity::{GroupId, Membership, NodeId};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent};
+use crate::format::identity::{Membership, NodeId};
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    ArrangeReply, Change, ChangeReply, ChangeRequest, FollowerProgress, GroupsRequest, MembershipVersion,
-    Replies, Standing, TransportResult,
+    Change, ChangeReply, ChangeRequest, FollowerProgress, GroupsRequest, MembershipVersion, Replies, Role,
+    Standing, TransportResult,
 };
 use crate::raft::Refusal;
 
 /// Timeout for the answer of another node, and for catching up with a leader.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval for checking how many groups must still move, and for reporting it.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The nodes that a change affects, each with the intent that it needs.
+type Intents = BTreeMap<NodeId, Option<Intent>>;
 
 type Progress = mpsc::Sender<TransportResult<ChangeReply>>;
 
@@ -65,11 +69,11 @@ impl Groups {
         progress: &Progress,
     ) -> Result<MembershipVersion, Refusal> {
         // A moved node may be needed for the majority, so a move cannot wait for a leader.
-        if matches!(request.change, Change::Move { .. }) || !self.has_directory_anywhere() {
+        if request.forwarded
+            || matches!(request.change, Change::Move { .. })
+            || !self.has_directory_anywhere()
+        {
             return self.change_first_group(request, progress).await;
-        }
-        if let Change::Add { node, address, .. } | Change::Replace { node, address, .. } = &request.change {
-            self.check_machines(*node, address).await?;
         }
         catch_up(self.first(), REPLY_TIMEOUT)
             .await
@@ -77,23 +81,56 @@ impl Groups {
         let (version, membership) = self.first().consensus.membership_and_version();
         let intents = intents(&request.change, &membership);
         let is_expected = request.expected.is_none_or(|expected| Some(expected) == version);
-        let leaving =
-            intents.iter().find(|(_, intent)| **intent == Some(Intent::Leave)).map(|(node, _)| *node);
-        let Some((leaving, mut version)) = leaving.zip(version).filter(|_| is_expected) else {
+        let leaving = leaving(&intents);
+        let Some((first_leaving, mut version)) =
+            leaving.first().copied().zip(version).filter(|_| is_expected)
+        else {
+            let cancels = matches!(request.change, Change::Add { .. } | Change::Promote { .. });
             let version = self.change_first_group(request, progress).await?;
-            return self.follow_change(&intents, version, progress).await.map(|()| version);
+            return self.follow_change(&intents, cancels, version, progress).await.map(|()| version);
         };
-        if let Change::Replace { node, address, .. } = &request.change
-            && membership.find(*node).is_none()
-        {
-            let change = Change::Add { node: *node, address: address.clone(), standing: Standing::Learner };
+        if let Change::Replace { node, address, .. } = &request.change {
+            let votes = membership.find(*node).is_some_and(|id| membership.is_voter(id));
+            let standing = if votes { Standing::Voter } else { Standing::Learner };
+            let change = Change::Add { node: *node, address: address.clone(), standing };
             version = self.change_first_group(ChangeRequest { change, ..request.clone() }, progress).await?;
             request.expected = request.expected.map(|_| version);
         }
         // The new learner has changed the version of the membership. So the caller could not repeat a request that expects a version.
-        retry(|| self.intend(&intents, version)).await?;
-        self.wait_for_groups(leaving, &intents, progress).await;
-        retry(|| self.change_first_group(request.clone(), progress)).await
+        retry(|| self.intend(&intents, request.expected.is_some(), version)).await?;
+        self.wait_for_groups(first_leaving, &intents, progress).await?;
+        self.propose(Command::Drained(leaving)).await?;
+        retry(|| self.change_first_group(request.clone(), progress)).await.map_err(|refusal| {
+            let reason = format!(
+                "node {first_leaving} has given up its groups for good, but is still a member: {}",
+                refusal.reason
+            );
+            Refusal { reason, ..refusal }
+        })
+    }
+
+    /// The checks of the first group's leader. They also cover requests that came through a node without groups.
+    async fn check_on_leader(&self, request: &ChangeRequest) -> Result<(), Refusal> {
+        if let Change::Add { node, address, .. } | Change::Replace { node, address, .. } = &request.change {
+            self.check_machines(*node, address).await?;
+        }
+        let (version, membership) = self.first().consensus.membership_and_version();
+        let leaving = leaving(&intents(&request.change, &membership));
+        if request.expected.is_some_and(|expected| Some(expected) != version) {
+            // The first group refuses this request, and says why.
+            return Ok(());
+        }
+        let is_drained = |directory: &Directory, id| {
+            directory.nodes.get(id).is_some_and(|node| node.intent == Some(Intent::Drained))
+        };
+        let are_drained = || leaving.iter().all(|id| is_drained(&self.local.get(), id)).then_some(());
+        let drained =
+            runtime::timeout(self.parts.options.election, self.local.changes.until(are_drained)).await;
+        drained.map_err(|_| {
+            Refusal::temporary(format!(
+                "the nodes {leaving:?} may still hold groups: ask a node that has groups"
+            ))
+        })
     }
 
     /// Passes a change to the first group, and its progress to the caller.
@@ -102,6 +139,10 @@ impl Groups {
         request: ChangeRequest,
         progress: &Progress,
     ) -> Result<MembershipVersion, Refusal> {
+        let leads = self.first().consensus.leadership().role == Role::Leader;
+        if leads && self.has_directory_anywhere() {
+            self.check_on_leader(&request).await?;
+        }
         let mut replies = self.first().changer.serve(request).await;
         loop {
             match replies.next().await {
@@ -161,12 +202,13 @@ impl Groups {
     /// Writes the intents to the directory, unless no majority of the future voters would answer.
     async fn intend(
         &self,
-        intents: &BTreeMap<NodeId, Option<Intent>>,
+        intents: &Intents,
+        is_exclusive: bool,
         version: MembershipVersion,
     ) -> Result<(), Refusal> {
         let directory = self.directory_with(version).await?;
         let members_version = directory.members_version.unwrap_or_default();
-        let command = Command::Intend { members_version, intents: intents.clone() };
+        let command = Command::Intend { members_version, intents: intents.clone(), is_exclusive };
         let after = changed(&directory, command.clone()).map_err(Refusal::permanent)?;
         let (voters, up) = (after.nodes.iter().filter(|(_, node)| node.should_vote()), self.nodes_up(&after));
         let voters: Vec<NodeId> = voters.map(|(id, _)| *id).collect();
@@ -184,10 +226,11 @@ impl Groups {
             .map_err(|_| Refusal::temporary("this node's directory is behind"))
     }
 
-    /// Waits until the groups have followed a change that the first group has made.
+    /// Waits until the groups have followed a change that the first group has made. If it `cancels`, its nodes no longer leave.
     async fn follow_change(
         &self,
-        intents: &BTreeMap<NodeId, Option<Intent>>,
+        intents: &Intents,
+        cancels: bool,
         version: MembershipVersion,
         progress: &Progress,
     ) -> Result<(), Refusal> {
@@ -199,28 +242,35 @@ impl Groups {
             ))
         };
         let directory = self.directory_with(version).await.map_err(in_doubt)?;
-        if intents.keys().any(|id| directory.nodes.get(id).is_some_and(|node| node.intent.is_some())) {
-            let cleared = intents.keys().map(|id| (*id, None)).collect();
-            self.intend(&cleared, version).await.map_err(in_doubt)?;
+        if cancels && directory.nodes.get(&node).is_some_and(|node| node.intent.is_some()) {
+            let cancelled = self.intend(intents, false, version).await;
+            cancelled.map_err(|refusal| if refusal.retry { in_doubt(refusal) } else { refusal })?;
         }
-        self.wait_for_groups(node, intents, progress).await;
-        Ok(())
+        self.wait_for_groups(node, &intents.keys().map(|id| (*id, None)).collect(), progress).await
     }
 
     /// Waits until no group must move to or from these nodes any more. The caller decides how long it waits.
     async fn wait_for_groups(
         &self,
         node: NodeId,
-        nodes: &BTreeMap<NodeId, Option<Intent>>,
+        intents: &Intents,
         progress: &Progress,
-    ) {
+    ) -> Result<(), Refusal> {
         let begun = Instant::now();
         let (mut moved_at, mut reported_at, mut least) = (begun, begun, u32::MAX);
         loop {
-            let (groups_left, now) =
-                (self.groups_left(&self.local.get(), &nodes.keys().copied().collect()), Instant::now());
+            let (directory, now) = (self.local.get(), Instant::now());
+            let holds = |(id, intent): (&NodeId, &Option<Intent>)| match (directory.nodes.get(id), intent) {
+                (Some(node), Some(Intent::Leave)) => node.is_leaving(),
+                (Some(node), Some(Intent::Vote)) => node.should_vote(),
+                _ => true,
+            };
+            if !intents.iter().all(holds) {
+                return Err(Refusal::permanent(CANCELLED));
+            }
+            let groups_left = self.groups_left(&directory, &intents.keys().copied().collect());
             if groups_left == 0 {
-                return;
+                return Ok(());
             }
             if groups_left < least {
                 (least, moved_at) = (groups_left, now);
@@ -260,81 +310,14 @@ impl Groups {
                     && placement.replicas().any(|id| nodes.contains(&id.node)))
         });
         let members = self.directory_replica.handler.replica.position().membership;
-        let has_followed =
-            wanted(directory, DIRECTORY_GROUP).is_some_and(|(wanted, _)| wanted.matches(&members));
+        // A node that leaves need not become a learner first. It may never have answered.
+        let has_followed = wanted(directory, DIRECTORY_GROUP)
+            .is_some_and(|(wanted, _)| members.voters == [wanted.voters])
+            && nodes
+                .iter()
+                .filter_map(|id| directory.nodes.get(id))
+                .all(|node| node.is_leaving() || members.members.contains_key(&node.disk));
         must_move.count() as u32 + u32::from(!has_followed)
-    }
-
-    /// Changes the directory for an operator.
-    pub(super) async fn arrange(&self, arrangement: Arrangement) -> ArrangeReply {
-        match self.try_to_arrange(arrangement).await {
-            Ok(index) => ArrangeReply::Done { index },
-            Err(Refusal { reason, retry, .. }) => ArrangeReply::Refused { reason, retry },
-        }
-    }
-
-    async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
-        let unavailable =
-            |reason: &str| Refusal::temporary(format!("the directory is unavailable: {reason}"));
-        catch_up(&self.directory_replica.handler, REPLY_TIMEOUT)
-            .await
-            .map_err(|reason| unavailable(&reason))?;
-        let directory = self.directory().ok_or_else(|| unavailable("it is still empty"))?;
-        let command = match arrangement {
-            Arrangement::Create { name, machine, count, replicas, limits } => {
-                check_name(&name, count, replicas)
-                    .and(check_name(&machine, 1, None))
-                    .map_err(Refusal::permanent)?;
-                return self.create(&directory, &name, &machine, count, replicas, limits).await;
-            }
-            Arrangement::Limit { name, .. } if !directory.names.contains_key(&name) => {
-                let known: Vec<&String> = directory.names.keys().collect();
-                return Err(Refusal::permanent(format!(
-                    "the cluster has no such name; its names are {known:?}"
-                )));
-            }
-            Arrangement::Limit { name, limits } => Command::Limit { name, limits },
-            Arrangement::Rebalance { at_once } => Command::Rebalance { at_once },
-            Arrangement::Lead { group, node } => Command::Lead { group, node },
-            Arrangement::Recreate { group } => match self.recreation(&directory, group)? {
-                Some(recreation) => Command::Recreate(recreation),
-                None => return Ok(directory.index),
-            },
-        };
-        self.propose(command).await
-    }
-
-    /// Chooses new nodes for a group that cannot recover. `None` if the group is being founded already.
-    fn recreation(&self, directory: &Directory, group: GroupId) -> Result<Option<Move>, Refusal> {
-        let found = directory.name_of(group).zip(directory.placements.get(&group));
-        let ((_, name), placement) = found.ok_or_else(|| Refusal::permanent(NO_GROUP))?;
-        // A node that does not answer may only be cut off from this node. So the operator must have given it up.
-        let mut remaining = self.nodes_up(directory);
-        remaining.extend(
-            directory.nodes.iter().filter(|(_, node)| node.intent != Some(Intent::Leave)).map(|(id, _)| *id),
-        );
-        let is_left = |id: &_| {
-            directory.nodes.iter().any(|(node, at)| remaining.contains(node) && is_on_disk(*id, at.disk))
-        };
-        let (left, gone): (Vec<_>, Vec<_>) =
-            placement.voters.iter().chain(&placement.leaving).copied().partition(is_left);
-        match () {
-            () if !placement.founders.is_empty() && gone.is_empty() => Ok(None),
-            () if !placement.is_lost()
-                && 2 * gone.len()
-                    < name.replicas.map_or(left.len() + gone.len(), |replicas| replicas as usize) =>
-            {
-                Err(Refusal::permanent(
-                    "the group may still have a majority. If its nodes are lost for good, first ask to remove or replace them",
-                ))
-            }
-            () => {
-                let to = Planner::new(directory, &self.nodes_up(directory))
-                    .place(name.first, 1, name.replicas)
-                    .remove(0);
-                Ok(Some(Move { group, version: placement.version, to }))
-            }
-        }
     }
 }
 
@@ -351,25 +334,29 @@ async fn retry<T, F: Future<Output = Result<T, Refusal>>>(step: impl Fn() -> F) 
     }
 }
 
-/// The nodes that a change affects, each with the intent that it needs. Empty if the first group will refuse the change anyway.
-fn intents(change: &Change, now: &Membership) -> BTreeMap<NodeId, Option<Intent>> {
+fn leaving(intents: &Intents) -> BTreeSet<NodeId> {
+    intents.iter().filter(|(_, intent)| **intent == Some(Intent::Leave)).map(|(node, _)| *node).collect()
+}
+
+/// The intents of a change. Empty if the first group will refuse the change anyway.
+fn intents(change: &Change, now: &Membership) -> Intents {
     let voters: BTreeSet<NodeId> = now.voters.iter().flatten().map(|id| id.node).collect();
     let is_member = |node: &NodeId| now.find(*node).is_some();
-    match change {
-        Change::Remove { node } if is_member(node) && voters != BTreeSet::from([*node]) => {
-            [(*node, Some(Intent::Leave))].into()
-        }
+    let intents: Intents = match change {
+        Change::Remove { node } if is_member(node) => [(*node, Some(Intent::Leave))].into(),
         Change::Replace { old, node, .. } if old != node && is_member(old) => {
             let takes_vote = voters.contains(old) && !voters.contains(node);
             [(*old, Some(Intent::Leave)), (*node, takes_vote.then_some(Intent::Vote))].into()
         }
-        Change::Voters { nodes } if !nodes.is_empty() && nodes.iter().all(is_member) => {
+        Change::Voters { nodes } if nodes.iter().all(is_member) => {
             let joining = nodes.iter().map(|node| (*node, (!voters.contains(node)).then_some(Intent::Vote)));
             joining.chain(voters.difference(nodes).map(|node| (*node, Some(Intent::Leave)))).collect()
         }
         Change::Add { node, .. } | Change::Promote { node } | Change::Replace { node, .. } => {
             [(*node, None)].into()
         }
-        _ => BTreeMap::new(),
-    }
+        _ => Intents::new(),
+    };
+    // The leader hands over before it leaves, so one of the present voters must stay.
+    if voters.is_subset(&leaving(&intents)) { Intents::new() } else { intents }
 }

@@ -226,6 +226,16 @@ impl Groups {
                 }
             }
         }
+        if let Some(defined) = self
+            .definitions
+            .get(name)
+            .filter(|defined| name != machine || ![0, count].contains(&defined.count))
+        {
+            return Err(Refusal::permanent(format!(
+                "the program defines {name} itself, with {} groups: choose another name",
+                defined.count
+            )));
+        }
         if wanted(directory, DIRECTORY_GROUP).is_none() {
             return Err(Refusal::temporary("the directory does not know the nodes yet"));
         }

@@ -77,7 +77,8 @@ pub struct Member {
 pub struct ClusterInfo {
     /// The cluster's id.
     pub id: ClusterId,
-    /// The cluster's key ([`crate::format::versions::VersionEntry::cluster_key`]); 0 if it is unknown.
+    /// The cluster's key ([`crate::format::versions::VersionEntry::cluster_key`]); 0 if it is unknown. Groups other than group 0 show
+    /// their own key, which changes if an operator creates the group again.
     pub key: u64,
     /// Its name.
     pub name: String,

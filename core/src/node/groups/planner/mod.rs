@@ -11,7 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::directory::{Choice, Move};
-use crate::format::directory::{Directory, Intent, MOVES_AT_ONCE, Name, Placement, is_on_disk};
+use crate::format::directory::{Directory, MOVES_AT_ONCE, Name, Placement, is_on_disk};
 use crate::format::identity::{GroupId, NodeId};
 
 /// Counts replicas or leaders on each node.
@@ -85,9 +85,7 @@ impl<'a> Planner<'a> {
         });
         best.truncate(replicas.map_or(usize::MAX, |replicas| replicas as usize));
         let learns = |id: &&NodeId| {
-            replicas.is_none()
-                && !self.voters.contains(id)
-                && self.directory.nodes[id].intent != Some(Intent::Leave)
+            replicas.is_none() && !self.voters.contains(id) && !self.directory.nodes[id].is_leaving()
         };
         let leader =
             best.iter().min_by_key(|node| (**node != now.leader, self.leaders.get(name, **node), **node));

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::format::directory::{ClusterNode, GroupLimits};
+use crate::format::directory::{ClusterNode, GroupLimits, Intent};
 use crate::format::identity::{ClusterId, RaftId};
 use crate::format::versions::Versions;
 use crate::node::groups::directory::{Command, Settled, changed};
@@ -41,6 +41,7 @@ impl World {
         self.apply(Command::Intend {
             members_version: self.directory.members_version.unwrap(),
             intents: [(node, intent)].into(),
+            is_exclusive: false,
         });
     }
 
