@@ -5,6 +5,7 @@
 //! cargo bench -p lovebird-benchmark --bench cluster --features peers
 //! cargo bench -p lovebird-benchmark --bench cluster -- --smoke
 //! cargo bench -p lovebird-benchmark --bench cluster -- --only writes --callers 256 --seconds 10
+//! cargo bench -p lovebird-benchmark --bench cluster -- --only groups --rows idle,kill
 //! ```
 #![forbid(unsafe_code)]
 
@@ -68,6 +69,7 @@ async fn begin() -> ExitCode {
     let options = Options::read();
     let outcome = match options.child {
         Some(Child::Node(node)) => systems::run_node(node).await,
+        Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
         Some(Child::Echo(echo)) => limits::run_echo(echo).await,
         Some(Child::Probe(probe)) => limits::run_probe(probe).await,
         None => run(&options).await,
@@ -118,6 +120,9 @@ async fn run(options: &Options) -> Outcome<()> {
     }
     if options.wants(PartName::Memory) {
         report.add(parts::log::memory(&dir.path().join("memory"), &scale).await?)?;
+    }
+    if options.wants(PartName::Groups) {
+        report.add(parts::groups::measure(&dir.path().join("groups"), &scale, &options.rows).await?)?;
     }
     report.end(options)?;
     // Closes the directory explicitly, so that an error is reported.

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::limits::{EchoOptions, ProbeOptions};
+use crate::parts::groups::GroupsRow;
 use crate::scale::Scale;
 use crate::system::is_named;
-use crate::systems::NodeOptions;
+use crate::systems::{GroupNodeOptions, NodeOptions};
 
 /// A part of the benchmark that can be selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -38,6 +39,8 @@ pub(crate) enum PartName {
     Overload,
     /// Memory use after many commands.
     Memory,
+    /// Many groups on one cluster.
+    Groups,
 }
 
 /// Measures a cluster of three nodes, compares it with other systems and with the machine's limits, and prints Markdown.
@@ -51,6 +54,10 @@ pub(crate) struct Options {
     /// Measures only these parts, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<PartName>,
+
+    /// Measures only these rows of the part `groups`, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) rows: Vec<GroupsRow>,
 
     /// Measures only these systems, separated by commas. Use the first word of each name.
     #[arg(long, value_delimiter = ',')]
@@ -94,6 +101,10 @@ pub(crate) enum Child {
     /// A Lovebird node.
     #[command(hide = true)]
     Node(NodeOptions),
+
+    /// A Lovebird node with many groups.
+    #[command(hide = true)]
+    GroupNode(GroupNodeOptions),
 
     /// The echo process.
     #[command(hide = true)]

@@ -28,6 +28,16 @@ pub(crate) struct Scale {
     pub(crate) memory_commands: Vec<u64>,
     /// Number of times that a leader is killed.
     pub(crate) kills: usize,
+    /// Number of groups for writes and for limits.
+    pub(crate) few_groups: u32,
+    /// Number of groups for writes and for a node that joins.
+    pub(crate) more_groups: u32,
+    /// Number of groups that are idle, or lose a node.
+    pub(crate) many_groups: u32,
+    /// Commands a second that a limited name may write.
+    pub(crate) group_limit: u64,
+    /// Time for which an idle cluster is measured.
+    pub(crate) idle: Duration,
     /// Warm-up after the start of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
     pub(crate) first_warm_up: Duration,
     /// Warm-up before each measurement.
@@ -52,6 +62,11 @@ impl Scale {
             log_records: 3_000_000,
             memory_commands: vec![1_000_000, 3_000_000, 10_000_000],
             kills: 7,
+            few_groups: 8,
+            more_groups: 64,
+            many_groups: 1_000,
+            group_limit: 500,
+            idle: Duration::from_secs(15),
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
             slice: Duration::from_millis(700),
@@ -73,6 +88,11 @@ impl Scale {
             log_records: 20_000,
             memory_commands: vec![10_000, 120_000],
             kills: 1,
+            few_groups: 2,
+            more_groups: 4,
+            many_groups: 6,
+            group_limit: 50,
+            idle: Duration::from_millis(300),
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
             slice: Duration::from_millis(100),

@@ -1,6 +1,7 @@
 //! The measured systems: Lovebird, and the systems that one could use instead.
 
 mod lovebird;
+mod groups;
 
 // The other measured systems, and the code that starts their processes.
 #[cfg(feature = "peers")]
@@ -18,6 +19,9 @@ mod redis;
 #[cfg(feature = "peers")]
 mod zookeeper;
 
+pub(crate) use groups::{
+    GroupCluster, GroupHandle, GroupNodeOptions, VALUES, led, replicas, run as run_group_node,
+};
 pub(crate) use lovebird::{Lovebird, NodeOptions, Settings, run as run_node, until_input_ends};
 #[cfg(feature = "peers")]
 pub(crate) use peer::PeerKind;
