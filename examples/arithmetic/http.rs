@@ -11,6 +11,8 @@
 //! | 500 | `error`, sometimes `index` | the client and the nodes use different types, the service panicked during the query, or a retry under a key was refused |
 //! | 503 | `error`; `outcome`: `not-committed`; if the request was a read, also `index` | no majority answered in time. The command never takes effect |
 //! | 504 | `error`; `outcome`: `unknown` | no majority answered in time. The command may take effect, so repeat it only with its `Idempotency-Key` |
+//!
+//! With `--groups`, each `index` counts within the log of the variable's group, and the reply also has that `group`.
 
 use std::time::Duration;
 
@@ -22,13 +24,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use imbl::OrdMap;
-use lovebird::{
-    Client, Key, Member, NAME_BYTES_MAX, Node, Primary, ProposeError, QueryError, Read, Service, Standing,
-};
+use lovebird::{Key, Member, NAME_BYTES_MAX, Primary, ProposeError, QueryError, Read, Service, Standing};
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::groups::{Variables, in_group};
 use crate::parse::{self, ParseError, Statement};
 use crate::service::{Arithmetic, Command};
 use crate::{log, monitoring};
@@ -94,9 +95,10 @@ impl Parameters {
     }
 }
 
-/// Routes HTTP requests to `node`.
-pub fn router<S: Calculator>(node: Node<S>, metrics: PrometheusHandle) -> Router {
+/// Routes HTTP requests to the node of `variables`.
+pub fn router<S: Calculator>(variables: Variables<S>, metrics: PrometheusHandle) -> Router {
     monitoring::routes(metrics)
+        .with_state(variables.node.clone())
         .route("/", post(statement::<S>))
         .route("/variables/{name}", get(variable::<S>))
         .route("/status", get(status::<S>))
@@ -113,11 +115,11 @@ pub fn router<S: Calculator>(node: Node<S>, metrics: PrometheusHandle) -> Router
             failure(StatusCode::METHOD_NOT_ALLOWED, text)
         })
         .layer(DefaultBodyLimit::max(BODY_BYTES_READ))
-        .with_state(node)
+        .with_state(variables)
 }
 
 async fn statement<S: Calculator>(
-    State(node): State<Node<S>>,
+    State(variables): State<Variables<S>>,
     parameters: Result<Query<Parameters>, QueryRejection>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
@@ -132,49 +134,43 @@ async fn statement<S: Calculator>(
             return failure(StatusCode::PAYLOAD_TOO_LARGE, &text);
         }
     };
-    let (client, read) = match handle(&node, parameters) {
-        Ok(handle) => handle,
-        Err(response) => return response,
+    let (timeout, read) = match check(parameters) {
+        Ok(checked) => checked,
+        Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
     };
     let key = match key(&headers) {
         Ok(key) => key,
         Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
     };
     match parse::statement(&body) {
-        Ok(Statement::Command(command)) => propose(client, key, command).await,
-        Ok(Statement::Query(name)) => query(client, name, read).await,
+        Ok(Statement::Command(command)) => propose(&variables, timeout, key, command).await,
+        Ok(Statement::Query(name)) => query(&variables, timeout, name, read).await,
         Err(error) => malformed(&error, "invalid statement"),
     }
 }
 
 async fn variable<S: Calculator>(
-    State(node): State<Node<S>>,
+    State(variables): State<Variables<S>>,
     parameters: Result<Query<Parameters>, QueryRejection>,
     name: Result<Path<String>, PathRejection>,
 ) -> Response {
-    let (client, read) = match handle(&node, parameters) {
-        Ok(handle) => handle,
-        Err(response) => return response,
+    let (timeout, read) = match check(parameters) {
+        Ok(checked) => checked,
+        Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
     };
     match name {
         Ok(Path(name)) => match parse::name(&name) {
-            Ok(name) => query(client, name, read).await,
+            Ok(name) => query(&variables, timeout, name, read).await,
             Err(error) => malformed(&error, "invalid variable name"),
         },
         Err(rejection) => failure(rejection.status(), &rejection.body_text()),
     }
 }
 
-/// Returns a client handle with the request's timeout, and the required freshness of reads.
-#[expect(clippy::result_large_err, reason = "the error is the response itself")]
-fn handle<S: Calculator>(
-    node: &Node<S>,
-    parameters: Result<Query<Parameters>, QueryRejection>,
-) -> Result<(Client<S>, Read), Response> {
-    let refused = |text: &str| failure(StatusCode::BAD_REQUEST, text);
-    let Query(parameters) = parameters.map_err(|rejection| refused(&rejection.body_text()))?;
-    let timeout = timeout(parameters.timeout_ms).map_err(|text| refused(&text))?;
-    Ok((node.client().with_timeout(timeout), parameters.read().map_err(refused)?))
+/// Returns the request's timeout, and the required freshness of reads.
+fn check(parameters: Result<Query<Parameters>, QueryRejection>) -> Result<(Duration, Read), String> {
+    let Query(parameters) = parameters.map_err(|rejection| rejection.body_text())?;
+    Ok((timeout(parameters.timeout_ms)?, parameters.read()?))
 }
 
 pub fn timeout(timeout_ms: u64) -> Result<Duration, String> {
@@ -200,7 +196,18 @@ fn key(headers: &HeaderMap) -> Result<Option<Key>, String> {
     Ok(Some(Key { name: name.to_owned(), number }))
 }
 
-async fn propose<S: Calculator>(client: Client<S>, key: Option<Key>, command: Command) -> Response {
+async fn propose<S: Calculator>(
+    variables: &Variables<S>,
+    timeout: Duration,
+    key: Option<Key>,
+    command: Command,
+) -> Response {
+    let group = variables.group_of(&command.name);
+    let client = match variables.client(group, timeout).await {
+        Ok(client) => client,
+        Err(response) => return response,
+    };
+    let reply = |status, body| reply(status, in_group(group, body));
     let outcome = match key {
         Some(key) => client.propose_as(&key, command).await,
         None => client.propose(command).await,
@@ -227,7 +234,18 @@ async fn propose<S: Calculator>(client: Client<S>, key: Option<Key>, command: Co
     }
 }
 
-async fn query<S: Calculator>(client: Client<S>, name: String, read: Read) -> Response {
+async fn query<S: Calculator>(
+    variables: &Variables<S>,
+    timeout: Duration,
+    name: String,
+    read: Read,
+) -> Response {
+    let group = variables.group_of(&name);
+    let client = match variables.client(group, timeout).await {
+        Ok(client) => client,
+        Err(response) => return response,
+    };
+    let reply = |status, body| reply(status, in_group(group, body));
     match client.query(name, read).await {
         Ok(answered) => reply(StatusCode::OK, json!({ "index": answered.index, "value": answered.answer })),
         // A read writes nothing to the log. So if a read fails, the outcome is always `not-committed`.
@@ -239,8 +257,8 @@ async fn query<S: Calculator>(client: Client<S>, name: String, read: Read) -> Re
     }
 }
 
-async fn status<S: Calculator>(State(node): State<Node<S>>) -> Response {
-    let status = node.status();
+async fn status<S: Calculator>(State(variables): State<Variables<S>>) -> Response {
+    let status = variables.node.status();
     let role = status.role.to_string();
     let standing = |member: &Member| match member.standing {
         Standing::Voter => "voter",
@@ -253,24 +271,25 @@ async fn status<S: Calculator>(State(node): State<Node<S>>) -> Response {
         .iter()
         .map(|member| json!({ "id": member.id, "address": member.address, "standing": standing(member) }))
         .collect();
-    reply(
-        StatusCode::OK,
-        json!({
-            "id": status.id,
-            "role": role,
-            "term": status.term,
-            "leader": status.leader,
-            "committed": status.committed,
-            "applied": status.applied,
-            "snapshot": status.snapshot,
-            "first": status.first,
-            "last": status.last,
-            "voters": status.voters(),
-            "learners": status.learners(),
-            "joint": status.is_joint(),
-            "members": members,
-        }),
-    )
+    let mut body = json!({
+        "id": status.id,
+        "role": role,
+        "term": status.term,
+        "leader": status.leader,
+        "committed": status.committed,
+        "applied": status.applied,
+        "snapshot": status.snapshot,
+        "first": status.first,
+        "last": status.last,
+        "voters": status.voters(),
+        "learners": status.learners(),
+        "joint": status.is_joint(),
+        "members": members,
+    });
+    if let Some(groups) = variables.statuses() {
+        body["groups"] = json!(groups);
+    }
+    reply(StatusCode::OK, body)
 }
 
 fn malformed(error: &ParseError, what: &str) -> Response {

@@ -11,11 +11,12 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use lovebird::Read;
+use lovebird::{Client, Read};
 use tokio::process::{ChildStdin, Command};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::groups::{self, GroupOptions};
 use crate::node::{CLUSTER, Mode, shutdown_signal};
 use crate::service::Arithmetic;
 
@@ -39,6 +40,8 @@ pub struct Options {
     /// Model of the service. The model cannot change while the data exists.
     #[arg(long, value_enum, default_value_t = Mode::StateMachine)]
     mode: Mode,
+    #[command(flatten)]
+    groups: GroupOptions,
     /// Delete the old data before the start. Fails if one of the directories is not the data directory of a node.
     #[arg(long)]
     fresh: bool,
@@ -79,6 +82,7 @@ impl Options {
         if self.mode == Mode::PrimaryBackup {
             arguments.extend(["--mode", "primary-backup"].map(str::to_owned));
         }
+        arguments.extend(self.groups.arguments());
         arguments
     }
 }
@@ -204,10 +208,26 @@ fn remove_data(options: &Options) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Waits until the cluster answers a linearizable read. Such a read needs a leader and a majority of the nodes.
+/// Waits until the cluster answers a linearizable read. Such a read needs a leader and a majority of the nodes. With groups, waits for
+/// each of them.
 async fn wait_until_ready(options: &Options) {
     let addresses: Vec<String> = (1..=NODES).map(|id| options.raft(id)).collect();
-    let client = lovebird::connect::<Arithmetic>(CLUSTER, addresses).with_timeout(Duration::from_secs(1));
+    wait_for_read(lovebird::connect(CLUSTER, &addresses)).await;
+    while options.groups.groups.is_some() {
+        match lovebird::connect_groups(CLUSTER, &addresses, groups::NAME).await {
+            Ok(groups) => {
+                for number in 0..groups.count() {
+                    wait_for_read(groups.group(number)).await;
+                }
+                return;
+            }
+            Err(error) => eprintln!("arithmetic: still waiting: {error}"),
+        }
+    }
+}
+
+async fn wait_for_read(client: Client<Arithmetic>) {
+    let client = client.with_timeout(Duration::from_secs(1));
     while client.query("x".to_owned(), Read::Linearizable).await.is_err() {
         // A node that does not listen yet refuses the connection at once. So the loop pauses before the next attempt.
         sleep(Duration::from_millis(20)).await;

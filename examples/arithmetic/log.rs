@@ -7,6 +7,8 @@
 //! | `GET /log?from=17&follow=true` | 200: server-sent events. Their ids are log indexes, so a client can resume with `Last-Event-ID` |
 //! | either request, if record `from` is gone from the logs of all nodes | 410: `first` is the oldest record that a log still holds |
 //! | `GET /snapshot` | 200: the variables, and the log `index` of this state. To continue, read the log from `index` + 1 on |
+//!
+//! With `--groups`, each of these requests needs the parameter `group`, and shows only this group.
 
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
@@ -18,10 +20,11 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{self, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, Stream};
-use lovebird::{Event, Logged, Node, SubscribeError, Subscription};
+use lovebird::{Event, Logged, Read, SubscribeError, Subscription};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::groups::{Variables, in_group};
 use crate::http::{Calculator, default_timeout_ms, failure, reply, status_code, timeout};
 use crate::service::Command;
 
@@ -42,6 +45,13 @@ pub struct Parameters {
     follow: bool,
     #[serde(default = "default_timeout_ms")]
     timeout_ms: u64,
+    group: Option<u32>,
+}
+
+/// Query parameters of `/snapshot`.
+#[derive(Deserialize)]
+pub struct SnapshotParameters {
+    group: Option<u32>,
 }
 
 fn default_from() -> u64 {
@@ -53,11 +63,11 @@ fn default_limit() -> u64 {
 }
 
 pub async fn log<S: Calculator>(
-    State(node): State<Node<S>>,
+    State(variables): State<Variables<S>>,
     parameters: Result<Query<Parameters>, QueryRejection>,
     headers: HeaderMap,
 ) -> Response {
-    let Query(Parameters { mut from, limit, follow, timeout_ms }) = match parameters {
+    let Query(Parameters { mut from, limit, follow, timeout_ms, group }) = match parameters {
         Ok(parameters) => parameters,
         Err(rejection) => return failure(StatusCode::BAD_REQUEST, &rejection.body_text()),
     };
@@ -68,7 +78,7 @@ pub async fn log<S: Calculator>(
             None => return failure(StatusCode::BAD_REQUEST, "invalid Last-Event-ID: expected a log index"),
         }
     }
-    let timeout = match timeout(timeout_ms) {
+    let timeout = match variables.check_group(group).and(timeout(timeout_ms)) {
         Ok(timeout) if from > 0 && (1..=LIMIT_MAX).contains(&limit) => timeout,
         Ok(_) => {
             let text = format!("invalid range: from must be at least 1, and limit from 1 to {LIMIT_MAX}");
@@ -76,12 +86,24 @@ pub async fn log<S: Calculator>(
         }
         Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
     };
-    let subscription = node.client().subscribe(from);
+    let client = match variables.client(group, timeout).await {
+        Ok(client) => client,
+        Err(response) => return response,
+    };
+    // This node surely holds the records from `first` on. A group may be on other nodes, so only a read tells how far its log goes.
+    let (first, applied) = match group {
+        None => (variables.node.status().first, variables.node.status().applied),
+        Some(_) => match client.query(String::new(), Read::Stale).await {
+            Ok(answered) => (answered.index + 1, answered.index),
+            Err(error) => return failure(status_code(error.http_status()), &error.to_string()),
+        },
+    };
+    let subscription = client.subscribe(from);
     if follow {
-        if from < node.status().first {
-            // This node no longer holds record `from`, but another node may still hold this record. Once a stream has begun, the server can
+        if from < first {
+            // This node may no longer hold record `from`, but another node may still hold it. Once a stream has begun, the server can
             // no longer reply with status 410. So the server asks the other nodes first.
-            let first = tokio::time::timeout(timeout, node.client().subscribe(from).next()).await;
+            let first = tokio::time::timeout(timeout, client.subscribe(from).next()).await;
             if let Ok(Err(error @ SubscribeError::Purged { .. })) = first {
                 return refused(&error);
             }
@@ -89,7 +111,7 @@ pub async fn log<S: Calculator>(
         let keep_alive = KeepAlive::new().interval(KEEP_ALIVE);
         return Sse::new(events(subscription)).keep_alive(keep_alive).into_response();
     }
-    let last = node.status().applied.min(from.saturating_add(limit - 1));
+    let last = applied.min(from.saturating_add(limit - 1));
     match tokio::time::timeout(timeout, read(subscription, last)).await {
         Ok(Ok(records)) => Json(records).into_response(),
         Ok(Err(error)) => refused(&error),
@@ -133,12 +155,23 @@ fn events<S: Calculator>(
     })
 }
 
-pub async fn snapshot<S: Calculator>(State(node): State<Node<S>>) -> Response {
-    let mut subscription = node.client().subscribe_with_state();
-    let state = tokio::time::timeout(Duration::from_millis(default_timeout_ms()), subscription.next()).await;
-    match state {
+pub async fn snapshot<S: Calculator>(
+    State(variables): State<Variables<S>>,
+    parameters: Result<Query<SnapshotParameters>, QueryRejection>,
+) -> Response {
+    let group = parameters.map(|parameters| parameters.group).map_err(|rejection| rejection.body_text());
+    let group = match group.and_then(|group| variables.check_group(group).map(|()| group)) {
+        Ok(group) => group,
+        Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
+    };
+    let timeout = Duration::from_millis(default_timeout_ms());
+    let mut subscription = match variables.client(group, timeout).await {
+        Ok(client) => client.subscribe_with_state(),
+        Err(response) => return response,
+    };
+    match tokio::time::timeout(timeout, subscription.next()).await {
         Ok(Ok(Event::State { index, snapshot, .. })) => {
-            reply(StatusCode::OK, json!({ "index": index, "variables": snapshot }))
+            reply(StatusCode::OK, in_group(group, json!({ "index": index, "variables": snapshot })))
         }
         Ok(Ok(Event::Record(_) | Event::Wake { .. })) => {
             failure(StatusCode::INTERNAL_SERVER_ERROR, "expected the state, got a record")

@@ -11,12 +11,14 @@
 //! 4. `http.rs` sends the reply to the client.
 //!
 //! With `--mode primary-backup`, only one node executes the command (`primary.rs`), and the log holds the result.
+//! With `--groups N`, the variables are spread over N logs (`groups.rs`).
 
 #![forbid(unsafe_code)]
 // The modules use `pub` as in a library, although no other crate imports them.
 #![allow(unreachable_pub, missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod groups;
 mod http;
 mod launch;
 mod listener;

@@ -13,6 +13,7 @@ use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
+use crate::groups::{GroupOptions, Variables};
 use crate::http::{self, Calculator};
 use crate::listener::LimitedListener;
 use crate::monitoring;
@@ -75,6 +76,8 @@ pub struct Options {
     /// Model of the service, the same on all nodes. The model cannot change while the data exists.
     #[arg(long, value_enum, default_value_t = Mode::StateMachine)]
     pub mode: Mode,
+    #[command(flatten)]
+    pub groups: GroupOptions,
     /// Take a snapshot when the log has grown by this number of records. --snapshot-bytes may cause an earlier snapshot.
     #[arg(long, value_name = "RECORDS", default_value_t = 100_000)]
     pub snapshot_records: u64,
@@ -133,8 +136,16 @@ async fn run_service<S: Calculator>(service: fn() -> S, options: Options) -> Res
         node = start(service, &options, tls) => node?,
         () = &mut stop_request => return Ok(()),
     };
+    let variables = match Variables::new(node.clone(), options.groups) {
+        Ok(variables) => variables,
+        Err(text) => {
+            // Ends the node before the cluster can create its groups. Afterwards, the node could not start without them.
+            node.abort().await;
+            return Err(text.into());
+        }
+    };
     let (end_http, http_ends) = tokio::sync::oneshot::channel::<()>();
-    let router = http::router(node.clone(), metrics);
+    let router = http::router(variables, metrics);
     let http = axum::serve(LimitedListener::new(listener), router).with_graceful_shutdown(async move {
         // Nobody sends a value to `http_ends`. When the sender is dropped, `http_ends` returns an error, and the HTTP server shuts down.
         let _ = http_ends.await;
@@ -202,7 +213,7 @@ async fn start<S: Calculator>(
     if options.insecure {
         builder = builder.insecure();
     }
-    builder.start().await
+    options.groups.apply(builder, service).start().await
 }
 
 /// Returns a future that waits for SIGTERM or Ctrl-C. With `watch_stdin`, the future also ends when standard input is closed.

@@ -4,57 +4,57 @@
 use std::time::Instant;
 
 use lovebird_tests::harness::load::Histories;
-use lovebird_tests::harness::{Cluster, Load};
+use lovebird_tests::harness::{Cluster, Layout, Load};
 
 const CLIENTS: usize = 6;
 
 /// Number of commands between two events: about ten for each client.
 const COMMANDS: u64 = 60;
 
-#[test]
-fn commands_through_every_node_reach_every_replica() {
-    let cluster = Cluster::start_shared(3, &[]);
-    let mut previous = 0;
+fn commands_through_every_node_reach_every_replica(layout: Layout) {
+    let cluster = Cluster::start_shared(3, &layout.flags(&[]));
+    let mut previous = vec![0; layout.groups()];
     for (round, value) in [(1, 1), (2, 2), (3, 3)] {
         for id in cluster.ids() {
             let (index, now) = cluster.propose(id, &format!("x_{id}+=1"));
             assert_eq!(now, value, "x_{id} in round {round}");
+            let previous = &mut previous[layout.group_of(&format!("x_{id}"))];
             assert_eq!(
                 index,
-                previous + 1,
-                "commands sent one after another have consecutive log indexes, from 1"
+                *previous + 1,
+                "commands sent one after another have consecutive log indexes in their group, from 1"
             );
-            previous = index;
+            *previous = index;
         }
     }
     let variables = ["x_1", "x_2", "x_3"].map(str::to_owned);
     assert_eq!(cluster.agree(&variables), (9, vec![3, 3, 3]));
 }
 
-#[test]
-fn the_leader_is_killed_under_load() {
-    let mut cluster = Cluster::start_shared(3, &[]);
+fn the_leader_is_killed_under_load(layout: Layout) {
+    let mut cluster = Cluster::start_shared(3, &layout.flags(&[]));
     let load = Load::start(&cluster, CLIENTS);
     load.run(COMMANDS);
-    let (leader, term) = cluster.leadership();
+    let before = cluster.leaderships();
+    let (leader, _) = before[0];
     cluster.node(leader).kill();
     let killed = Instant::now();
     let resumed = load.resumed_after(killed);
     println!("measured: service resumed {} ms after the leader was killed", resumed.as_millis());
-    let (next, next_term) = cluster.leadership();
-    assert!(
-        next != leader && next_term > term,
-        "node {next} leads in term {next_term}, after node {leader} in term {term}"
-    );
+    for ((next, next_term), (led, term)) in cluster.leaderships().into_iter().zip(before) {
+        assert!(
+            next != leader && (led != leader || next_term > term),
+            "node {next} leads in term {next_term}, after node {led} in term {term}"
+        );
+    }
     load.run(COMMANDS);
     cluster.node(leader).start();
     load.run(COMMANDS);
     load.check(&cluster);
 }
 
-#[test]
-fn each_node_is_killed_in_turn_under_load() {
-    let mut cluster = Cluster::start_shared(3, &[]);
+fn each_node_is_killed_in_turn_under_load(layout: Layout) {
+    let mut cluster = Cluster::start_shared(3, &layout.flags(&[]));
     let mut histories = Histories::default();
     for id in cluster.ids() {
         let load = Load::start(&cluster, CLIENTS);
@@ -72,9 +72,8 @@ fn each_node_is_killed_in_turn_under_load() {
     }
 }
 
-#[test]
-fn all_nodes_are_killed_at_once_under_load() {
-    let mut cluster = Cluster::start_shared(3, &[]);
+fn all_nodes_are_killed_at_once_under_load(layout: Layout) {
+    let mut cluster = Cluster::start_shared(3, &layout.flags(&[]));
     let mut histories = Histories::default();
     for _ in 0..3 {
         let load = Load::start(&cluster, CLIENTS);
@@ -91,3 +90,10 @@ fn all_nodes_are_killed_at_once_under_load() {
         histories.check(&cluster);
     }
 }
+
+lovebird_tests::with_one_group_and_many!(
+    commands_through_every_node_reach_every_replica,
+    the_leader_is_killed_under_load,
+    each_node_is_killed_in_turn_under_load,
+    all_nodes_are_killed_at_once_under_load,
+);

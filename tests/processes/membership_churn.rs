@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lovebird::{Change, Operator, OperatorError, Standing};
+use lovebird::directory::Placement;
+use lovebird::{Arrangement, Change, Operator, OperatorError, Standing};
 use lovebird_tests::harness::soak::{Rng, setting};
-use lovebird_tests::harness::{Cluster, Freshness, Http, Load, Status, until};
+use lovebird_tests::harness::{Cluster, Freshness, Http, Layout, Load, Status, until};
 
 const CLIENTS: usize = 4;
 
@@ -41,9 +42,10 @@ enum Event {
     KillLeader,
     KillFollower,
     KillLeaderInAChange,
+    Rebalance,
 }
 
-const EVENTS: [Event; 13] = [
+const EVENTS: [Event; 14] = [
     Event::AddVoter,
     Event::AddLearner,
     Event::Promote,
@@ -57,6 +59,7 @@ const EVENTS: [Event; 13] = [
     Event::KillLeader,
     Event::KillFollower,
     Event::KillLeaderInAChange,
+    Event::Rebalance,
 ];
 
 /// State of the test: the cluster, the random numbers, and the reasons why changes were refused.
@@ -226,6 +229,12 @@ impl Scenario {
                 let result = self.runtime.block_on(asked).unwrap();
                 self.record(&change, result.map(drop));
             }
+            // The rebalance continues during the next events.
+            (Event::Rebalance, ..) if self.cluster.layout != Layout::OneGroup => {
+                self.runtime
+                    .block_on(self.operator().arrange(Arrangement::Rebalance { at_once: 8 }))
+                    .unwrap();
+            }
             _ => return false,
         }
         true
@@ -247,18 +256,53 @@ impl Scenario {
             (now.voters.contains(&lost) && !now.joint && now.learners == status.learners).then_some(())
         });
         self.cluster.node(lost).flags.retain(|flag| flag != "--replace");
+        // Until the new disk votes in all its groups, the loss of another disk would be the second one for them.
+        self.wait_for_members_of_groups();
+    }
+
+    /// Waits until the members of each group are those in the directory, and fit the members of the cluster. Asks the groups themselves.
+    fn wait_for_members_of_groups(&self) {
+        if self.cluster.layout == Layout::OneGroup {
+            return;
+        }
+        let (operator, cluster) = (self.operator(), self.status());
+        let voters: BTreeSet<u64> = cluster.voters.iter().copied().collect();
+        let copies = if self.cluster.layout == Layout::ManyGroups { voters.len() } else { 3 };
+        until("each group has its members", || {
+            let directory = self.runtime.block_on(operator.directory()).unwrap()?;
+            assert_eq!(directory.placements.len(), self.cluster.layout.groups());
+            let has_members = |(group, placement): (&u32, &Placement)| {
+                let statuses = self.runtime.block_on(operator.for_group(*group).statuses());
+                let planned = placement.voting_nodes();
+                let agrees = |status: &lovebird::Status| {
+                    !status.is_joint() && BTreeSet::from_iter(status.voters()) == planned
+                };
+                let mut holders = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
+                planned.len() == copies
+                    && planned.is_subset(&voters)
+                    && planned
+                        .iter()
+                        .all(|id| holders.clone().any(|at| at.id == *id && at.voters().contains(id)))
+                    && holders.all(agrees)
+            };
+            (directory.unsettled().next().is_none() && directory.placements.iter().all(has_members))
+                .then_some(())
+        });
     }
 }
 
-/// Reads from every node in turn. Each read must see all commands of the first client that were acknowledged before the read began.
+/// Reads every variable from every node in turn. Each read must see all commands that were acknowledged before the read began.
 fn read_until_stopped(nodes: Vec<Http>, load: &Load, stop: &AtomicBool) -> u64 {
-    let (variable, mut reads) = (load.variables[0].clone(), 0);
-    for node in nodes.iter().cycle() {
+    let mut reads = 0;
+    let variables = load.variables.iter().enumerate().cycle();
+    for ((at, variable), node) in
+        variables.flat_map(|variable| nodes.iter().map(move |node| (variable, node)))
+    {
         if stop.load(Ordering::SeqCst) {
             return reads;
         }
-        let least = load.acknowledged_of(0);
-        match node.read(&variable, Freshness::Linearizable, Duration::from_secs(1)) {
+        let least = load.acknowledged_of(at);
+        match node.read(variable, Freshness::Linearizable, Duration::from_secs(1)) {
             Ok(reply) if reply.status == 200 => {
                 let (index, value) = reply.ok();
                 assert!(
@@ -275,13 +319,13 @@ fn read_until_stopped(nodes: Vec<Http>, load: &Load, stop: &AtomicBool) -> u64 {
     reads
 }
 
-#[test]
-fn members_come_and_go_under_load() {
+fn members_come_and_go_under_load(layout: Layout) {
     let seconds = setting("LOVEBIRD_CHURN_SECONDS").unwrap_or(10);
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
     let seed = setting("LOVEBIRD_CHURN_SEED").unwrap_or(clock);
     println!("LOVEBIRD_CHURN_SEED={seed} LOVEBIRD_CHURN_SECONDS={seconds}");
-    let flags = ["--snapshot-records", "2000", "--keep-records", "500"];
+    let (snapshot, keep) = (layout.share_of(2000), layout.share_of(500));
+    let flags = layout.flags(&["--snapshot-records", &snapshot, "--keep-records", &keep]);
     let mut cluster = Cluster::start(3, &flags);
     while cluster.nodes.len() < NODES as usize {
         cluster.newcomer(&flags);
@@ -323,5 +367,14 @@ fn members_come_and_go_under_load() {
         scenario.refused
     );
     let load = Arc::into_inner(load).expect("the reader has ended");
-    load.check(&scenario.cluster);
+    let histories = load.stop();
+    scenario.wait_for_members_of_groups();
+    histories.check(&scenario.cluster);
 }
+
+#[test]
+fn many_groups_keep_three_replicas_while_members_come_and_go() {
+    members_come_and_go_under_load(Layout::ManyGroupsOnThreeNodes);
+}
+
+lovebird_tests::with_one_group_and_many!(members_come_and_go_under_load,);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lovebird_tests::harness::node::LONG;
-use lovebird_tests::harness::{Cluster, Load, Role, program, until};
+use lovebird_tests::harness::{Cluster, Layout, Load, Role, program, until};
 
 const CLIENTS: usize = 4;
 
@@ -43,8 +43,24 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
 
 #[test]
 fn a_rolling_restart_under_load_loses_nothing() {
-    let older = std::env::var_os("LOVEBIRD_OLDER_PROGRAM").map(PathBuf::from);
-    let flags = ["--snapshot-records", "150", "--keep-records", "40", "--election-ms", ELECTION_MS];
+    restart_in_turn(Layout::OneGroup, std::env::var_os("LOVEBIRD_OLDER_PROGRAM").map(PathBuf::from));
+}
+
+#[test]
+fn many_groups_lose_nothing_in_a_rolling_restart() {
+    restart_in_turn(Layout::ManyGroups, None);
+}
+
+fn restart_in_turn(layout: Layout, older: Option<PathBuf>) {
+    let (snapshot, keep) = (layout.share_of(150), layout.share_of(40));
+    let flags = layout.flags(&[
+        "--snapshot-records",
+        &snapshot,
+        "--keep-records",
+        &keep,
+        "--election-ms",
+        ELECTION_MS,
+    ]);
     let mut cluster = Cluster::stopped(3, &flags);
     for node in &mut cluster.nodes {
         node.program = older.clone().unwrap_or_else(program::arithmetic);

@@ -14,12 +14,9 @@ use std::time::{Duration, Instant};
 
 use crate::service::{Arithmetic, Command, Operator};
 use history::{History, Op, OpKind};
-use lovebird::{Client, ClientOptions, Primary, ProposeError, Service};
+use lovebird::{Client, ClientOptions, GroupClient, Primary, ProposeError, Service};
 use lovebird_tests::harness::soak::{Rng, setting};
-use lovebird_tests::harness::{Cluster, Http, NoReply, Reply, until};
-
-/// Only two variables, so that the clients often use the same variable.
-const VARIABLES: [&str; 2] = ["x", "y"];
+use lovebird_tests::harness::{Cluster, Http, Layout, NoReply, Reply, until};
 
 /// Number of HTTP clients. Each has its own name and sends one command at a time.
 const KEYED: u64 = 5;
@@ -33,11 +30,39 @@ const REQUEST: Duration = Duration::from_secs(2);
 struct Shared {
     stop: AtomicBool,
     begin: Instant,
-    /// The highest log index in any reply so far.
-    acknowledged_index: AtomicU64,
+    layout: Layout,
+    /// Two variables in the first group, and one in each other group.
+    variables: Vec<String>,
+    /// For each group, the highest log index in any reply so far.
+    acknowledged_indexes: Vec<AtomicU64>,
 }
 
 impl Shared {
+    fn new(layout: Layout) -> Shared {
+        let in_each_group = (0..layout.groups()).map(|group| layout.variable_in(group, "y"));
+        Shared {
+            stop: AtomicBool::new(false),
+            begin: Instant::now(),
+            layout,
+            variables: [layout.variable_in(0, "x")].into_iter().chain(in_each_group).collect(),
+            acknowledged_indexes: (0..layout.groups()).map(|_| AtomicU64::new(0)).collect(),
+        }
+    }
+
+    /// Chooses one of the first two variables at least half of the time, so that the clients often use the same variable.
+    fn choose_variable(&self, rng: &mut Rng) -> usize {
+        let among = if rng.below(2) == 0 { 2 } else { self.variables.len() };
+        rng.below(among as u64) as usize
+    }
+
+    fn group_of(&self, variable: usize) -> usize {
+        self.layout.group_of(&self.variables[variable])
+    }
+
+    fn acknowledged_index(&self, variable: usize) -> &AtomicU64 {
+        &self.acknowledged_indexes[self.group_of(variable)]
+    }
+
     fn now(&self) -> i64 {
         self.begin.elapsed().as_nanos() as i64
     }
@@ -71,11 +96,11 @@ fn definite(reply: Result<Reply, NoReply>) -> Option<(u64, i64)> {
 
 fn keyed_client(number: u64, nodes: &[Http], shared: &Shared) -> Vec<Op> {
     let mut rng = Rng(number + 1);
-    let (mut ops, mut sent, mut seen) = (Vec::new(), 0, 0);
+    let (mut ops, mut sent, mut seen) = (Vec::new(), 0, vec![0; shared.layout.groups()]);
     while !shared.stop.load(Ordering::SeqCst) {
-        let variable = rng.below(VARIABLES.len() as u64) as usize;
-        let name = VARIABLES[variable];
-        let acknowledged_index = shared.acknowledged_index.load(Ordering::SeqCst);
+        let variable = shared.choose_variable(&mut rng);
+        let (name, seen) = (&shared.variables[variable], &mut seen[shared.group_of(variable)]);
+        let acknowledged_index = shared.acknowledged_index(variable).load(Ordering::SeqCst);
         let call_ns = shared.now();
         let (kind, (index, value)) = match rng.below(8) {
             0 => {
@@ -88,7 +113,7 @@ fn keyed_client(number: u64, nodes: &[Http], shared: &Shared) -> Vec<Op> {
             }
             2 => {
                 let read = format!("/variables/{name}?at-least={seen}&timeout_ms=2000");
-                (OpKind::AtLeast(seen), retry(nodes, &mut rng, |node| definite(node.get(&read))))
+                (OpKind::AtLeast(*seen), retry(nodes, &mut rng, |node| definite(node.get(&read))))
             }
             3 => {
                 let read = format!("/variables/{name}?read=stale");
@@ -102,9 +127,9 @@ fn keyed_client(number: u64, nodes: &[Http], shared: &Shared) -> Vec<Op> {
             }
         };
         if kind != OpKind::AtLeast(0) {
-            seen = seen.max(index);
+            *seen = index.max(*seen);
         }
-        shared.acknowledged_index.fetch_max(index, Ordering::SeqCst);
+        shared.acknowledged_index(variable).fetch_max(index, Ordering::SeqCst);
         ops.push(Op {
             client: number as u32,
             kind,
@@ -125,19 +150,30 @@ where
     S: Service<Proposal = Command, Reply = Result<i64, String>>,
 {
     let options = ClientOptions { timeout: REQUEST, ..ClientOptions::default() };
+    let _groups;
     let transport = lovebird_transport::GrpcTransport::new();
-    let client = Client::<S>::over_with(&transport, addresses, options);
+    // The client of each group.
+    let clients: Vec<Client<S>> = if shared.layout == Layout::OneGroup {
+        vec![Client::over_with(&transport, addresses, options)]
+    } else {
+        let groups =
+            GroupClient::connect(Arc::new(transport), addresses, "variables", options).await.unwrap();
+        // The handle is kept until the end, because it follows the directory for its clients.
+        let clients = (0..groups.count()).map(|number| groups.group(number)).collect();
+        _groups = groups;
+        clients
+    };
     let callers = (0..PIPELINED).map(|number| {
-        let (client, shared) = (client.clone(), shared.clone());
+        let (clients, shared) = (clients.clone(), shared.clone());
         tokio::spawn(async move {
             let (mut rng, mut ops) = (Rng(1000 + number), Vec::new());
             while !shared.stop.load(Ordering::SeqCst) {
-                let variable = rng.below(VARIABLES.len() as u64) as usize;
-                let acknowledged_index = shared.acknowledged_index.load(Ordering::SeqCst);
+                let variable = shared.choose_variable(&mut rng);
+                let acknowledged_index = shared.acknowledged_index(variable).load(Ordering::SeqCst);
                 let call_ns = shared.now();
-                let name = VARIABLES[variable].to_owned();
+                let name = shared.variables[variable].clone();
                 let command = Command { name, operator: Operator::Add, operand: 1 };
-                let mut attempt = client.attempt(command).unwrap();
+                let mut attempt = clients[shared.group_of(variable)].attempt(command).unwrap();
                 let committed = loop {
                     match attempt.outcome().await {
                         Err(ProposeError::Unknown { .. } | ProposeError::NotCommitted { .. }) => {}
@@ -145,7 +181,7 @@ where
                     }
                 };
                 let (index, value) = (committed.index, committed.reply.unwrap());
-                shared.acknowledged_index.fetch_max(index, Ordering::SeqCst);
+                shared.acknowledged_index(variable).fetch_max(index, Ordering::SeqCst);
                 let (client, kind) = (1000 + number as u32, OpKind::Add);
                 ops.push(Op {
                     client,
@@ -171,20 +207,22 @@ where
 /// Reads each variable twice. The checker needs such reads to test itself, and on a busy machine the clients may have sent none.
 fn final_reads(cluster: &Cluster, shared: &Shared) -> Vec<Op> {
     let read = |variable: usize| {
-        let (acknowledged_index, call_ns) = (shared.acknowledged_index.load(Ordering::SeqCst), shared.now());
-        let path = format!("/variables/{}?read=linearizable", VARIABLES[variable]);
+        let (acknowledged_index, call_ns) =
+            (shared.acknowledged_index(variable).load(Ordering::SeqCst), shared.now());
+        let path = format!("/variables/{}?read=linearizable", shared.variables[variable]);
         let (index, value) = until("node 1 answers a read", || definite(cluster.http(1).get(&path)));
         let (kind, return_ns) = (OpKind::Linearizable, shared.now());
         Op { client: 0, kind, variable, index, value, acknowledged_index, call_ns, return_ns }
     };
-    (0..VARIABLES.len()).flat_map(|variable| [read(variable), read(variable)]).collect()
+    (0..shared.variables.len()).flat_map(|variable| [read(variable), read(variable)]).collect()
 }
 
-/// Reads the whole log from node 1.
-fn read_log(cluster: &Cluster, last: u64) -> Vec<String> {
+/// Reads the whole log of a group from node 1.
+fn read_log(cluster: &Cluster, group: usize, last: u64) -> Vec<String> {
+    let group = if cluster.layout == Layout::OneGroup { String::new() } else { format!("&group={group}") };
     let mut texts = Vec::new();
     while (texts.len() as u64) < last {
-        let path = format!("/log?from={}&limit=5000", texts.len() + 1);
+        let path = format!("/log?from={}&limit=5000{group}", texts.len() + 1);
         let reply = cluster.http(1).get(&path).unwrap();
         assert_eq!(reply.status, 200, "{reply:?}");
         for record in reply.body.as_array().unwrap() {
@@ -195,19 +233,24 @@ fn read_log(cluster: &Cluster, last: u64) -> Vec<String> {
     texts
 }
 
-fn scenario<S>(mode: &str)
+fn scenario<S>(layout: Layout, mode: &str)
 where
     S: Service<Proposal = Command, Reply = Result<i64, String>>,
 {
     // The nodes take and restore snapshots, but keep the whole log for the comparison at the end.
-    let flags =
-        ["--mode", mode, "--snapshot-records", "2000", "--keep-records", "10000000", "--election-ms", "250"];
-    let mut cluster = Cluster::start(3, &flags);
-    let shared = Arc::new(Shared {
-        stop: AtomicBool::new(false),
-        begin: Instant::now(),
-        acknowledged_index: AtomicU64::new(0),
-    });
+    let snapshot = layout.share_of(2000);
+    let flags = [
+        "--mode",
+        mode,
+        "--snapshot-records",
+        &snapshot,
+        "--keep-records",
+        "10000000",
+        "--election-ms",
+        "250",
+    ];
+    let mut cluster = Cluster::start(3, &layout.flags(&flags));
+    let shared = Arc::new(Shared::new(layout));
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.raft.clone()).collect();
     let keyed: Vec<_> = (0..KEYED)
         .map(|number| {
@@ -231,10 +274,10 @@ where
         cluster.node(id).kill();
         cluster.node(id).start();
     }
-    until("a command is acknowledged after the last kill", || {
-        let acknowledged_index = shared.acknowledged_index.load(Ordering::SeqCst);
-        thread::sleep(Duration::from_millis(200));
-        (shared.acknowledged_index.load(Ordering::SeqCst) > acknowledged_index).then_some(())
+    let indexes = || shared.acknowledged_indexes.iter().map(|index| index.load(Ordering::SeqCst));
+    let at_last_kill: Vec<u64> = indexes().collect();
+    until("each group has acknowledged a command after the last kill", || {
+        indexes().zip(&at_last_kill).all(|(now, before)| now > *before).then_some(())
     });
     shared.stop.store(true, Ordering::SeqCst);
     let mut ops = pipelined.join().unwrap();
@@ -242,41 +285,46 @@ where
         ops.extend(client.join().unwrap());
     }
     ops.extend(final_reads(&cluster, &shared));
-    let variables: Vec<String> = VARIABLES.map(str::to_owned).to_vec();
-    let (applied, values) = cluster.agree(&variables);
-    let texts = read_log(&cluster, applied);
-    check_answers(&ops, &texts, &values);
+    check_answers(&cluster, &shared, &ops);
 }
 
 /// Checks all answers against the log and against each other.
-fn check_answers(ops: &[Op], texts: &[String], values: &[i64]) {
+fn check_answers(cluster: &Cluster, shared: &Shared, ops: &[Op]) {
+    let (applied, values) = cluster.agree_in_groups(&shared.variables);
     let adds: Vec<&Op> = ops.iter().filter(|op| op.kind == OpKind::Add).collect();
-    let indexes: BTreeSet<u64> = adds.iter().map(|op| op.index).collect();
-    assert_eq!(indexes.len(), adds.len(), "two commands got the same log index");
-    assert_eq!(texts.len(), adds.len(), "the log must hold exactly the acknowledged commands");
     for (variable, value) in values.iter().enumerate() {
         let acknowledged = adds.iter().filter(|op| op.variable == variable).count();
         assert_eq!(
             *value, acknowledged as i64,
             "{} counts each acknowledged command once",
-            VARIABLES[variable]
+            shared.variables[variable]
         );
     }
-    let history = History::replay(texts, &VARIABLES);
-    for op in ops {
-        history.assert_matches(op);
+    let variables: Vec<&str> = shared.variables.iter().map(String::as_str).collect();
+    for (group, last) in applied.into_iter().enumerate() {
+        let texts = read_log(cluster, group, last);
+        let ops = || ops.iter().filter(|op| shared.group_of(op.variable) == group);
+        let adds = || ops().filter(|op| op.kind == OpKind::Add);
+        let indexes: BTreeSet<u64> = adds().map(|op| op.index).collect();
+        assert_eq!(indexes.len(), adds().count(), "two commands of group {group} got the same log index");
+        assert_eq!(texts.len(), adds().count(), "log {group} must hold exactly the acknowledged commands");
+        let history = History::replay(&texts, &variables);
+        ops().for_each(|op| history.assert_matches(op));
     }
     history::assert_linearizable(ops);
     let reads = ops.len() - adds.len();
     println!("measured: {} commands acknowledged, {reads} reads, all correct", adds.len());
 }
 
-#[test]
-fn commands_count_exactly_once_in_the_state_machine_model() {
-    scenario::<Arithmetic>("state-machine");
+fn commands_count_exactly_once_in_the_state_machine_model(layout: Layout) {
+    scenario::<Arithmetic>(layout, "state-machine");
 }
 
-#[test]
-fn commands_count_exactly_once_in_the_primary_backup_model() {
-    scenario::<Primary<Arithmetic>>("primary-backup");
+fn commands_count_exactly_once_in_the_primary_backup_model(layout: Layout) {
+    scenario::<Primary<Arithmetic>>(layout, "primary-backup");
 }
+
+lovebird_tests::with_one_group_and_many!(
+    commands_count_exactly_once_in_the_state_machine_model,
+    commands_count_exactly_once_in_the_primary_backup_model,
+);

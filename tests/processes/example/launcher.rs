@@ -111,6 +111,21 @@ fn three_launched_nodes_keep_their_data_over_a_restart() {
 }
 
 #[test]
+fn the_launcher_passes_the_groups_to_its_nodes() {
+    let workspace = Workspace::new();
+    let mut launched = workspace.launch(&["--groups", "3", "--replicas", "1"]);
+    assert_eq!(launched.value(0, "x+=5"), 5);
+    for (at, node) in launched.nodes.iter().enumerate() {
+        assert_eq!(launched.value(at, "x?"), 5);
+        assert_eq!(node.get("/status").unwrap().body["groups"].as_array().unwrap().len(), 1);
+        let log = node.get(&format!("/log?group={}", lovebird::group_of(b"x", 3))).unwrap();
+        assert_eq!(log.body[0]["text"], "x+=5", "{log:?}");
+    }
+    launched.launcher.terminate();
+    assert!(launched.launcher.wait().success());
+}
+
+#[test]
 fn a_killed_launcher_leaves_no_node_behind() {
     let workspace = Workspace::new();
     let mut launched = workspace.launch(&[]);

@@ -1,5 +1,6 @@
 //! The arithmetic example as its users see it.
 
+mod groups;
 mod http;
 mod launcher;
 mod models;

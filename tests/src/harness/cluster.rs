@@ -7,6 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::http::{Freshness, Http};
+use super::layout::Layout;
 use super::node::{LONG, Node, Role, Status};
 use super::ports;
 use super::process::Process;
@@ -19,6 +20,8 @@ static CLUSTER_LOCK: RwLock<()> = RwLock::new(());
 /// Nodes 1 to n of one cluster.
 pub struct Cluster {
     pub nodes: Vec<Node>,
+    /// Follows from the flags with which the cluster was created.
+    pub layout: Layout,
     directory: TempDir,
     /// A read guard or a write guard of `CLUSTER_LOCK`.
     _guard: Box<dyn Sync>,
@@ -48,7 +51,7 @@ impl Cluster {
             process: None,
             output: directory.path().join(format!("node-{id}.log")),
         });
-        Cluster { nodes: nodes.collect(), directory, _guard: guard }
+        Cluster { nodes: nodes.collect(), layout: Layout::of(flags), directory, _guard: guard }
     }
 
     /// Starts a cluster of `size` nodes and waits until it has a leader.
@@ -182,11 +185,25 @@ impl Cluster {
     /// Waits until all running nodes follow the same leader. Returns its id and its term.
     #[track_caller]
     pub fn leadership(&self) -> (u64, u64) {
+        self.leaderships()[0]
+    }
+
+    /// Waits until all running nodes follow the same leader, in each group that they hold. Returns the ids and the terms: first those of
+    /// the cluster's leader, then those of each group that holds variables.
+    #[track_caller]
+    pub fn leaderships(&self) -> Vec<(u64, u64)> {
         until("all nodes follow one leader", || {
             let statuses = self.statuses()?;
             let leader = statuses.iter().find(|status| status.role == Role::Leader)?;
             let agreed = statuses.iter().all(|s| s.leader == Some(leader.id) && s.term == leader.term);
-            agreed.then_some((leader.id, leader.term))
+            let of_group = |group| {
+                let replicas = || statuses.iter().filter_map(move |s| Some((s.id, s.groups.get(&group)?)));
+                let (id, leader) = replicas().find(|(_, at)| at.leads)?;
+                let agreed = replicas().all(|(_, at)| at.leader == Some(id) && at.term == leader.term);
+                agreed.then_some((id, leader.term))
+            };
+            let first = agreed.then_some((leader.id, leader.term));
+            [first].into_iter().chain((0..self.layout.groups()).map(of_group)).collect()
         })
     }
 
@@ -211,35 +228,46 @@ impl Cluster {
         self.http(id).read(variable, Freshness::Linearizable, LONG).unwrap().ok()
     }
 
-    /// Waits until all running nodes have applied the same log index. Then reads the variables from the local state of every node at
-    /// exactly this index, and checks that all nodes have the same values. Returns the index and the values.
+    /// Like [`Cluster::agree_in_groups`], but returns the number of records in all groups together, and the values.
     #[track_caller]
     pub fn agree(&self, variables: &[String]) -> (u64, Vec<i64>) {
+        let (applied, values) = self.agree_in_groups(variables);
+        (applied.iter().sum(), values)
+    }
+
+    /// Waits until all running nodes have applied the same log index in each group. Then reads the variables from the local state of every
+    /// node at exactly these indexes, and checks that all nodes have the same values. Returns the index of each group, and the values.
+    #[track_caller]
+    pub fn agree_in_groups(&self, variables: &[String]) -> (Vec<u64>, Vec<i64>) {
         let (applied, replicas) = until("all nodes have applied the same", || {
             let statuses = self.statuses()?;
-            let applied = statuses[0].applied;
-            let level = statuses.iter().all(|s| s.applied == applied && s.committed == applied);
+            let level = statuses.iter().all(|s| s.applied == statuses[0].applied && s.committed == s.applied);
+            let applied = |group| {
+                let mut indexes = statuses.iter().filter_map(|s| s.groups.get(&group)).map(|at| at.applied);
+                indexes.next().filter(|first| level && indexes.all(|index| index == *first))
+            };
+            let applied: Vec<u64> = (0..self.layout.groups()).map(applied).collect::<Option<_>>()?;
             // If a caller gave up, its command may still arrive later. Then the nodes have applied different indexes, and the function
             // tries again.
-            let replicas = level.then(|| self.stale_everywhere(variables, applied))??;
+            let replicas = self.stale_everywhere(variables, &applied)?;
             Some((applied, replicas))
         });
         for (node, values) in self.running().zip(&replicas) {
             assert_eq!(
                 values, &replicas[0],
-                "at log index {applied}, node {} differs in {variables:?}",
+                "at log index {applied:?}, node {} differs in {variables:?}",
                 node.id
             );
         }
         (applied, replicas.into_iter().next().unwrap())
     }
 
-    /// The values of the variables on every running node. Returns `None` if any node has applied more or less than `index`.
-    fn stale_everywhere(&self, variables: &[String], index: u64) -> Option<Vec<Vec<i64>>> {
+    /// The values of the variables on every running node. Returns `None` if any node has applied more or less than its group's index.
+    fn stale_everywhere(&self, variables: &[String], indexes: &[u64]) -> Option<Vec<Vec<i64>>> {
         let replica = |node: &Node| {
             let read = |variable: &String| {
                 let (at, value) = node.stale(variable);
-                (at == index).then_some(value)
+                (at == indexes[self.layout.group_of(variable)]).then_some(value)
             };
             variables.iter().map(read).collect()
         };
@@ -253,8 +281,13 @@ impl Drop for Cluster {
             return;
         }
         for node in &self.nodes {
-            let status = node.status();
-            eprintln!("--- node {}: status {status:?}, output:\n{}", node.id, node.output());
+            let status = node.http.get_text("/status");
+            eprintln!(
+                "--- node {}: status {}, output:\n{}",
+                node.id,
+                status.unwrap_or_else(|error| format!("{error:?}")),
+                node.output()
+            );
         }
     }
 }

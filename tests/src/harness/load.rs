@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// A client's pause after a failure. Without this pause, refused connections would cause a busy loop.
 const BACKOFF: Duration = Duration::from_millis(20);
 
-/// All answers that one client got. Each of its commands adds 1 to the client's own variable.
+/// All answers that one client got for one of its variables. Each command adds 1 to the variable.
 #[derive(Debug)]
 pub struct History {
     pub variable: String,
@@ -38,9 +38,9 @@ static LOADS: AtomicU64 = AtomicU64::new(0);
 
 /// Several clients that are running.
 pub struct Load {
-    /// Names of the variables. Each client has its own variable.
+    /// Names of the variables. Each client has its own variables, and each group holds at least one of them.
     pub variables: Vec<String>,
-    clients: Vec<JoinHandle<History>>,
+    clients: Vec<JoinHandle<Vec<History>>>,
     shared: Arc<Shared>,
 }
 
@@ -49,14 +49,14 @@ struct Shared {
     stop: AtomicBool,
     begin: Instant,
     acknowledged: AtomicU64,
-    /// Start time of the newest request that was acknowledged, in nanoseconds since `begin`.
-    newest_start: AtomicU64,
+    /// For each group, the start time of the newest request that was acknowledged, in nanoseconds since `begin`.
+    newest_start: Vec<AtomicU64>,
     /// Time of the last acknowledgement, in nanoseconds since `begin`.
     last: AtomicU64,
     /// The longest time between two acknowledgements since the last call of `worst_gap`.
     gap: AtomicU64,
-    /// Number of acknowledged commands of each client.
-    of_client: Vec<AtomicU64>,
+    /// Number of acknowledged commands for each variable.
+    of_variable: Vec<AtomicU64>,
 }
 
 impl Load {
@@ -67,25 +67,27 @@ impl Load {
 
     /// Like [`Load::start`], but with this timeout for each request.
     pub fn with_timeout(cluster: &Cluster, clients: usize, timeout: Duration) -> Load {
+        let (layout, load) = (cluster.layout, LOADS.fetch_add(1, Ordering::SeqCst));
+        let variables: Vec<String> = (0..clients.max(layout.groups()))
+            .map(|at| layout.variable_in(at % layout.groups(), &format!("load_{load}_variable_{at}")))
+            .collect();
         let shared = Arc::new(Shared {
             timeout,
             stop: AtomicBool::new(false),
             begin: Instant::now(),
             acknowledged: AtomicU64::new(0),
-            newest_start: AtomicU64::new(0),
+            newest_start: (0..layout.groups()).map(|_| AtomicU64::new(0)).collect(),
             last: AtomicU64::new(0),
             gap: AtomicU64::new(0),
-            of_client: (0..clients).map(|_| AtomicU64::new(0)).collect(),
+            of_variable: variables.iter().map(|_| AtomicU64::new(0)).collect(),
         });
         let addresses: Vec<String> =
             cluster.nodes.iter().map(|node| node.http.address().to_owned()).collect();
-        let load = LOADS.fetch_add(1, Ordering::SeqCst);
-        let variables: Vec<String> =
-            (0..clients).map(|number| format!("load_{load}_client_{number}")).collect();
-        let clients = variables.iter().cloned().enumerate().map(|(number, variable)| {
+        let clients = (0..clients).map(|number| {
+            let own = variables.iter().cloned().enumerate().skip(number).step_by(clients).collect();
             let nodes = addresses.iter().map(Http::keeping_alive).collect();
             let shared = shared.clone();
-            thread::spawn(move || client(number, variable, nodes, &shared))
+            thread::spawn(move || client(number, own, nodes, &shared))
         });
         Load { clients: clients.collect(), variables, shared }
     }
@@ -95,9 +97,9 @@ impl Load {
         self.shared.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// Number of acknowledged commands of one client. Each of these commands has added 1 to the client's variable.
-    pub fn acknowledged_of(&self, client: usize) -> u64 {
-        self.shared.of_client[client].load(Ordering::SeqCst)
+    /// Number of acknowledged commands for the variable at this position. Each of these commands has added 1 to it.
+    pub fn acknowledged_of(&self, variable: usize) -> u64 {
+        self.shared.of_variable[variable].load(Ordering::SeqCst)
     }
 
     /// The longest time between two acknowledgements since the last call.
@@ -105,13 +107,19 @@ impl Load {
         Duration::from_nanos(self.shared.gap.swap(0, Ordering::SeqCst))
     }
 
-    /// Waits until `more` further commands are acknowledged.
+    /// Waits until `more` further commands are acknowledged, and each group has acknowledged one.
     #[track_caller]
     pub fn run(&self, more: u64) {
-        let goal = self.acknowledged() + more;
+        let (goal, before) = (self.acknowledged() + more, self.newest_starts());
         until(&format!("{more} more commands are acknowledged"), || {
-            (self.acknowledged() >= goal).then_some(())
+            let has_moved = |(now, before): (u64, &u64)| now > *before;
+            (self.acknowledged() >= goal && self.newest_starts().into_iter().zip(&before).all(has_moved))
+                .then_some(())
         });
+    }
+
+    fn newest_starts(&self) -> Vec<u64> {
+        self.shared.newest_start.iter().map(|start| start.load(Ordering::SeqCst)).collect()
     }
 
     /// Keeps the load running for `duration`, for tests in which time must pass.
@@ -123,12 +131,12 @@ impl Load {
         }
     }
 
-    /// Waits for the acknowledgement of a request that began after `event`. Returns the time since `event`.
+    /// Waits until each group has acknowledged a request that began after `event`. Returns the time since `event`.
     #[track_caller]
     pub fn resumed_after(&self, event: Instant) -> Duration {
         let event_nanos = event.duration_since(self.shared.begin).as_nanos() as u64;
         until("service resumes", || {
-            (self.shared.newest_start.load(Ordering::SeqCst) > event_nanos).then(|| event.elapsed())
+            self.newest_starts().iter().all(|start| *start > event_nanos).then(|| event.elapsed())
         })
     }
 
@@ -136,7 +144,7 @@ impl Load {
     pub fn stop(mut self) -> Histories {
         self.shared.stop.store(true, Ordering::SeqCst);
         let histories =
-            self.clients.drain(..).map(|client| client.join().expect("a client got an invalid answer"));
+            self.clients.drain(..).flat_map(|client| client.join().expect("a client got an invalid answer"));
         Histories(histories.collect())
     }
 
@@ -167,15 +175,20 @@ impl Histories {
     #[track_caller]
     pub fn check(&self, cluster: &Cluster) {
         let variables: Vec<String> = self.0.iter().map(|history| history.variable.clone()).collect();
-        let (applied, values) = cluster.agree(&variables);
+        let (applied, values) = cluster.agree_in_groups(&variables);
         let mut indexes = BTreeSet::new();
         for (history, value) in self.0.iter().zip(values) {
             history.check(value);
+            let group = cluster.layout.group_of(&history.variable);
+            let applied = applied[group];
             for (index, ..) in &history.acknowledged {
-                assert!(indexes.insert(*index), "log index {index} was given to two commands");
+                assert!(
+                    indexes.insert((group, *index)),
+                    "log index {index} of group {group} was given to two commands"
+                );
                 assert!(
                     *index <= applied,
-                    "log index {index} was acknowledged, but the log ends at {applied}"
+                    "log index {index} of group {group} was acknowledged, but the log ends at {applied}"
                 );
             }
         }
@@ -225,12 +238,17 @@ impl History {
     }
 }
 
-fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) -> History {
-    let statement = format!("{variable}+=1");
-    let mut history = History { variable, acknowledged: Vec::new(), unknown: 0, not_committed: 0, failed: 0 };
-    let mut at = number % nodes.len();
+/// Writes to its variables in turn. Each of them comes with its position among all variables.
+fn client(number: usize, variables: Vec<(usize, String)>, nodes: Vec<Http>, shared: &Shared) -> Vec<History> {
+    let (positions, variables): (Vec<usize>, Vec<String>) = variables.into_iter().unzip();
+    let empty =
+        |variable| History { variable, acknowledged: Vec::new(), unknown: 0, not_committed: 0, failed: 0 };
+    let mut histories: Vec<History> = variables.into_iter().map(empty).collect();
+    let (mut at, mut turn) = (number % nodes.len(), 0);
     let mut last_success = Instant::now();
     while !shared.stop.load(Ordering::SeqCst) {
+        let (history, position) = (&mut histories[turn], positions[turn]);
+        let statement = format!("{}+=1", history.variable);
         let started_at = shared.begin.elapsed().as_nanos() as u64;
         let reply = nodes[at].statement_within(&statement, shared.timeout);
         match &reply {
@@ -238,12 +256,14 @@ fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) ->
                 let (index, value) = reply.ok();
                 history.acknowledged.push((index, value, history.unknown));
                 shared.acknowledged.fetch_add(1, Ordering::SeqCst);
-                shared.newest_start.fetch_max(started_at, Ordering::SeqCst);
-                shared.of_client[number].fetch_add(1, Ordering::SeqCst);
+                shared.newest_start[position % shared.newest_start.len()]
+                    .fetch_max(started_at, Ordering::SeqCst);
+                shared.of_variable[position].fetch_add(1, Ordering::SeqCst);
                 let now = shared.begin.elapsed().as_nanos() as u64;
                 let before = shared.last.fetch_max(now, Ordering::SeqCst);
                 shared.gap.fetch_max(now.saturating_sub(before), Ordering::SeqCst);
                 last_success = Instant::now();
+                turn = (turn + 1) % positions.len();
                 continue;
             }
             Ok(reply) if matches!(reply.status, 503 | 504) => {
@@ -265,5 +285,5 @@ fn client(number: usize, variable: String, nodes: Vec<Http>, shared: &Shared) ->
         at = (at + 1) % nodes.len();
         thread::sleep(BACKOFF);
     }
-    history
+    histories
 }

@@ -6,6 +6,7 @@
 
 pub mod cluster;
 pub mod http;
+pub mod layout;
 pub mod links;
 pub mod load;
 pub mod node;
@@ -17,6 +18,7 @@ pub mod wait;
 
 pub use cluster::Cluster;
 pub use http::{Freshness, Http, NoReply, Reply};
+pub use layout::Layout;
 pub use load::Load;
 pub use node::{Node, Role, Status};
 pub use wait::{WAIT_TIMEOUT, until};

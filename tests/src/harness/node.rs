@@ -1,9 +1,12 @@
 //! One node: its address and directory, its process while it runs, and its status.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
+
+use serde_json::Value;
 
 use super::http::{Freshness, Http, Reply};
 use super::process::Process;
@@ -37,6 +40,28 @@ pub struct Status {
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
     pub joint: bool,
+    /// The node's replicas of the groups that hold variables, by number. Without `--groups`, that is only the first group.
+    pub groups: BTreeMap<usize, Replica>,
+}
+
+/// The status of one group on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replica {
+    pub leads: bool,
+    pub term: u64,
+    pub leader: Option<u64>,
+    pub applied: u64,
+}
+
+impl Replica {
+    fn read(body: &Value) -> Replica {
+        Replica {
+            leads: body["role"] == "leader",
+            term: body["term"].as_u64().unwrap(),
+            leader: body["leader"].as_u64(),
+            applied: body["applied"].as_u64().unwrap(),
+        }
+    }
 }
 
 impl Status {
@@ -74,6 +99,13 @@ impl Status {
             voters: nodes("voters"),
             learners: nodes("learners"),
             joint: reply.body["joint"].as_bool().unwrap_or(false),
+            groups: match reply.body["groups"].as_array() {
+                Some(groups) => groups
+                    .iter()
+                    .map(|at| (at["group"].as_u64().unwrap() as usize, Replica::read(at)))
+                    .collect(),
+                None => [(0, Replica::read(&reply.body))].into(),
+            },
         }
     }
 }
