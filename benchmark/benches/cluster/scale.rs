@@ -36,6 +36,8 @@ pub(crate) struct Scale {
     pub(crate) many_groups: u32,
     /// Commands a second that a limited name may write.
     pub(crate) group_limit: u64,
+    /// Number of rows of the part `groups` that run at the same time. They mostly wait for elections, but disturb each other.
+    pub(crate) rows_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
     /// Warm-up after the start of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
@@ -66,6 +68,7 @@ impl Scale {
             more_groups: 64,
             many_groups: 1_000,
             group_limit: 500,
+            rows_at_once: 1,
             idle: Duration::from_secs(15),
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
@@ -92,6 +95,7 @@ impl Scale {
             more_groups: 4,
             many_groups: 6,
             group_limit: 50,
+            rows_at_once: 5,
             idle: Duration::from_millis(300),
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),

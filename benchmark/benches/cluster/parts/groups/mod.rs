@@ -10,6 +10,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird::Read;
 
 use crate::load::Value;
@@ -42,7 +43,8 @@ pub(crate) enum GroupsRow {
 pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Outcome<Part> {
     let mut all =
         Part { name: "groups", tables: Vec::new(), goals: Vec::new(), figures: serde_json::json!({}) };
-    for row in GroupsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row)) {
+    let wanted = GroupsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
+    let parts = stream::iter(wanted).map(|row| async move {
         eprintln!("groups: {row:?}");
         let dir = dir.join(format!("{row:?}"));
         let part = match row {
@@ -52,7 +54,9 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Ou
             GroupsRow::Join => join::measure(&dir, scale).await,
             GroupsRow::Limit => limit::measure(&dir, scale).await,
         };
-        let part = part.map_err(|error| format!("groups, {row:?}: {error}"))?;
+        part.map_err(|error| format!("groups, {row:?}: {error}"))
+    });
+    for part in parts.buffered(scale.rows_at_once).try_collect::<Vec<Part>>().await? {
         all.tables.extend(part.tables);
         all.goals.extend(part.goals);
         all.figures[part.name] = part.figures;
