@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::directory::DirectoryMachine;
 use super::sleep::{Founding, Sleeper};
@@ -43,6 +43,8 @@ pub(super) struct SharedParts {
     pub(super) not_running: Arc<NotRunning>,
     /// Raised when the leader or the members of any further group have changed.
     pub(super) leaderships: Arc<Signal>,
+    /// A replica needs one of these permits to stand for election.
+    pub(super) election_turns: Arc<Semaphore>,
 }
 
 /// The groups that have stopped on this node, or have not started since the node's own start. The node's pulses list them.

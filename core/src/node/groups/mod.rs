@@ -58,6 +58,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use tokio::sync::Semaphore;
 
 use super::Options;
 use super::handler::Handler;
@@ -228,6 +229,7 @@ impl Groups {
             workers,
             not_running,
             leaderships: Arc::default(),
+            election_turns: Arc::new(Semaphore::new(sleep::ELECTIONS_AT_ONCE)),
         };
         replicas::erase_leftovers(&parts).await.map_err(StartError::Storage)?;
         let local = Arc::new(LocalDirectory::default());

@@ -8,11 +8,17 @@
 //!   has restarted, or if a request has arrived, it waits for a message from the leader. If none comes, it asks the leader.
 //!
 //! So a group needs no pulses to find a new leader: the next request is enough. The pulses only let it do so before that request.
+//!
+//! The replicas of a node take turns to stand for election. A candidate drops the votes that come late, and tries again. If hundreds stood
+//! at once, most votes would come late, and the repeated attempts would keep the nodes too busy for any of them to win.
 
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::hosted::SharedParts;
 use crate::error::Stopped;
@@ -21,9 +27,12 @@ use crate::format::identity::RaftId;
 use crate::node::handler::Handler;
 use crate::peers::liveness::Liveness;
 use crate::planted::{self, Bug};
-use crate::ports::runtime::{self, Instant, Signal};
+use crate::ports::runtime::{self, Instant, Signal, lock};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::{Leadership, OnDemand};
+
+/// Highest number of replicas of one node that stand for election at the same time.
+pub(super) const ELECTIONS_AT_ONCE: usize = 8;
 
 /// The first members of a new group. Each of them may write the same first entry.
 pub(super) struct Founding {
@@ -47,6 +56,11 @@ pub(super) struct Sleeper {
     handler: Arc<Handler>,
     liveness: Arc<Liveness>,
     leaderships: Arc<Signal>,
+    election_turns: Arc<Semaphore>,
+    /// This replica's turn to stand for election, and the time at which it ends. A new term does not end it.
+    turn: Mutex<Option<(OwnedSemaphorePermit, Instant)>>,
+    /// The last term in which this replica knew a leader, or the term at its start.
+    led_term: AtomicU64,
     founding: Option<Founding>,
     heartbeat: Duration,
     election: Duration,
@@ -56,9 +70,12 @@ pub(super) struct Sleeper {
 impl Sleeper {
     pub(super) fn new(handler: Arc<Handler>, parts: &SharedParts, founding: Option<Founding>) -> Self {
         Sleeper {
+            led_term: AtomicU64::new(handler.consensus.leadership().term),
             handler,
             liveness: parts.liveness.clone(),
             leaderships: parts.leaderships.clone(),
+            election_turns: parts.election_turns.clone(),
+            turn: Mutex::default(),
             founding,
             heartbeat: parts.options.heartbeat,
             election: parts.options.election,
@@ -84,7 +101,8 @@ impl Sleeper {
     async fn act(&self, now: Leadership) {
         let leader = now.leader.filter(|leader| *leader != self.handler.identity.id);
         if leader.is_some() || now.role == Role::Leader {
-            self.handler.consensus.set_ticks(false);
+            self.led_term.store(now.term, Ordering::Relaxed);
+            self.end_turn();
         }
         match leader {
             _ if now.role == Role::Leader => self.lead(now.term).await,
@@ -123,8 +141,11 @@ impl Sleeper {
     /// Writes the first entry of a new group, unless another founder is faster.
     async fn found(&self) {
         let Handler { consensus, formation, stop, .. } = &*self.handler;
+        self.end_turn();
         if let Some(Founding { founders, rank }) = &self.founding {
             runtime::sleep(self.election * 4 * *rank).await;
+            // The first entry begins an election.
+            let end = self.take_turn().await;
             crate::sometimes!(*rank > 0, "a new group is founded without its intended leader");
             let members = founders.iter().map(|id| (*id, String::new())).collect();
             // Consensus refuses this if the replica has voted already. That candidate will send the first entry.
@@ -134,6 +155,8 @@ impl Sleeper {
             {
                 stop.set(Stopped::Internal(format!("the group cannot be founded: {error}")));
             }
+            runtime::sleep(Instant::now().until(end)).await;
+            self.end_turn();
         }
         self.on_demand().set_asleep(true);
         pending().await
@@ -223,7 +246,7 @@ impl Sleeper {
             }
             crate::sometimes!("a follower doubts a leader whose node sends pulses");
             self.campaign().await;
-            consensus.set_ticks(false);
+            self.end_turn();
         }
     }
 
@@ -240,7 +263,7 @@ impl Sleeper {
             crate::sometimes!("a sleeping group elects a leader after a node has failed");
             self.campaign().await;
         }
-        consensus.set_ticks(false);
+        self.end_turn();
     }
 
     /// Runs the election timer for a while. If this replica cannot win and nobody needs it, sleeps instead.
@@ -248,10 +271,43 @@ impl Sleeper {
         let (consensus, news) = (&self.handler.consensus, self.liveness.changes.count());
         let may_win = consensus.leadership().role != Role::Learner && self.has_majority();
         let stands = self.on_demand().take_demand() || may_win;
+        if may_win {
+            let end = self.take_turn().await;
+            consensus.set_ticks(true);
+            runtime::sleep(Instant::now().until(end)).await;
+            return self.end_turn();
+        }
+        // An attempt that probably fails must not take the turn of one that can succeed.
+        self.end_turn();
         consensus.set_ticks(stands);
         match stands {
             true => runtime::sleep(self.election).await,
             false => self.sleep(news).await,
         }
+    }
+
+    /// Waits for a turn to stand for election, unless this replica has one. Returns its end. A turn is as long as the timeout of a vote.
+    async fn take_turn(&self) -> Instant {
+        if let Some((_, end)) = *lock(&self.turn) {
+            return end;
+        }
+        self.handler.consensus.set_ticks(false);
+        // A term without a leader suggests that the nodes are too busy. Each such term halves the number of elections beside this one.
+        let failed =
+            self.handler.consensus.leadership().term.saturating_sub(self.led_term.load(Ordering::Relaxed));
+        let permits = 1 << failed.min(ELECTIONS_AT_ONCE.ilog2().into());
+        let permit = self
+            .election_turns
+            .clone()
+            .acquire_many_owned(permits)
+            .await
+            .expect("nobody closes the semaphore");
+        lock(&self.turn).insert((permit, Instant::now() + self.election / 2)).1
+    }
+
+    /// Stops the election timer, and lets another replica of this node stand.
+    fn end_turn(&self) {
+        self.handler.consensus.set_ticks(false);
+        *lock(&self.turn) = None;
     }
 }
