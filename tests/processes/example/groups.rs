@@ -42,11 +42,11 @@ fn each_group_has_its_own_log_state_and_keys() {
 
 #[test]
 fn a_node_refuses_to_look_for_its_variables_in_other_groups() {
-    let many = LAYOUT.flags(&[]);
+    let many = ["--groups", "4"];
     let cases: [(&[&str], &[&str], &str); 3] = [
         (&[], &many, "written without --groups"),
         (&many, &[], "cluster with many groups"),
-        (&many, &["--groups", "8"], "created with 64 groups"),
+        (&many, &["--groups", "8"], "created with 4 groups"),
     ];
     for (right, wrong, reason) in cases {
         let mut cluster = Cluster::start_shared(1, right);

@@ -66,6 +66,10 @@ impl Cluster {
 
     /// Like [`Cluster::start_shared`], but does not start the nodes.
     pub fn stopped_shared(size: u64, flags: &[&str]) -> Cluster {
+        // Without optimization, a cluster with many groups needs all processors.
+        if Layout::of(flags) != Layout::OneGroup {
+            return Cluster::stopped(size, flags);
+        }
         let guard = CLUSTER_LOCK.read().unwrap_or_else(PoisonError::into_inner);
         Cluster::with_guard(size, flags, Box::new(guard))
     }
