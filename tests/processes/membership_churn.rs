@@ -320,10 +320,13 @@ fn read_until_stopped(nodes: Vec<Http>, load: &Load, stop: &AtomicBool) -> u64 {
 }
 
 fn members_come_and_go_under_load(layout: Layout) {
-    let seconds = setting("LOVEBIRD_CHURN_SECONDS").unwrap_or(10);
+    let seconds = layout.soak_seconds("LOVEBIRD_CHURN_SECONDS", 10);
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
     let seed = setting("LOVEBIRD_CHURN_SEED").unwrap_or(clock);
-    println!("LOVEBIRD_CHURN_SEED={seed} LOVEBIRD_CHURN_SECONDS={seconds}");
+    println!(
+        "LOVEBIRD_CHURN_SEED={seed} LOVEBIRD_CHURN_SECONDS={}",
+        setting("LOVEBIRD_CHURN_SECONDS").unwrap_or(seconds)
+    );
     let (snapshot, keep) = (layout.share_of(2000), layout.share_of(500));
     let flags = layout.flags(&["--snapshot-records", &snapshot, "--keep-records", &keep]);
     let mut cluster = Cluster::start(3, &flags);

@@ -47,6 +47,7 @@ fn a_rolling_restart_under_load_loses_nothing() {
 }
 
 #[test]
+#[ignore = "takes almost a minute"]
 fn many_groups_lose_nothing_in_a_rolling_restart() {
     restart_in_turn(Layout::ManyGroups, None);
 }

@@ -2,7 +2,7 @@
 //!
 //! At the end every acknowledged command must have taken effect exactly once, and all replicas must be equal. Every answer must match the
 //! log at the answer's log index. A checker that does not know the log indexes must find the history linearizable. `LOVEBIRD_KILL_SECONDS`
-//! sets the duration (8 by default).
+//! sets the duration (8 by default). With many groups, each group's log and indexes get these checks.
 
 mod history;
 
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::service::{Arithmetic, Command, Operator};
 use history::{History, Op, OpKind};
 use lovebird::{Client, ClientOptions, GroupClient, Primary, ProposeError, Service};
-use lovebird_tests::harness::soak::{Rng, setting};
+use lovebird_tests::harness::soak::Rng;
 use lovebird_tests::harness::{Cluster, Http, Layout, NoReply, Reply, until};
 
 /// Number of HTTP clients. Each has its own name and sends one command at a time.
@@ -266,7 +266,7 @@ where
         runtime.block_on(pipelined_client::<S>(addresses, of_library))
     });
     let mut rng = Rng(42);
-    for second in 1..=setting("LOVEBIRD_KILL_SECONDS").unwrap_or(8) {
+    for second in 1..=layout.soak_seconds("LOVEBIRD_KILL_SECONDS", 8) {
         // Sleeps until a fixed time and not for a fixed duration, so that the test kills one node in every second.
         let next = shared.begin + Duration::from_secs(second);
         thread::sleep(next.saturating_duration_since(Instant::now()));

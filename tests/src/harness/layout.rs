@@ -53,6 +53,13 @@ impl Layout {
         names.find(|name| self.group_of(name) == group).unwrap()
     }
 
+    /// The duration of a soak test in seconds, from the environment variable `name`. Many groups get half of it, but at least `default`,
+    /// because their start and their checks take much longer.
+    pub fn soak_seconds(self, name: &str, default: u64) -> u64 {
+        let seconds = super::soak::setting(name).unwrap_or(default);
+        if self == Layout::OneGroup { seconds } else { (seconds / 2).max(default) }
+    }
+
     /// Divides a number of records among the groups, as the value of a flag, but gives each at least 10. So each group takes snapshots.
     pub fn share_of(self, records: usize) -> String {
         (records / self.groups()).max(10).to_string()
