@@ -78,6 +78,11 @@ const DRIVERS: &[Driver] = &[
         reason: "the operator's directory of backups",
     },
     Driver {
+        file: "tool/src/backup_folder.rs",
+        names: &["std::fs"],
+        reason: "the operator's backup of many groups",
+    },
+    Driver {
         file: "tool/src/certificates.rs",
         names: &["std::fs"],
         reason: "the operator's directory of certificates",

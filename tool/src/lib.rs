@@ -17,7 +17,9 @@
 //! 3. The cluster decides whether a change is allowed, because another operator may be changing the members at the same time. There is one
 //!    exception: the tool itself refuses to `remove` a node that is not a member. For such a node, the cluster would report success,
 //!    although the id is probably a typing error.
-//! 4. An exported file gets its final name only when it is complete, verified and on disk.
+//! 4. An exported file gets its final name only when it is complete, verified and on disk. So does the folder of a backup with many
+//!    groups.
+//! 5. In a cluster with many groups, a backup or a hold never covers only group 0 unless the user has asked for that with `--group 0`.
 //!
 //! `offline` has the commands for the data directory of a stopped node. These commands show what they have found. They change an existing
 //! directory only after a confirmation.
@@ -32,6 +34,9 @@ mod online;
 
 // Commands for the data directories of stopped nodes.
 mod offline;
+
+// The backup of a cluster with many groups, which `export` writes and `import` reads.
+mod backup_folder;
 
 // Tests and benchmarks create their certificates with this module, too.
 pub mod certificates;

@@ -1,5 +1,6 @@
 //! Formats numbers, lists and tables for people.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lovebird::{NodeId, Standing};
@@ -12,6 +13,35 @@ pub(crate) fn nodes(ids: impl IntoIterator<Item = NodeId>) -> String {
         Some((only, [])) => format!("node {only}"),
         Some((last, others)) => format!("nodes {} and {last}", others.join(", ")),
     }
+}
+
+/// Formats a list for a table: `1,2,3`, or `-` if it is empty.
+pub(crate) fn commas(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    if items.is_empty() { "-".to_owned() } else { items.join(",") }
+}
+
+/// Formats the beginning of a list that may be long: `a, b, c, d, e and 7 more`.
+pub(crate) fn first_few(items: &[String]) -> String {
+    const SHOWN: usize = 5;
+    match items.split_at_checked(SHOWN) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}
+
+/// Formats ascending numbers as ranges: `1-4, 7`.
+pub(crate) fn ranges(numbers: &[u32]) -> String {
+    let range = |run: &[u32]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => commas(run),
+    };
+    numbers.chunk_by(|a, b| a + 1 == *b).map(range).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns each number once, in ascending order.
+pub(crate) fn distinct(numbers: impl Iterator<Item = u32>) -> Vec<u32> {
+    numbers.collect::<BTreeSet<u32>>().into_iter().collect()
 }
 
 /// Formats a count with its noun: `1 record`, `2 records`.
@@ -85,6 +115,7 @@ mod tests {
     fn lists_read_as_sentences_do() {
         assert_eq!(nodes([]), "no node");
         assert_eq!(nodes([4]), "node 4");
+        assert_eq!(ranges(&[1, 2, 3, 5, 7, 8]), "1-3, 5, 7-8");
         assert_eq!(nodes([1, 4]), "nodes 1 and 4");
         assert_eq!(nodes([1, 2, 4]), "nodes 1, 2 and 4");
         assert_eq!((count(0, "record"), count(1, "record")), ("0 records".to_owned(), "1 record".to_owned()));

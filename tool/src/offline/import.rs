@@ -1,19 +1,21 @@
-//! `import`: starts a new cluster from an exported snapshot.
+//! `import`: starts a new cluster from an exported snapshot, or from the backup of many groups.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lovebird_core::format::identity::{ClusterId, NodeId};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::service::Model;
-use lovebird_storage::rescue::{Import, ImportReport, import};
+use lovebird_storage::rescue::{Import, ImportReport, import_groups};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::json;
 
 use super::rescue::offline;
 use crate::args::ServiceModel;
+use crate::backup_folder;
 use crate::failure::Failure;
 use crate::output::Answer;
+use crate::render;
 
 /// Settings of the new cluster.
 pub(super) struct NewCluster {
@@ -23,8 +25,16 @@ pub(super) struct NewCluster {
     pub(super) model: ServiceModel,
 }
 
+/// Behavior if a backup lacks groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IfMissing {
+    Refuse,
+    Lose,
+}
+
 /// Creates the data directory.
-pub(super) fn run(file: &Path, data: &Path, new: NewCluster) -> Result<Answer, Failure> {
+pub(super) fn run(file: &Path, missing: IfMissing, data: &Path, new: NewCluster) -> Result<Answer, Failure> {
+    let files = files(file, missing)?;
     let NewCluster { cluster, id, address, model } = new;
     let model = match model {
         ServiceModel::StateMachine => Model::StateMachine,
@@ -39,20 +49,60 @@ pub(super) fn run(file: &Path, data: &Path, new: NewCluster) -> Result<Answer, F
         model,
     };
     let from = ReadOnlyDisk;
-    let imported = import(&from, file, Arc::new(RealDisk), data, &options)
+    let imported = import_groups(&from, &files, Arc::new(RealDisk), data, &options)
         .map_err(|error| offline("begin a cluster from the snapshot", error))?;
     Ok(done(&imported, file, data, &address))
 }
 
+/// The snapshot files of the backup at `path`.
+fn files(path: &Path, missing: IfMissing) -> Result<Vec<PathBuf>, Failure> {
+    let refuse = |reason: String| match missing {
+        IfMissing::Refuse => Err(offline("restore the backup", reason)),
+        IfMissing::Lose => Ok(()),
+    };
+    let shown = path.display();
+    if !path.is_dir() {
+        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        if path.ends_with("group-0.snapshot") && folder.join("group-1.snapshot").exists() {
+            refuse(format!("{shown} is only one of many groups: give the folder {}", folder.display()))?;
+        }
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut present = backup_folder::group_files(path)?;
+    let advice = "choose another backup, or accept the loss of the missing groups with --lose-missing-groups";
+    match backup_folder::manifest(path)? {
+        None if present.is_empty() => {
+            return Err(offline("restore the backup", format!("{shown} is no backup: name one in it")));
+        }
+        None => refuse(format!("{shown} is incomplete: {advice}"))?,
+        Some(manifest) => {
+            let absent = manifest.files.iter().filter(|file| !present.contains_key(&file.id));
+            let absent: Vec<String> = absent.map(|file| file.group.clone()).collect();
+            if !absent.is_empty() {
+                refuse(format!("{shown} lacks the files of {}: {advice}", render::first_few(&absent)))?;
+            }
+            present.retain(|id, _| manifest.files.iter().any(|file| file.id == *id));
+        }
+    }
+    Ok(present.into_values().collect())
+}
+
 fn done(imported: &ImportReport, file: &Path, data: &Path, address: &str) -> Answer {
-    let ImportReport { identity, last_index, old_cluster, .. } = imported;
+    let ImportReport { identity, last_index, old_cluster, groups, .. } = imported;
     let (file, data) = (file.display().to_string(), data.display().to_string());
     let (node, name) = (identity.id.node, &identity.cluster_name);
-    let check = format!("lovebird status --node {address}");
-    Answer {
+    let check = format!("lovebird {} --node {address}", if groups.is_empty() { "status" } else { "groups" });
+    let further = match groups.len() {
+        0 => String::new(),
+        count => format!(
+            " in group 0, the directory, and {}. Each group is from its own moment. A group without a file is lost",
+            render::count(count as u64 - 1, "further group")
+        ),
+    };
+    let mut answer = Answer {
         text: format!(
             "{data} now holds node {node}, the only member of the new cluster {name:?}. It has the state of {file} up to log index \
-             {last_index}.\nStart it with --cluster {name} --peer {node}={address}, then add other nodes.\nCheck: {check}"
+             {last_index}{further}.\nStart it with --cluster {name} --peer {node}={address}, then add other nodes.\nCheck: {check}"
         ),
         json: json!({
             "done": "import",
@@ -64,5 +114,9 @@ fn done(imported: &ImportReport, file: &Path, data: &Path, address: &str) -> Ans
             "address": address,
             "check": check,
         }),
+    };
+    if !groups.is_empty() {
+        answer.json["groups"] = (groups.len() + 1).into();
     }
+    answer
 }

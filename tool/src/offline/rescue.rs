@@ -10,8 +10,10 @@ use lovebird_storage::rescue::{Comparison, RescueReport, Survey, compare, rescue
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::{Value, json};
 
+use super::rescue_groups::{self, GroupLosses};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::render;
 
 /// Surveys all directories, and shows which data would be lost. After a confirmation, restores the cluster from the best directory.
 pub(super) fn run(
@@ -78,10 +80,14 @@ fn assess(surveys: &[Survey], unfinished: Option<usize>) -> Result<Assessment<'_
         let details: String = unusable().map(|survey| format!("\n{}", text_of(survey))).collect();
         offline("rescue the cluster", format!("{error}{warnings}{details}"))
     })?;
+    let verdict = match GroupLosses::of(&comparison) {
+        Some(losses) => format!("for group 0, {comparison}{}{warnings}", losses.advice(&comparison)),
+        None => format!("{comparison}{warnings}"),
+    };
     Ok(Assessment {
         surveys,
         chosen: comparison.chosen,
-        verdict: format!("{comparison}{warnings}"),
+        verdict,
         has_quorum: comparison.is_majority,
         comparison: Some(comparison),
     })
@@ -89,9 +95,16 @@ fn assess(surveys: &[Survey], unfinished: Option<usize>) -> Result<Assessment<'_
 
 impl Assessment<'_> {
     fn answer(&self) -> Answer {
-        let lines: String = self.surveys.iter().map(|survey| format!("{}\n", text_of(survey))).collect();
         let comparison = self.comparison.as_ref();
-        Answer {
+        let groups = |at: usize| {
+            let comparison = comparison.filter(|_| self.surveys[at].is_usable());
+            comparison.and_then(|comparison| rescue_groups::Holdings::of(comparison, at))
+        };
+        let describe = |(at, survey)| {
+            format!("{}{}\n", text_of(survey), groups(at).map(|groups| groups.text()).unwrap_or_default())
+        };
+        let lines: String = self.surveys.iter().enumerate().map(describe).collect();
+        let mut answer = Answer {
             text: format!("{lines}\nVerdict: {}.", self.verdict),
             json: json!({
                 "directories": self.surveys.iter().map(json_of).collect::<Vec<_>>(),
@@ -101,7 +114,13 @@ impl Assessment<'_> {
                 "lost_from": comparison.and_then(Comparison::lost_from),
                 "in_doubt": comparison.and_then(Comparison::in_doubt).map(|range| [*range.start(), *range.end()]),
             }),
+        };
+        if let Some(losses) = comparison.and_then(GroupLosses::of) {
+            answer.json["groups"] = json!(losses);
+            (0..self.surveys.len())
+                .for_each(|at| answer.json["directories"][at]["groups"] = json!(groups(at)));
         }
+        answer
     }
 }
 
@@ -176,14 +195,23 @@ fn check_confirmed(name: &str, confirm: Option<&str>) -> Result<(), Failure> {
 }
 
 fn done(rescued: &RescueReport, directory: &std::path::Path) -> Answer {
-    let RescueReport { identity, old_cluster, last_index, membership, .. } = rescued;
+    let RescueReport { identity, old_cluster, last_index, membership, groups, .. } = rescued;
     let node = identity.id.node;
     let address = membership.members.values().next().cloned().unwrap_or_default();
-    let check = format!("lovebird members --node {address}");
+    let check = format!("lovebird {} --node {address}", if groups.is_empty() { "members" } else { "groups" });
+    let kept: Vec<_> = groups.keys().copied().collect();
+    let further = match kept.is_empty() {
+        true => String::new(),
+        false => format!(
+            " in group 0. It keeps the groups with the ids {}. All other groups are lost: keep the other directories, which may hold \
+             their only copies",
+            render::ranges(&kept)
+        ),
+    };
     let (directory, cluster) = (directory.display(), identity.cluster);
-    Answer {
+    let mut answer = Answer {
         text: format!(
-            "Node {node} in {directory} is now a cluster of its own, with all records up to log index {last_index}. The cluster id \
+            "Node {node} in {directory} is now a cluster of its own, with all records up to log index {last_index}{further}. The cluster id \
              is {cluster}; it was {old_cluster}.\nStart this node as before, while the others are stopped. The other directories belong to \
              the old cluster: start those nodes with empty directories and --join {address}, then add them.\nCheck: {check}"
         ),
@@ -197,7 +225,11 @@ fn done(rescued: &RescueReport, directory: &std::path::Path) -> Answer {
             "address": address,
             "check": check,
         }),
+    };
+    if !kept.is_empty() {
+        answer.json["groups"] = kept.into();
     }
+    answer
 }
 
 #[cfg(test)]

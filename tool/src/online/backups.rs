@@ -5,31 +5,33 @@
 //! - A backup comes only from a node that is ready. A node that is cut off would deliver the same old state for ever.
 //! - Old backups are deleted only after the new one is verified and on disk.
 //! - A file's name contains the identity of its cluster. A cluster that was formed anew never deletes the backups of the earlier one.
+//!
+//! The backup of a cluster with many groups is a folder ([`crate::backup_folder`]).
 
 use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::num::NonZeroUsize;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lovebird::{ClusterInfo, Health, Operator, OperatorError, Role};
+use lovebird::{ClusterInfo, Health, OperatorError, Report, Role};
 use lovebird_core::ports::runtime::{self, Instant};
+use serde_json::json;
 use time::OffsetDateTime;
 
-use super::export::{self, TASK};
+use super::export::{self, SnapshotTimeout, TASK};
+use super::groups::{self, GroupBackup, GroupMap};
 use super::live::Poller;
 use super::partial_file::{IfExists, PartialFile};
 use super::{Cluster, until_interrupted};
+use crate::backup_folder::{self, BackupFolder, Manifest};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::render;
 
 /// Pause after a failed backup. It doubles with each failure, up to the interval of the backups.
 const RETRY_MIN: Duration = Duration::from_secs(5);
-
-/// Bounds of the timeout for a node's snapshot. The command line sets the first timeout. It doubles whenever a node exceeds it.
-const SNAPSHOT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
-const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 const EXTENSION: &str = ".snapshot";
 
@@ -42,7 +44,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let created = fs::create_dir_all(directory);
     created.map_err(|error| Failure::File(format!("cannot create {}: {error}", directory.display())))?;
-    let snapshot_timeout = Cell::new(cluster.timeout.max(SNAPSHOT_TIMEOUT_MIN));
+    let snapshot_timeout = SnapshotTimeout::new(cluster.timeout);
     let mut backups = Backups {
         cluster,
         poller: Poller::new(cluster),
@@ -54,10 +56,14 @@ pub(super) async fn run(
     match every {
         Some(interval) => until_interrupted(backups.repeat(interval, output)).await.map(drop),
         None => {
-            let answer = until_interrupted(backups.make(output)).await?.ok_or_else(export::interrupted)?;
+            let answer = until_interrupted(backups.make(output)).await?.ok_or_else(interrupted)?;
             output.answer(&answer)
         }
     }
+}
+
+fn interrupted() -> Failure {
+    Failure::File("the export was interrupted, and no backup was completed: run the command again".to_owned())
 }
 
 struct Backups<'a> {
@@ -65,7 +71,7 @@ struct Backups<'a> {
     poller: Poller<'a>,
     directory: &'a Path,
     keep: Option<NonZeroUsize>,
-    snapshot_timeout: Cell<Duration>,
+    snapshot_timeout: SnapshotTimeout,
     /// The [`prefix`] of the last backup.
     last_prefix: Cell<Option<String>>,
 }
@@ -104,18 +110,60 @@ impl Backups<'_> {
                 self.poller.reports().filter(|(_, report)| report.health == Health::Ready).collect();
             ready
                 .sort_by_key(|(_, report)| (!report.troubles.is_empty(), report.status.role == Role::Leader));
-            for (position, (address, report)) in ready.iter().enumerate() {
-                match self.make_from(address, &report.status.cluster, output).await {
-                    Err(failure) if position + 1 < ready.len() => output.warn(&failure),
-                    result => return result,
+            let addresses: Vec<String> = ready.iter().map(|(address, _)| (*address).clone()).collect();
+            let reason = match GroupMap::of(self.cluster, &addresses).await {
+                _ if ready.is_empty() => {
+                    format!("no node has a leader and is caught up ({})", self.poller.describe())
                 }
-            }
+                Ok(Some(_)) => return self.make_of_groups(&ready, output).await,
+                Ok(None) => return self.make_of_one_group(&ready, output).await,
+                Err(error) => super::snapshot::reason(error),
+            };
             if Instant::now() >= deadline {
-                let reason = format!("no node has a leader and is caught up ({})", self.poller.describe());
                 return Err(self.cluster.failure(TASK, OperatorError::Unavailable(reason), "status"));
             }
             runtime::sleep(Duration::from_millis(250)).await;
         }
+    }
+
+    async fn make_of_one_group(
+        &self,
+        ready: &[(&String, &Report)],
+        output: &mut Output,
+    ) -> Result<Answer, Failure> {
+        let ((last, report), others) = ready.split_last().expect("a node is ready");
+        for (address, report) in others {
+            match self.make_from(address, &report.status.cluster, output).await {
+                Err(failure) => output.warn(&failure),
+                result => return result,
+            }
+        }
+        self.make_from(last, &report.status.cluster, output).await
+    }
+
+    async fn make_of_groups(
+        &self,
+        ready: &[(&String, &Report)],
+        output: &mut Output,
+    ) -> Result<Answer, Failure> {
+        let (address, prefix) = (ready[0].0, prefix(&ready[0].1.status.cluster));
+        let folder = BackupFolder::open(self.directory, &prefix, &timestamp(OffsetDateTime::now_utc()))?;
+        let ready: Vec<_> = ready.iter().map(|(at, report)| (report.status.id, (*at).clone())).collect();
+        let addresses: Vec<String> = self.poller.reports().map(|(address, _)| address.clone()).collect();
+        let backup = GroupBackup {
+            cluster: self.cluster,
+            addresses: &addresses,
+            ready: &ready,
+            snapshot_timeout: &self.snapshot_timeout,
+            folder: &folder,
+        };
+        let map = groups::backup(backup, output).await?;
+        // No log index covers all groups, so these backups are counted.
+        let unreadable = |error| Failure::File(format!("cannot read {}: {error}", self.directory.display()));
+        let number = self.list(&prefix).map_err(unreadable)?.last().map_or(0, |(number, _)| *number) + 1;
+        let (path, manifest) = folder.finish(&map.directory, number)?;
+        self.clean_up(&prefix, &path, address, output);
+        Ok(answer_of_groups(&path, &manifest))
     }
 
     async fn make_from(
@@ -128,43 +176,72 @@ impl Backups<'_> {
         let (prefix, time) = (prefix(cluster), timestamp(OffsetDateTime::now_utc()));
         // A file with the same name holds the same state.
         let mut file = PartialFile::new(&self.directory.join(format!("{prefix}{time}")), IfExists::Replace)?;
-        let node = Operator::over(&self.cluster.transport, [address.to_owned()]);
-        let timeout = self.snapshot_timeout.get();
-        let begun = runtime::timeout(timeout, node.export()).await.unwrap_or_else(|_| {
-            self.snapshot_timeout.set((timeout * 2).min(SNAPSHOT_TIMEOUT_MAX).max(timeout));
-            Err(OperatorError::Unavailable(format!(
-                "{address} took no snapshot within {timeout:?} (--patience allows more)"
-            )))
-        });
-        let written = export::receive(begun.map_err(broken)?, &mut file, output, broken).await?;
+        let begun = self.snapshot_timeout.export(address, &self.cluster.node(address)).await;
+        let on_progress = |told: &Answer| output.progress(told);
+        let written = export::receive(begun.map_err(broken)?, &mut file, on_progress, broken).await?;
+        file.verify()?;
         let path = self.directory.join(format!("{prefix}{time}-{}{EXTENSION}", written.index));
         file.finish_as(&path)?;
-        if self.last_prefix.replace(Some(prefix.clone())).is_some_and(|last| last != prefix) {
+        self.clean_up(&prefix, &path, address, output);
+        Ok(export::answer(address, &path, &written))
+    }
+
+    /// Deletes old backups, after the new one at `path` is complete.
+    fn clean_up(&self, prefix: &str, path: &Path, address: &str, output: &mut Output) {
+        if self.last_prefix.replace(Some(prefix.to_owned())).is_some_and(|last| last != prefix) {
             output.warn(&Failure::File(format!(
                 "the backups now come from another cluster with the same name, at {address}: unless you have restored or rescued it, \
                  check --node"
             )));
         }
-        if let Err(error) = self.delete_old(&prefix, &path) {
+        if let Err(error) = self.delete_old(prefix, path) {
             output.warn(&Failure::File(format!(
                 "cannot delete old backups in {}: {error}",
                 self.directory.display()
             )));
         }
-        Ok(export::answer(address, &path, &written))
     }
 
     fn delete_old(&self, prefix: &str, newest: &Path) -> io::Result<()> {
         let Some(keep) = self.keep else { return Ok(()) };
-        let mut others = Vec::new();
+        let mut others = self.list(prefix)?;
+        others.retain(|(_, path)| path != newest);
+        let delete =
+            |path: &Path| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        others.iter().rev().skip(keep.get() - 1).try_for_each(|(_, path)| delete(path))
+    }
+
+    /// The complete backups of one cluster, each with its [`number`], oldest first.
+    fn list(&self, prefix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+        let mut backups = Vec::new();
         for entry in fs::read_dir(self.directory)? {
             let entry = entry?;
-            let index = entry.file_name().to_str().and_then(|name| log_index(prefix, name));
-            others.extend(index.map(|index| (index, entry.path())).filter(|(_, path)| path != newest));
+            let number = entry.file_name().to_str().and_then(|name| number(prefix, name));
+            backups.extend(number.map(|number| (number, entry.path())));
         }
-        // The log index orders the backups even if the clock has jumped.
-        others.sort();
-        others.iter().rev().skip(keep.get() - 1).try_for_each(|(_, path)| fs::remove_file(path))
+        // The number orders the backups even if the clock has jumped.
+        backups.sort();
+        Ok(backups)
+    }
+}
+
+fn answer_of_groups(path: &Path, Manifest { files, lost }: &Manifest) -> Answer {
+    let (path, bytes) = (path.display().to_string(), files.iter().map(|file| file.bytes).sum::<u64>());
+    let check = format!("ls -l {path}");
+    let left_out = match lost.is_empty() {
+        true => String::new(),
+        false => {
+            format!("\nThe backup lacks the groups that the cluster has lost: {}.", render::first_few(lost))
+        }
+    };
+    Answer {
+        text: format!(
+            "Group 0, the directory and {} are in {path} ({}, verified).\nEach group was captured at its own moment, not at the same \
+             instant as the others.{left_out}\nCheck: {check}",
+            render::count(files.len() as u64 - 2, "further group"),
+            render::bytes(bytes)
+        ),
+        json: json!({ "done": "export", "file": path, "groups": files.len(), "lost": lost, "bytes": bytes, "check": check }),
     }
 }
 
@@ -181,7 +258,9 @@ fn timestamp(utc: OffsetDateTime) -> String {
     format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }
 
-/// The log index in the name of a backup. `None` for all other files.
-fn log_index(prefix: &str, name: &str) -> Option<u64> {
-    name.strip_prefix(prefix)?.strip_suffix(EXTENSION)?.split_once("Z-")?.1.parse().ok()
+/// The number in the name of a backup: the log index of a file, or the count of a folder. `None` for all other names.
+fn number(prefix: &str, name: &str) -> Option<u64> {
+    let name = name.strip_prefix(prefix)?;
+    let name = name.strip_suffix(EXTENSION).or(name.strip_suffix(backup_folder::EXTENSION))?;
+    name.split_once("Z-")?.1.parse().ok()
 }

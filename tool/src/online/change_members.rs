@@ -35,13 +35,15 @@ pub(super) fn requested_change(command: Online) -> (Change, Option<MembershipVer
             (Change::Move { node: member.node, address: member.address }, expect)
         }
         Online::Voters { voters, expect } => (Change::Voters { nodes: voters.into_iter().collect() }, expect),
-        other @ (Online::Status
+        other @ (Online::Status(_)
         | Online::Dashboard { .. }
         | Online::Top { .. }
-        | Online::Members
+        | Online::Members(_)
+        | Online::Groups { .. }
+        | Online::Rebalance { .. }
         | Online::Transfer { .. }
         | Online::Versions { .. }
-        | Online::Snapshot
+        | Online::Snapshot(_)
         | Online::Export { .. }) => unreachable!("{other:?} changes no members"),
     };
     (change, expect.version)
@@ -145,7 +147,14 @@ fn answer(change: &Change, version: MembershipVersion, check: &str) -> Answer {
 
 /// Describes the progress of the node for which the change waits.
 fn progress(catching_up: &CatchingUp) -> Answer {
-    let CatchingUp { node, following, last, remaining, .. } = catching_up;
+    let CatchingUp { node, following, last, remaining, groups_left } = catching_up;
+    if *groups_left > 0 {
+        let left = render::count((*groups_left).into(), "group");
+        return Answer {
+            text: format!("{left} must still move to or from node {node}"),
+            json: json!({ "node": node, "groups_left": groups_left }),
+        };
+    }
     let behind = last.saturating_sub(following.held);
     let what = match following.snapshot {
         Some(snapshot) => format!(
@@ -236,6 +245,14 @@ mod tests {
             json(Change::Voters { nodes: BTreeSet::from([1, 4]) }),
             format!(r#"{{"done":"voters","nodes":[1,4],{end}"#)
         );
+    }
+
+    #[test]
+    fn progress_counts_the_groups_that_must_move() {
+        let following = FollowerProgress { held: 0, silent_ms: Some(9000), snapshot: None };
+        let told = progress(&CatchingUp { node: 4, following, last: 0, remaining: None, groups_left: 17 });
+        assert_eq!(told.text, "17 groups must still move to or from node 4");
+        assert_eq!(told.json.to_string(), r#"{"node":4,"groups_left":17}"#);
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! `export`: writes the state of a node to a file.
 
+use std::cell::Cell;
 use std::path::Path;
+use std::time::Duration;
 
 use lovebird::{Export, Operator, OperatorError};
+use lovebird_core::ports::runtime;
 use serde_json::json;
 
+use super::groups::check_only_group;
 use super::partial_file::{IfExists, PartialFile};
 use super::snapshot::{all_failed, reason};
 use super::{Cluster, until_interrupted};
@@ -22,21 +26,55 @@ pub(super) struct ExportSummary {
 /// Name of the task, for error messages.
 pub(super) const TASK: &str = "export the state";
 
+/// Timeout for a node's snapshot. It doubles whenever a node exceeds it.
+pub(crate) struct SnapshotTimeout(Cell<Duration>);
+
+impl SnapshotTimeout {
+    const MIN: Duration = Duration::from_secs(5);
+    const MAX: Duration = Duration::from_secs(3600);
+
+    pub(super) fn new(first: Duration) -> Self {
+        SnapshotTimeout(Cell::new(first.max(Self::MIN)))
+    }
+
+    /// Starts an export on one node.
+    pub(super) async fn export(&self, address: &str, node: &Operator) -> Result<Export, OperatorError> {
+        let timeout = self.0.get();
+        runtime::timeout(timeout, node.export()).await.unwrap_or_else(|_| {
+            self.0.set((timeout * 2).min(Self::MAX).max(timeout));
+            Err(OperatorError::Unavailable(format!(
+                "{address} took no snapshot within {timeout:?} (--patience allows more)"
+            )))
+        })
+    }
+}
+
 pub(super) async fn run(
     cluster: &Cluster,
     path: &Path,
+    group: Option<&str>,
     if_exists: IfExists,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
     let mut partial_file = PartialFile::new(path, if_exists)?;
     let whole = async {
         let (node, export) = begin(cluster).await?;
+        if group.is_none() {
+            let advice = "make a backup of all groups with --out DIR, or name one with --group";
+            check_only_group(cluster, TASK, advice).await?;
+        }
         let broken = |error| cluster.failure(TASK, error, "status");
-        Ok((node, receive(export, &mut partial_file, output, broken).await?))
+        let written = receive(export, &mut partial_file, |told| output.progress(told), broken).await?;
+        partial_file.verify().map(|()| (node, written))
     };
     let (node, written) = until_interrupted(whole).await?.ok_or_else(interrupted)?;
     partial_file.finish()?;
-    Ok(answer(&node, path, &written))
+    let mut answer = answer(&node, path, &written);
+    if let Some(group) = group {
+        answer.text = format!("This file holds only group {group}. {}", answer.text);
+        answer.json["group"] = group.into();
+    }
+    Ok(answer)
 }
 
 pub(super) fn interrupted() -> Failure {
@@ -56,11 +94,11 @@ async fn begin(cluster: &Cluster) -> Result<(String, Export), Failure> {
     Err(cluster.failure(TASK, all_failed(&reasons), "status"))
 }
 
-/// Writes the snapshot to the file, and verifies the file.
+/// Writes the whole snapshot to the file. The caller must verify the file.
 pub(super) async fn receive(
     mut export: Export,
     partial_file: &mut PartialFile,
-    output: &mut Output,
+    mut on_progress: impl FnMut(&Answer),
     broken: impl Fn(OperatorError) -> Failure,
 ) -> Result<ExportSummary, Failure> {
     let mut written = None;
@@ -71,11 +109,11 @@ pub(super) async fn receive(
         expected = piece.length;
         written = Some(ExportSummary { index: piece.index, bytes: piece.received });
         if piece.received < piece.length {
-            output.progress(&progress(piece.received, piece.length));
+            on_progress(&progress(piece.received, piece.length));
         }
     }
     match written {
-        Some(written) if written.bytes == expected => partial_file.verify().map(|()| written),
+        Some(written) if written.bytes == expected => Ok(written),
         written => Err(broken(OperatorError::Unavailable(format!(
             "the export ended early, after {} of {}",
             render::count(written.map_or(0, |written| written.bytes), "byte"),

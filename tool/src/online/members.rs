@@ -1,8 +1,9 @@
 //! `members`: lists the members and their replication progress, as the leader sees them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lovebird::{FollowerProgress, Member, SnapshotProgress, Status};
+use lovebird::{FollowerProgress, Member, NodeId, SnapshotProgress, Status};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -12,30 +13,38 @@ use crate::render;
 
 pub(super) async fn run(cluster: &Cluster) -> Result<Answer, Failure> {
     match cluster.leader().await {
-        Ok(leader) => Ok(answer(&leader)),
+        Ok(leader) => Ok(answer(&leader, cluster.target.as_ref().map(|target| &target.sleepers))),
         Err(error) => Err(cluster.failure("find the leader", error, "status")),
     }
 }
 
-fn answer(leader: &Status) -> Answer {
-    Answer { text: text(leader), json: json(leader) }
+/// `sleepers` is given for a further group. These nodes are silent only because the group sleeps.
+fn answer(leader: &Status, sleepers: Option<&BTreeSet<NodeId>>) -> Answer {
+    let mut json = json(leader);
+    if let Some(sleepers) = sleepers {
+        for (at, member) in leader.members.iter().enumerate() {
+            json["members"][at]["asleep"] = sleepers.contains(&member.id).into();
+        }
+    }
+    Answer { text: text(leader, sleepers.unwrap_or(&BTreeSet::new())), json }
 }
 
 const HEADING: [&str; 7] = ["node", "incarnation", "standing", "address", "behind", "silent", "snapshot"];
 
-fn text(leader: &Status) -> String {
-    let rows: Vec<Vec<String>> = leader.members.iter().map(|member| row(member, leader)).collect();
+fn text(leader: &Status, sleepers: &BTreeSet<NodeId>) -> String {
+    let rows: Vec<Vec<String>> = leader.members.iter().map(|member| row(member, leader, sleepers)).collect();
     let version = render::or_dash(leader.version);
     let changing =
         if leader.is_joint() { "The voters are changing." } else { "The voters are not changing." };
     format!("{}\n\nMembership {version}. {changing}", render::table(&HEADING, &rows))
 }
 
-fn row(member: &Member, leader: &Status) -> Vec<String> {
+fn row(member: &Member, leader: &Status, sleepers: &BTreeSet<NodeId>) -> Vec<String> {
     let standing = render::standing(member.standing);
     let leads = if leads(member, leader) { ", leads" } else { "" };
     let following = member.following.as_ref();
     let silent = |following: &FollowerProgress| match following.silent_ms {
+        _ if sleepers.contains(&member.id) => "asleep".to_owned(),
         Some(silent) => render::duration(Duration::from_millis(silent)),
         None => "never heard".to_owned(),
     };
@@ -97,8 +106,6 @@ pub(super) fn sending(sending: SnapshotProgress) -> Value {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::collections::BTreeSet;
-
     use lovebird::{ClockReading, ClusterInfo, MembershipVersion, Model, Role, Standing};
     use lovebird_core::format::identity::ClusterId;
     use lovebird_core::format::versions::Versions;
@@ -154,10 +161,11 @@ node  incarnation  standing      address         behind  silent       snapshot
 4     a4           learner       127.0.0.1:7004  1002    never heard  25 %
 
 Membership 3.17. The voters are not changing.";
-        assert_eq!(text(&leader()), expected);
+        assert_eq!(text(&leader(), &BTreeSet::new()), expected);
+        assert_eq!(text(&leader(), &BTreeSet::from([2, 3])), expected.replace("45 ms ", "asleep"));
         let mut changing = leader();
         changing.members[3].standing = Standing::Joining;
-        assert!(text(&changing).ends_with("Membership 3.17. The voters are changing."));
+        assert!(text(&changing, &BTreeSet::new()).ends_with("Membership 3.17. The voters are changing."));
     }
 
     #[test]

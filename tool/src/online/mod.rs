@@ -9,24 +9,36 @@ mod snapshot;
 mod export;
 mod backups;
 mod partial_file;
+mod groups;
 mod live;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use clap::CommandFactory;
 use clap::error::ErrorKind;
+use lovebird::directory::DIRECTORY_GROUP;
 use lovebird::{Change, Operator, OperatorError, Status, Tls};
 use lovebird_transport::{GrpcTransport, Security};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{Args, GlobalOptions, Online};
+use crate::args::{Args, GlobalOptions, GroupsCommand, Online};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Answer, Output};
+use groups::{Holds, Target};
 
 /// The cluster that the given nodes belong to.
 pub(crate) struct Cluster {
     transport: GrpcTransport,
+    /// The operator for the target, or else for group 0.
     operator: Operator,
+    /// The given nodes.
     nodes: Vec<String>,
+    /// The group that `--group` names, unless it is group 0.
+    target: Option<Target>,
+    /// Keeps the connections of [`Cluster::node`] open.
+    connections: RefCell<BTreeMap<String, Operator>>,
     /// Time during which a command retries.
     timeout: std::time::Duration,
     tls: Option<Tls>,
@@ -42,12 +54,33 @@ impl Cluster {
 
     /// Returns one operator for each node. Some commands must run on one particular node, and need such an operator.
     fn node_operators(&self) -> impl Iterator<Item = (&String, Operator)> {
-        self.nodes.iter().map(|node| (node, Operator::over(&self.transport, [node.clone()])))
+        let nodes = self.target.as_ref().map_or(&self.nodes, |target| &target.addresses);
+        nodes.iter().map(|node| (node, self.node(node)))
+    }
+
+    /// Returns an operator that asks only this node.
+    fn node(&self, address: &str) -> Operator {
+        let mut connections = self.connections.borrow_mut();
+        let connect = || Operator::over(&self.transport, [address.to_owned()]);
+        let node = connections.entry(address.to_owned()).or_insert_with(connect);
+        node.for_group(self.target.as_ref().map_or(0, |target| target.group))
+    }
+
+    /// Returns an operator that asks the nodes of one group.
+    fn operator_for(&self, target: &Target) -> Operator {
+        let operator = Operator::over(&self.transport, target.addresses.iter().cloned());
+        operator.for_group(target.group).with_timeout(self.timeout)
+    }
+
+    /// The option that names the target, as a part of a command line.
+    fn group_flag(&self) -> String {
+        self.target.as_ref().map_or_else(String::new, |target| format!(" --group {}", target.label))
     }
 
     /// Returns a command line that the user can run to learn more about this cluster.
     fn command_line(&self, command: &str) -> String {
-        command_line(command, &self.nodes) + &self.tls_flags
+        let group = if command.starts_with("groups") { String::new() } else { self.group_flag() };
+        command_line(command, &self.nodes) + &group + &self.tls_flags
     }
 
     /// Reads the certificate again. A command that runs for months must notice a renewal.
@@ -80,14 +113,22 @@ pub(crate) fn run(options: &GlobalOptions, command: Online, mut output: Output) 
         let transport = GrpcTransport::with_security(tls.clone().map_or(Security::Plaintext, Security::Tls));
         let operator =
             Operator::over(&transport, options.nodes.iter().cloned()).with_timeout(options.timeout());
-        let cluster = Cluster {
+        let mut cluster = Cluster {
             transport,
             operator,
             nodes: options.nodes.clone(),
+            target: None,
+            connections: RefCell::default(),
             timeout: options.timeout(),
             tls,
             tls_flags: tls_flags.unwrap_or_default(),
         };
+        if let Some(label) = command.group()
+            && let Some(target) = Target::find(&cluster, label).await?
+        {
+            cluster.operator = cluster.operator_for(&target);
+            cluster.target = Some(target);
+        }
         dispatch(&cluster, command, &mut output).await
     })
 }
@@ -122,6 +163,7 @@ async fn until_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) ->
 }
 
 async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Result<(), Failure> {
+    let is_one_group = command.group().is_some();
     let answer = match command {
         Online::Dashboard { listen, insecure } => {
             let audience = if insecure { live::Audience::Everybody } else { live::Audience::ThisMachine };
@@ -132,18 +174,39 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Export { out: Some(directory), every, keep, .. } => {
             return backups::run(cluster, &directory, every, keep, output).await;
         }
-        Online::Status => status::run(cluster, output).await,
-        Online::Members => members::run(cluster).await,
-        Online::Transfer { node } => transfer::run(cluster, node).await,
-        Online::Versions { hold, release } => {
+        Online::Status(_) => status::run(cluster, output).await,
+        Online::Members(_) => members::run(cluster).await,
+        Online::Groups { change: Some(change), .. } => change_groups(cluster, change, output).await,
+        Online::Groups { selection, all, .. } => groups::list(cluster, selection.as_deref(), all).await,
+        Online::Rebalance { stop: true, .. } => groups::stop_rebalance(cluster, output).await,
+        Online::Rebalance { at_once, .. } => groups::rebalance(cluster, at_once, output).await,
+        Online::Transfer { node, .. } => match &cluster.target {
+            // The directory names the leaders of these groups. A plain hand-over would soon be undone.
+            Some(target) if target.group > DIRECTORY_GROUP => {
+                groups::lead(cluster, target.group, node, output).await
+            }
+            _ => transfer::run(cluster, node).await,
+        },
+        Online::Versions { hold_all: true, .. } => {
+            groups::holds(cluster, None, Holds::SetInForce, output).await
+        }
+        Online::Versions { hold, release, group, all, .. } if all || (group.is_some() && !is_one_group) => {
+            let holds = hold.map_or(if release { Holds::Release } else { Holds::Keep }, Holds::Set);
+            groups::holds(cluster, group.as_deref(), holds, output).await
+        }
+        Online::Versions { hold, release, .. } => {
             let change = hold.map(|version| Change::Hold { version }).or(release.then_some(Change::Release));
+            if let Some(change) = change.as_ref().filter(|_| !is_one_group) {
+                let advice = "use --hold-all or `--all --release` for all groups, or name some with --group";
+                groups::check_only_group(cluster, &change.to_string(), advice).await?;
+            }
             versions::run(cluster, change).await
         }
-        Online::Snapshot => snapshot::run(cluster).await,
-        Online::Export { file: Some(file), force, .. } => {
+        Online::Snapshot(_) => snapshot::run(cluster).await,
+        Online::Export { file: Some(file), force, group, .. } => {
             let if_exists =
                 if force { partial_file::IfExists::Replace } else { partial_file::IfExists::Refuse };
-            export::run(cluster, &file, if_exists, output).await
+            export::run(cluster, &file, group.as_deref(), if_exists, output).await
         }
         change => {
             let (change, expected) = change_members::requested_change(change);
@@ -151,4 +214,18 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         }
     };
     output.answer(&answer?)
+}
+
+async fn change_groups(
+    cluster: &Cluster,
+    change: GroupsCommand,
+    output: &mut Output,
+) -> Result<Answer, Failure> {
+    match change {
+        GroupsCommand::Create(new) => groups::create(cluster, new, output).await,
+        GroupsCommand::Limit { name, limits } => {
+            groups::limit(cluster, &name, |before| limits.applied_to(before), output).await
+        }
+        GroupsCommand::Recreate(recreation) => groups::recreate(cluster, recreation, output).await,
+    }
 }

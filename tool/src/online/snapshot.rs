@@ -11,7 +11,7 @@ pub(super) async fn run(cluster: &Cluster) -> Result<Answer, Failure> {
     let mut reasons = Vec::new();
     for (node, operator) in cluster.node_operators() {
         match operator.take_snapshot().await {
-            Ok(index) => return Ok(answer(node, index, &cluster.tls_flags)),
+            Ok(index) => return Ok(answer(node, index, &(cluster.group_flag() + &cluster.tls_flags))),
             Err(error) => reasons.push(reason(error)),
         }
     }
@@ -31,8 +31,8 @@ pub(super) fn all_failed(reasons: &[String]) -> OperatorError {
     OperatorError::Refused(reasons.join("; "))
 }
 
-fn answer(node: &str, index: u64, tls_flags: &str) -> Answer {
-    let check = command_line("status", &[node.to_owned()]) + tls_flags;
+fn answer(node: &str, index: u64, flags: &str) -> Answer {
+    let check = command_line("status", &[node.to_owned()]) + flags;
     Answer {
         text: format!("The node at {node} has a snapshot of the log up to index {index}.\nCheck: {check}"),
         json: json!({ "done": "snapshot", "address": node, "index": index, "check": check }),

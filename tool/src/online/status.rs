@@ -6,6 +6,7 @@ use lovebird::{ClusterInfo, NodeId, OperatorError, Role, Status, TransportError}
 use serde_json::{Value, json};
 
 use super::Cluster;
+use super::groups::{GroupMap, Overview};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
@@ -21,10 +22,14 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
         Err(error @ TransportError::Denied(_)) => Some(OperatorError::Refused(error.to_string())),
         _ => None,
     });
-    let answers: Vec<NodeStatus> = statuses
+    let mut answers: Vec<NodeStatus> = statuses
         .into_iter()
         .map(|(address, status)| (address, status.map_err(|error| error.to_string())))
         .collect();
+    if cluster.target.is_some() {
+        // A sleeping group hears no log time from its leader. Group 0 shows whether the clocks are right.
+        answers.iter_mut().flat_map(|(_, status)| status).for_each(|status| status.clock = None);
+    }
     let failure = |error| cluster.failure("find the leader", error, "status");
     let leading =
         answers.iter().find_map(|(_, status)| status.as_ref().ok().filter(|s| s.role == Role::Leader));
@@ -39,13 +44,42 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
         None => cluster.leader().await,
     };
     match leader {
-        Ok(leader) => Ok(answer(&answers, Some(&leader))),
+        Ok(leader) => Ok(with_groups(cluster, &answers, Some(&leader)).await),
         Err(denial @ OperatorError::Refused(_)) => Err(failure(denial)),
         Err(error) => {
-            output.answer(&answer(&answers, None))?;
+            output.answer(&with_groups(cluster, &answers, None).await)?;
             Err(failure(error))
         }
     }
+}
+
+/// Returns the answer. If the cluster has many groups, adds a line about them.
+async fn with_groups(cluster: &Cluster, answers: &[NodeStatus], leader: Option<&Status>) -> Answer {
+    let mut answer = answer(answers, leader);
+    let running: Vec<String> =
+        answers.iter().filter(|(_, status)| status.is_ok()).map(|(address, _)| address.clone()).collect();
+    if let Some(target) = &cluster.target {
+        let is_asleep = !target.sleepers.is_empty();
+        let state = if is_asleep { ", which is asleep" } else { "" };
+        answer.text += &format!("\nThis is the group {}{state}.", target.label);
+        (answer.json["group"], answer.json["asleep"]) = (target.label.as_str().into(), is_asleep.into());
+    } else if !running.is_empty() {
+        let (text, json) = match GroupMap::around(cluster, &running).await {
+            Ok(None) => return answer,
+            Ok(Some(map)) => {
+                let overview = Overview::of(&map);
+                let look = format!("\nLook: {}", cluster.command_line("groups"));
+                let look = if overview.troubled.is_empty() { "" } else { &look };
+                (format!("This is group 0. {}{look}", overview.summary), json!(overview))
+            }
+            Err(OperatorError::Refused(reason) | OperatorError::Unavailable(reason)) => {
+                (format!("Nothing is known about further groups: {reason}."), json!({ "error": reason }))
+            }
+        };
+        answer.text += &format!("\n{text}");
+        answer.json["groups"] = json;
+    }
+    answer
 }
 
 fn answer(answers: &[NodeStatus], leader: Option<&Status>) -> Answer {

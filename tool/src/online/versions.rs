@@ -1,11 +1,12 @@
 //! `versions`: shows the versions in force and those of each member, and sets or releases the hold.
 
 use futures_util::future::join_all;
-use lovebird::{Change, Member, NodeId, Operator, OperatorError, Status, Versions};
+use lovebird::{Change, Member, NodeId, OperatorError, Status, Versions};
 use lovebird_core::format::versions::NO_HOLD_YET;
 use serde_json::{Value, json};
 
 use super::Cluster;
+use super::groups::GroupMap;
 use crate::failure::Failure;
 use crate::output::Answer;
 use crate::render;
@@ -34,7 +35,22 @@ pub(super) async fn run(cluster: &Cluster, change: Option<Change>) -> Result<Ans
             return Err(failure(OperatorError::Refused(NO_HOLD_YET.to_owned())));
         }
     }
-    Ok(answer(&leader, &builds))
+    let mut answer = answer(&leader, &builds);
+    let label = match &cluster.target {
+        Some(target) => Some(target.label.as_str()),
+        None => {
+            // The answer is about group 0 in any case. So the note is right even if the nodes do not show their groups now.
+            let is_only_group = matches!(GroupMap::of(cluster, &cluster.nodes).await, Ok(None));
+            (!is_only_group).then_some("0")
+        }
+    };
+    if let Some(label) = label {
+        answer.text += &format!(
+            "\nThis covers only group {label}. Each group has its own versions and its own hold: `lovebird versions --all` shows them."
+        );
+        answer.json["group"] = label.into();
+    }
+    Ok(answer)
 }
 
 /// Whether the cluster cannot have a hold, and a member would not even understand the request.
@@ -47,10 +63,7 @@ fn is_too_old_for_holds(in_force: Versions, builds: &[(NodeId, Build)]) -> bool 
 async fn build_of(cluster: &Cluster, leader: &Status, member: &Member) -> (NodeId, Build) {
     let status = match member.id == leader.id {
         true => Some(leader.clone()),
-        false => {
-            let operator = Operator::over(&cluster.transport, [member.address.clone()]);
-            operator.statuses().await.pop().and_then(|(_, status)| status.ok())
-        }
+        false => cluster.node(&member.address).statuses().await.pop().and_then(|(_, status)| status.ok()),
     };
     let status = status.filter(|status| status.id == member.id);
     (

@@ -13,6 +13,7 @@ use lovebird_tests::harness::{Cluster, Http, Load, WAIT_TIMEOUT, ports, until};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 
+use crate::groups::nodes::{Nodes, PANIC_ON_NODE_2};
 use crate::support::{at, run, spawn};
 
 fn start_dashboard(cluster: &Cluster, node: u64) -> (Process, Http) {
@@ -85,6 +86,33 @@ fn the_page_shows_the_death_and_the_return_of_the_leader() {
     drop(load);
     tool.kill();
     browser.wait_for("byId('state').innerText == 'disconnected'");
+}
+
+/// With `LOVEBIRD_GROUPS_SCREENSHOT=FILE`, the test also saves a picture of the page.
+#[test]
+#[ignore = "needs Chromium; `.ci/run` runs it"]
+fn the_page_shows_a_map_of_groups_and_leaders() {
+    let mut nodes = Nodes::start(4, 64, Some(3));
+    nodes.tool("groups create sessions --machine orders --count 8 --replicas 1").done();
+    let address = ports::free_address();
+    let arguments = ["dashboard", "--listen", &address, "--node", &nodes.address(1)].map(str::to_owned);
+    let tool = Process::start(env!("CARGO_BIN_EXE_lovebird").as_ref(), &arguments, &nodes.path("tool.log"));
+    until("the dashboard listens", || tool.output().contains("Ctrl-C").then_some(()));
+    let mut browser = Browser::open(&format!("http://{address}/"), &nodes.path("browser"));
+    let cells = |state: &str| format!("document.querySelectorAll('#grids .cell.{state}').length");
+    browser.wait_for(&format!(
+        "{} == 72 && byId('legend').innerText.includes('node 4 leads 18')",
+        cells("asleep")
+    ));
+
+    let on_node_2 = |number: &u32| nodes.row(&format!("orders/{number}"))["voters"] == json!([1, 2, 3]);
+    nodes.add("orders", (0..64).find(on_node_2).unwrap(), PANIC_ON_NODE_2);
+    browser.wait_for(&format!("{} == 1 && byId('state').innerText == 'degraded'", cells("stopped")));
+    nodes.stop(4);
+    browser.wait_for(&format!("{} == 2 && {} > 0", cells("no_leader"), cells("awake")));
+    if let Some(file) = std::env::var_os("LOVEBIRD_GROUPS_SCREENSHOT") {
+        browser.screenshot(file.as_ref());
+    }
 }
 
 /// A headless Chromium with one page. It takes commands of the DevTools protocol on the file descriptors 3 and 4.

@@ -16,3 +16,4 @@ mod upgrades;
 mod tls;
 mod backups;
 mod dashboard;
+mod groups;

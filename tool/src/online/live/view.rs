@@ -7,13 +7,19 @@ use lovebird::{Health, NodeId, Report, Role, Timings};
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
+use super::grid::Grid;
 use super::poller::{PolledNode, Poller};
 use crate::failure::Failure;
 use crate::online::Cluster;
+use crate::online::groups::GroupMap;
 use crate::render;
 
 /// Pause between two polls of the nodes.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time between two maps of the groups; and the same while the cluster has only one group.
+const GROUPS_INTERVAL: Duration = Duration::from_secs(1);
+const NO_GROUPS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Number of points in a curve: five minutes.
 const POINTS_MAX: usize = 600;
@@ -34,6 +40,8 @@ pub(super) struct View {
     pub(super) state: &'static str,
     pub(super) summary: String,
     pub(super) nodes: Vec<Lane>,
+    /// `None` if the cluster has only one group, or if no node shows the groups.
+    pub(super) groups: Option<Grid>,
     /// Oldest first.
     pub(super) history: VecDeque<Point>,
     /// Newest first.
@@ -92,12 +100,15 @@ pub(super) struct Observer<'a> {
     seen: BTreeMap<NodeId, BTreeSet<u64>>,
     /// The time of the last round, and the commit index of the ready nodes then.
     committed: Option<(Instant, u64)>,
+    /// The time for the next map of the groups.
+    next_map: Instant,
 }
 
 impl<'a> Observer<'a> {
     pub(super) async fn start(cluster: &'a Cluster) -> Result<Self, Failure> {
         let (poller, view) = (Poller::new(cluster), View::default());
-        let mut observer = Observer { poller, view, seen: BTreeMap::new(), committed: None };
+        let mut observer =
+            Observer { poller, view, seen: BTreeMap::new(), committed: None, next_map: Instant::now() };
         observer.update().await;
         observer.poller.check_access(TASK)?;
         Ok(observer)
@@ -115,9 +126,22 @@ impl<'a> Observer<'a> {
         }
     }
 
+    async fn update_groups(&mut self) {
+        if Instant::now() < self.next_map {
+            return;
+        }
+        let addresses: Vec<String> = self.poller.reports().map(|(address, _)| address.clone()).collect();
+        let map = GroupMap::of(self.poller.cluster, &addresses).await;
+        self.next_map =
+            Instant::now() + if matches!(map, Ok(None)) { NO_GROUPS_INTERVAL } else { GROUPS_INTERVAL };
+        // The lanes show why the nodes have no answer.
+        self.view.groups = map.ok().flatten().map(|map| Grid::of(&map));
+    }
+
     async fn update(&mut self) {
         let (now, time_ms) = (Instant::now(), runtime::unix_time() / 1_000_000);
         self.poller.poll().await;
+        self.update_groups().await;
         let (view, nodes) = (&mut self.view, self.poller.nodes());
         let reports: Vec<&Report> = nodes.iter().filter_map(|node| node.report.clone().ok()).collect();
         let committed = reports.iter().map(|report| report.status.committed).max().unwrap_or(0);
@@ -189,8 +213,9 @@ impl View {
             None if reports.is_empty() => ("unavailable", "No node answers.".to_owned()),
             None => ("unavailable", "The cluster has no leader.".to_owned()),
             Some((leader, term)) => {
-                let is_healthy =
-                    ready == voters.len() && self.nodes.iter().all(|lane| lane.troubles.is_empty());
+                let is_healthy = ready == voters.len()
+                    && self.nodes.iter().all(|lane| lane.troubles.is_empty())
+                    && self.groups.as_ref().is_none_or(|grid| grid.overview.troubled.is_empty());
                 (
                     if is_healthy { "healthy" } else { "degraded" },
                     format!("Node {leader} leads in term {term}. {count}"),

@@ -20,7 +20,10 @@ struct Certificates(PathBuf);
 
 impl Certificates {
     fn create(cluster: &Cluster, name: &str) -> Self {
-        let out = cluster.directory().join(name);
+        Certificates::create_in(cluster.directory().join(name))
+    }
+
+    fn create_in(out: PathBuf) -> Self {
         run(&format!(
             "certificates --cluster test --nodes 1,2,3 --clients app --operators admin --out {}",
             out.display()

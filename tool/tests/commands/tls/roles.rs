@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{StreamExt, pending};
-use lovebird::{Caller, CallerRole};
+use lovebird::{Arrangement, Caller, CallerRole};
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::*;
@@ -17,6 +17,7 @@ use lovebird_transport::{GrpcTransport, Security};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::*;
+use crate::groups::nodes::Nodes;
 use crate::support::{address, at};
 
 /// Makes calls of every kind. Returns the names of those that were not denied, and all reasons for the others.
@@ -59,6 +60,40 @@ async fn try_everything(security: Security, address: &str) -> (String, String) {
         ("vote-as-3", node.vote(route(3), vote).await.err()),
         ("hello-as-3", node.hello(Hello { from: id(3), ..Hello::default() }).await.err()),
     ];
+    allowed_and_reasons(errors)
+}
+
+/// Like [`try_everything`], for the calls that a node with many groups adds. Group 1 is the directory, and group 2 belongs to a name.
+async fn try_groups(security: Security, address: &str) -> (String, String) {
+    let node = GrpcTransport::with_security(security).endpoint(address);
+    let id = |node| RaftId::new(node, 1);
+    let route = |from| Route { cluster: ClusterId(1), cluster_key: 0, group: 0, from: id(from), to: id(1) };
+    let propose = async |group, forwarded| {
+        node.propose(ProposeOpen { group, forwarded, ..ProposeOpen::default() }, pending().boxed())
+            .await
+            .err()
+    };
+    let query =
+        async |group| node.query(QueryOpen { group, ..QueryOpen::default() }, pending().boxed()).await.err();
+    allowed_and_reasons([
+        ("groups", node.groups(GroupsRequest::default()).await.err()),
+        ("arrange", node.arrange(Arrangement::Rebalance { at_once: 0 }).await.err()),
+        ("pulses-as-2", node.pulses(route(2)).await.err()),
+        ("pulses-as-3", node.pulses(route(3)).await.err()),
+        ("propose-0", propose(0, false).await),
+        ("propose-1", propose(1, false).await),
+        ("propose-2", propose(2, false).await),
+        ("forward-1", propose(1, true).await),
+        ("query-0", query(0).await),
+        ("query-1", query(1).await),
+        ("query-2", query(2).await),
+        ("export-2", node.export(2).await.err()),
+    ])
+}
+
+fn allowed_and_reasons(
+    errors: impl IntoIterator<Item = (&'static str, Option<TransportError>)>,
+) -> (String, String) {
     let (mut allowed, mut reasons) = (Vec::new(), Vec::new());
     for (name, error) in errors {
         match error {
@@ -127,6 +162,37 @@ fn each_caller_may_do_exactly_its_part() {
     certificates.give_to(&mut cluster, 3, "--replace");
     cluster.node(3).start();
     cluster.node(3).wait_for_line("has replaced its lost disk");
+}
+
+#[test]
+fn each_caller_may_do_exactly_its_part_with_many_groups() {
+    let mut nodes = Nodes::stopped(2, 2, None);
+    let certificates = Certificates::create_in(nodes.path("certs"));
+    for id in [1, 2] {
+        nodes.launch(id, nodes.builder(id).tls(certificates.tls(&format!("node-{id}"))));
+    }
+    let tool = |command: &str, owner| nodes.tool(&format!("{command} {}", certificates.flags(owner)));
+    // This command waits until the groups serve.
+    tool("groups create orders --machine orders --count 2", "operator-admin").done();
+    let callers = [
+        (
+            "client-app",
+            "groups propose-0 propose-2 query-0 query-1 query-2",
+            "only the nodes write to the directory",
+        ),
+        ("operator-admin", "groups arrange export-2", "this needs a node certificate"),
+        ("node-2", "groups pulses-as-2 propose-2 forward-1 query-2", "nodes only pass on such requests"),
+    ];
+    for (owner, expected, reason) in callers {
+        let security = Security::Tls(certificates.tls(owner));
+        let (allowed, reasons) = nodes.runtime.block_on(try_groups(security, &nodes.address(1)));
+        assert_eq!(allowed, expected, "{owner}: {reasons}");
+        assert!(reasons.contains(reason), "{reason:?} is missing in {reasons}");
+    }
+    assert_eq!(nodes.runtime.block_on(try_groups(Security::Plaintext, &nodes.address(1))).0, "");
+    assert!(tool("groups", "client-app").done().contains("2 groups"));
+    assert!(tool("rebalance", "client-app").refused().contains("this needs an operator certificate"));
+    assert!(nodes.tool("groups").refused().contains("requires TLS"));
 }
 
 #[test]

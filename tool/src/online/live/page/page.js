@@ -83,6 +83,37 @@ function lane({ node, address, votes, state, troubles, figures }, points) {
   return html("tbody", { id: `node-${node}`, "data-state": state }, html("tr", {}, ...cells), ...notes);
 }
 
+// Each node has one of these hues. None of them is red, which stands for trouble.
+const HUES = [250, 155, 305, 85, 200, 345, 120, 275];
+const MARKS = { lost: "×", no_leader: "?", stopped: "!", moving: "→" };
+const STATES = { awake: "awake", asleep: "asleep", moving: "moving", stopped: "a replica has stopped", no_leader: "no leader", lost: "lost" };
+
+let shownGroups = "";
+
+// One cell for each group. Its colour and its number show the leader.
+function drawGroups(groups) {
+  byId("groups").hidden = !groups;
+  // The cells stay untouched until they change, so that their tooltips stay open.
+  if (!groups || shownGroups === JSON.stringify(groups)) return;
+  shownGroups = JSON.stringify(groups);
+  const nodes = Object.keys(groups.leaders).map(Number);
+  const cell = (state, leader, title = "") => {
+    const style = `--hue: ${HUES[Math.max(0, nodes.indexOf(leader)) % HUES.length]}`;
+    return html("span", { class: `cell ${state}`, style, title }, MARKS[state] ?? (leader < 100 ? leader ?? "" : ""));
+  };
+  const grid = ({ name, cells }) => [
+    html("h3", {}, `${name} `, html("small", {}, count(cells.length))),
+    html("div", { class: "grid" }, ...cells.map(({ state, leader, voters }, number) =>
+      cell(state, leader, `${name}/${number}: ${STATES[state]}; leader ${leader ?? "–"}; on nodes ${voters.join(", ") || "–"}`))),
+  ];
+  byId("groups-summary").textContent = groups.summary;
+  byId("grids").replaceChildren(...groups.names.flatMap(grid));
+  byId("legend").replaceChildren(
+    ...nodes.map((node) => html("span", {}, cell("awake", node), `node ${node} leads ${count(groups.leaders[node])}`)),
+    ...Object.entries(STATES).slice(1).map(([state, text]) => html("span", {}, cell(state, null), text)),
+  );
+}
+
 function eventRow({ time_ms, nodes, is_warning, text }) {
   const time = new Date(time_ms);
   const isToday = time.toDateString() === new Date().toDateString();
@@ -117,6 +148,7 @@ function draw(view) {
   drawChart(byId("rate-chart"), points, seconds, ["commands_per_second"], count);
   drawChart(byId("latency-chart"), points, seconds, ["mean_reply_us", "longest_reply_us"], duration);
   byId("lanes").replaceChildren(byId("lanes").tHead, ...view.nodes.map((node) => lane(node, points)));
+  drawGroups(view.groups);
   // The list stays untouched until it changes, so that the user can select its text.
   if (shownEvents !== JSON.stringify(view.events)) {
     shownEvents = JSON.stringify(view.events);

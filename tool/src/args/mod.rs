@@ -1,14 +1,18 @@
 //! Command line arguments.
 
+mod groups;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
+use lovebird::directory::MOVES_AT_ONCE;
 use lovebird::{MembershipVersion, NodeId};
 
 use crate::output::Format;
+pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 
 const EXIT_CODES: &str =
     "Exit codes: 0 success; 1 failure, with the reason on the standard error; 2 wrong command line.";
@@ -110,11 +114,14 @@ pub(crate) enum Offline {
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
     },
-    /// Creates the data directory for a new one-node cluster from a file written by `export`.
+    /// Creates the data directory for a new one-node cluster from a backup that `export` has written.
     Import {
-        /// The exported file.
+        /// The exported file. For a cluster with many groups, the folder of the backup.
         #[arg(value_name = "FILE")]
         file: PathBuf,
+        /// Restore an incomplete backup of many groups. Each group without a file is lost.
+        #[arg(long)]
+        lose_missing_groups: bool,
         /// The data directory. It must be empty or not exist.
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
@@ -146,7 +153,7 @@ pub(crate) enum ServiceModel {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Online {
     /// Shows the status of each given node, and of the leader.
-    Status,
+    Status(GroupOption),
     /// Serves a live page that shows the whole cluster, until Ctrl-C.
     Dashboard {
         /// Address of the page.
@@ -163,7 +170,27 @@ pub(crate) enum Online {
         once: bool,
     },
     /// Lists the members, with their roles and their replication progress.
-    Members,
+    Members(GroupOption),
+    /// Shows the names, the spread of their groups over the nodes, and the groups that need attention. Changes names and groups.
+    Groups {
+        /// List all groups of this name, or one group such as orders/17.
+        #[arg(value_name = "NAME")]
+        selection: Option<String>,
+        /// List all groups.
+        #[arg(long, conflicts_with = "selection")]
+        all: bool,
+        #[command(subcommand)]
+        change: Option<GroupsCommand>,
+    },
+    /// Spreads groups and leaders evenly over the nodes, and waits for that. After Ctrl-C, the cluster continues by itself.
+    Rebalance {
+        /// Number of groups that move at the same time.
+        #[arg(long, value_name = "N", default_value_t = MOVES_AT_ONCE, value_parser = clap::value_parser!(u32).range(1..))]
+        at_once: u32,
+        /// End the rebalance. Moves that have begun still complete.
+        #[arg(long, conflicts_with = "at_once")]
+        stop: bool,
+    },
     /// Adds a node that was started with --join. It becomes a voter once it holds the log.
     Add {
         /// Node id, and the address at which the other nodes reach it.
@@ -223,6 +250,8 @@ pub(crate) enum Online {
         /// Node id of the next leader. Without an id, the cluster chooses the most suitable node.
         #[arg(value_name = "ID")]
         node: Option<NodeId>,
+        #[command(flatten)]
+        group: GroupOption,
     },
     /// Shows the versions in force, and the versions that each member supports. Holds back the next version, or releases it.
     Versions {
@@ -232,9 +261,18 @@ pub(crate) enum Online {
         /// End the hold. The cluster then switches to the newest versions that all members support, for good.
         #[arg(long)]
         release: bool,
+        /// The group, such as orders/17, directory or 0; or a name, for all of its groups. Each group has its own hold.
+        #[arg(long, value_name = "GROUP")]
+        group: Option<String>,
+        /// Cover all groups of the cluster.
+        #[arg(long, conflicts_with_all = ["group", "hold"])]
+        all: bool,
+        /// Hold each group of the cluster at the version that is in force there.
+        #[arg(long, conflicts_with_all = ["group", "hold", "release"])]
+        hold_all: bool,
     },
     /// Takes a snapshot now, on the first node that answers.
-    Snapshot,
+    Snapshot(GroupOption),
     /// Writes the state to a file, and verifies the file. With --out, makes backups.
     Export {
         /// The file for the state of the first node that answers. Until the file is complete and on disk, it is called FILE.partial.
@@ -243,7 +281,10 @@ pub(crate) enum Online {
         /// Replace FILE if it exists.
         #[arg(long, conflicts_with = "out")]
         force: bool,
-        /// Directory for backups. Each backup gets a new file, and comes from a node that is up to date.
+        /// The group for FILE, such as orders/17, directory or 0. Necessary if the cluster has many groups.
+        #[arg(long, value_name = "GROUP", conflicts_with = "out")]
+        group: Option<String>,
+        /// Directory for backups. Each backup covers all groups, gets a new name, and comes from nodes that are up to date.
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
         /// Make a backup at this interval, such as 30m or 1h, until Ctrl-C.
@@ -253,6 +294,23 @@ pub(crate) enum Online {
         #[arg(long, value_name = "COUNT")]
         keep: Option<std::num::NonZeroUsize>,
     },
+}
+
+impl Online {
+    /// The value of `--group`, if it must name exactly one group.
+    pub(crate) fn group(&self) -> Option<&str> {
+        match self {
+            Online::Status(option)
+            | Online::Members(option)
+            | Online::Snapshot(option)
+            | Online::Transfer { group: option, .. } => option.group.as_deref(),
+            Online::Export { group, .. } => group.as_deref(),
+            Online::Versions { group, .. } => {
+                group.as_deref().filter(|text| text.contains('/') || ["0", "directory"].contains(text))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Option for changes of the members.
@@ -354,6 +412,13 @@ mod tests {
             "export --every 1h --keep 24 --out dir",
             "dashboard --listen 127.0.0.1:1",
             "top --once",
+            "groups orders",
+            "groups create eu --machine orders --count 4 --sessions 9",
+            "groups limit eu --state-bytes none",
+            "groups recreate eu/1 --destroy-data",
+            "rebalance --at-once 2",
+            "transfer 2 --group eu/1",
+            "versions --all --release",
         ];
         for command in commands {
             let line = format!("lovebird {command} --node a:1 --node b:1 --json --patience 5");

@@ -1,0 +1,20 @@
+//! Commands for a cluster with many groups.
+//!
+//! `map` asks all nodes for their replicas, and combines the answers with the directory. All other modules work on this map.
+
+mod map;
+mod target;
+mod list;
+mod wait;
+mod arrange;
+mod rebalance;
+mod holds;
+mod backup;
+
+pub(super) use arrange::{create, lead, limit, recreate};
+pub(super) use backup::{GroupBackup, backup};
+pub(super) use holds::{Holds, run as holds};
+pub(super) use list::{Overview, run as list};
+pub(super) use map::{GroupMap, GroupState};
+pub(super) use rebalance::{rebalance, stop_rebalance};
+pub(super) use target::{Target, check_only_group};

@@ -1,0 +1,138 @@
+//! Backup, restore and rescue of a cluster with many groups.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use lovebird_tests::harness::until;
+use serde_json::{Value, json};
+
+use super::nodes::{Nodes, column};
+use crate::support::{files, json, run};
+
+fn import(nodes: &Nodes, backup: &Path) -> String {
+    let (backup, data, address) = (backup.display(), nodes.data(1), nodes.address(1));
+    format!("import {backup} --data {} --cluster test --id 1 --address {address}", data.display())
+}
+
+#[test]
+fn an_incomplete_backup_is_continued_and_restores_all_groups() {
+    let mut nodes = Nodes::start(3, 4, None);
+    // Each node has the only replica of one of these groups.
+    nodes.tool("groups create single --machine orders --count 3 --replicas 1").done();
+    let (orders, single) = (nodes.fill("orders"), nodes.fill("single"));
+    let add_to_group_0 =
+        |nodes: &Nodes| nodes.runtime.block_on(nodes.node(1).client().propose(7)).unwrap().reply;
+    add_to_group_0(&nodes);
+    let backups = nodes.path("backups");
+    let export = format!("export --keep 1 --out {}", backups.display());
+
+    nodes.stop(3);
+    let partial = until("all groups but one are exported", || {
+        let failed = nodes.tool(&format!("{export} --patience 1"));
+        assert_eq!(failed.code, 1, "{failed:?}");
+        let partial = backups.join(files(&backups).pop()?);
+        (files(&partial).len() == 8 && failed.err.contains("is incomplete, and lacks single/"))
+            .then_some(partial)
+    });
+    assert_eq!(partial.extension().unwrap(), "partial");
+    assert!(run(&import(&nodes, &partial)).refused().contains("is incomplete"));
+    let inode = |folder: &Path| fs::metadata(folder.join("group-2.snapshot")).unwrap().ino();
+    let exported_first = inode(&partial);
+    nodes.resume(3);
+    nodes.wait_until_settled();
+    let backup = |nodes: &Nodes| PathBuf::from(nodes.json(&export)["file"].as_str().unwrap());
+    let first = backup(&nodes);
+    assert_eq!((inode(&first), files(&first).len(), partial.exists()), (exported_first, 10, false));
+
+    let second = backup(&nodes);
+    assert!(second.to_str().unwrap().ends_with("Z-2.groups") && files(&backups).len() == 1, "{second:?}");
+    nodes.add("orders", 0, 1000);
+    nodes.stop_all();
+    (1..=3).for_each(|id| fs::remove_dir_all(nodes.data(id)).unwrap());
+
+    let only_first = run(&import(&nodes, &second.join("group-0.snapshot"))).refused();
+    assert!(only_first.contains("is only one of many groups"), "{only_first}");
+    let (file, aside) = (second.join("group-3.snapshot"), nodes.path("aside"));
+    fs::rename(&file, &aside).unwrap();
+    assert!(run(&import(&nodes, &second)).refused().contains("lacks the files of orders/1"));
+    assert_eq!(json(&format!("{} --lose-missing-groups", import(&nodes, &second)))["groups"], 8);
+    fs::remove_dir_all(nodes.data(1)).unwrap();
+    fs::rename(&aside, &file).unwrap();
+    assert_eq!(json(&import(&nodes, &second))["groups"], 9);
+
+    nodes.founders = 1;
+    nodes.resume(1);
+    nodes.wait_until_settled();
+    assert_eq!((nodes.sums("orders"), nodes.sums("single"), add_to_group_0(&nodes)), (orders, single, 14));
+    for id in [2, 3] {
+        nodes.resume(id);
+        nodes.tool(&format!("add {id}={}", nodes.address(id))).done();
+    }
+    assert_eq!(column(&nodes.json("rebalance")["nodes"], "replicas"), json!([5, 5, 5]));
+    nodes.stop(1);
+    assert_eq!(nodes.fill("orders"), [2, 4, 6, 8]);
+}
+
+#[test]
+fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
+    let mut nodes = Nodes::start(5, 10, Some(3));
+    let sums = nodes.fill("orders");
+    let rows = nodes.json("groups orders")["groups"].take();
+    let rows = rows.as_array().unwrap();
+    let is_on = |row: &Value, node: u64| row["voters"].as_array().unwrap().contains(&json!(node));
+    let ids = |is: &dyn Fn(&Value) -> bool| -> Value {
+        rows.iter().filter(|row| is(row)).map(|row| row["id"].clone()).collect()
+    };
+    until("all replicas have their command", || {
+        let replicas = (1..=5).flat_map(|id| nodes.node(id).groups_report().replicas);
+        replicas.filter(|replica| replica.group > 1).all(|replica| replica.applied == 1).then_some(())
+    });
+
+    // Node 1 falls behind node 2 in one group, and in group 0.
+    let shared = rows.iter().position(|row| is_on(row, 1) && is_on(row, 2)).unwrap();
+    nodes.stop(1);
+    let mut sums = sums;
+    sums[shared] = nodes.add("orders", shared as u32, 100);
+    nodes.runtime.block_on(nodes.node(2).client().propose(1)).unwrap();
+    until("node 2 has the command", || {
+        let replicas = nodes.node(2).groups_report().replicas;
+        replicas
+            .iter()
+            .any(|replica| replica.applied == 2 && replica.group == shared as u32 + 2)
+            .then_some(())
+    });
+    nodes.stop_all();
+
+    let rescue = format!("rescue --data {} --data {}", nodes.data(1).display(), nodes.data(2).display());
+    let look = json(&format!("{rescue} --look"));
+    let behind = look["directories"][0]["groups"]["behind"].as_array().unwrap();
+    assert!(behind.contains(&rows[shared]["id"]), "{look}");
+    assert_eq!(look["directories"][1]["groups"]["missing"], ids(&|row| is_on(row, 1) && !is_on(row, 2)));
+    let text = run(&format!("{rescue} --look")).done();
+    assert!(
+        text.contains("\n  behind in  ") && text.contains("Verdict: for group 0, continue from"),
+        "{text}"
+    );
+    assert_eq!(json(&format!("{rescue} --confirm test"))["node"], 2);
+
+    nodes.resume(2);
+    nodes.wait_until_settled();
+    let lost = ids(&|row| !is_on(row, 2));
+    let attention = nodes.json("groups")["groups"].take();
+    assert_eq!((column(&attention, "id"), column(&attention, "state")), (lost, json!(vec!["lost"; 4])));
+    let label = attention[0]["group"].as_str().unwrap();
+    assert!(nodes.tool(&format!("status --group {label}")).refused().contains("it is lost"));
+    let backup = nodes.json(&format!("export --out {}", nodes.path("backups").display()));
+    assert_eq!(backup["lost"], column(&attention, "group"));
+
+    assert!(nodes.tool("groups recreate --lost").refused().contains("add --destroy-data"));
+    let alive = nodes.tool(&format!("groups recreate orders/{shared} --destroy-data")).refused();
+    assert!(alive.contains("may still have a majority"), "{alive}");
+    assert_eq!(nodes.json("groups")["states"]["lost"], 4);
+    nodes.tool(&format!("groups recreate {label} --destroy-data")).done();
+    assert_eq!(nodes.json("groups recreate --lost --destroy-data")["groups"].as_array().unwrap().len(), 3);
+    let kept = rows.iter().zip(sums).map(|(row, sum)| if is_on(row, 2) { sum } else { 0 });
+    let expected: Vec<u64> = kept.zip(1..).map(|(sum, added)| sum + added).collect();
+    assert_eq!(nodes.fill("orders"), expected);
+}
