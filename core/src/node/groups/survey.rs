@@ -175,8 +175,8 @@ fn is_up_to_date(handler: &Handler) -> bool {
 
 fn status(handler: &Handler) -> ReplicaStatus {
     let leadership = handler.consensus.leadership();
-    // A replica remembers its leader after that leader's node has failed.
-    let leader = leadership.leader.filter(|leader| handler.peers.seems_up(*leader));
+    // A replica remembers its leader after that leader's node has failed. And a leader keeps its role after it has lost its majority.
+    let leader = leadership.leader.filter(|_| handler.seems_available());
     let leader = leader.filter(|leader| *leader != handler.identity.id || leadership.role == Role::Leader);
     let (group, applied) = (handler.group, handler.replica.applied_index());
     let running = ReplicaStatus {
@@ -203,8 +203,8 @@ fn status(handler: &Handler) -> ReplicaStatus {
 fn state(status: &ReplicaStatus) -> &'static str {
     match status {
         ReplicaStatus { activity: ReplicaActivity::Stopped(_), .. } => "stopped",
-        ReplicaStatus { role: Role::Leader, .. } => "leader",
-        ReplicaStatus { leader: Some(_), .. } => "follower",
         ReplicaStatus { leader: None, .. } => "no_leader",
+        ReplicaStatus { role: Role::Leader, .. } => "leader",
+        ReplicaStatus { .. } => "follower",
     }
 }

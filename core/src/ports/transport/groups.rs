@@ -56,7 +56,7 @@ pub struct ReplicaStatus {
     pub role: Role,
     /// Its term.
     pub term: u64,
-    /// The leader, if the node knows it.
+    /// The leader, if the node knows it, and if this leader and a majority of the voters seem to run.
     pub leader: Option<NodeId>,
     /// The log index of the last applied record.
     pub applied: u64,
