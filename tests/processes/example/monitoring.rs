@@ -44,6 +44,9 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     let mut served = metric_names(&text);
     // The tests of TLS check this metric.
     served.insert("lovebird_certificate_expiry_timestamp_seconds");
+    // Only a node with many groups serves these.
+    let defined = metric_names(include_str!("../../../core/src/monitoring/metrics.rs"));
+    served.extend(defined.into_iter().filter(|name| name.contains("_group") || name.contains("_limited_")));
     assert_eq!(served, metric_names(include_str!("../../../docs/monitoring.md")));
     assert_eq!(served, metric_names(include_str!("../../../docs/grafana.json")));
 }

@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use lovebird::Read;
 use lovebird_tests::harness::until;
 use serde_json::{Value, json};
 
 use super::nodes::{Nodes, column};
-use crate::support::{files, json, run};
+use crate::support::{files, json, json_lines, run};
 
 fn import(nodes: &Nodes, backup: &Path) -> String {
     let (backup, data, address) = (backup.display(), nodes.data(1), nodes.address(1));
@@ -74,6 +75,27 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     assert_eq!(nodes.fill("orders"), [2, 4, 6, 8]);
 }
 
+/// Follows the steps in `docs/groups.md`.
+#[test]
+fn a_group_without_a_majority_is_recreated_after_its_node_was_given_up() {
+    let mut nodes = Nodes::start(3, 1, Some(2));
+    nodes.fill("orders");
+    assert_eq!(nodes.row("orders/0")["voters"], json!([1, 2]));
+    nodes.stop(2);
+    let left = nodes.json(&format!("export {} --group orders/0", nodes.path("left").display()));
+    assert_eq!(left["index"], 1);
+    let recreate = "groups recreate orders/0 --destroy-data";
+    assert!(nodes.tool(recreate).refused().contains("first ask to remove or replace them"));
+    until("the removal waits for the group", || {
+        let stuck = nodes.tool("remove 2 --patience 1 --json");
+        assert_eq!(stuck.code, 1, "{stuck:?}");
+        json_lines(&stuck.out).pop().filter(|line| line["progress"] == json!({ "node": 2, "groups_left": 1 }))
+    });
+    nodes.tool(recreate).done();
+    nodes.tool("remove 2").done();
+    assert_eq!((nodes.add("orders", 0, 5), nodes.row("orders/0")["voters"].take()), (5, json!([1, 3])));
+}
+
 #[test]
 fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     let mut nodes = Nodes::start(5, 10, Some(3));
@@ -95,6 +117,7 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     let mut sums = sums;
     sums[shared] = nodes.add("orders", shared as u32, 100);
     nodes.runtime.block_on(nodes.node(2).client().propose(1)).unwrap();
+    nodes.runtime.block_on(nodes.node(2).client().query((), Read::Linearizable)).unwrap();
     until("node 2 has the command", || {
         let replicas = nodes.node(2).groups_report().replicas;
         replicas

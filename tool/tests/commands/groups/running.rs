@@ -109,7 +109,8 @@ fn a_new_node_gets_its_share_and_a_leaving_node_gives_it_up() {
     assert_eq!(column(&nodes.json("rebalance")["nodes"], "replicas"), json!([6, 6, 6, 6]));
     assert_eq!(nodes.json("rebalance --stop")["moving"], 0);
     nodes.tool("remove 2").done();
-    assert_eq!(spread(&nodes, "replicas"), json!([8, 8, 8]));
+    assert_eq!(column(&nodes.json("groups orders")["groups"], "voters"), json!(vec![[1, 3, 4]; 8]));
+    until("the directory drops the node", || (spread(&nodes, "replicas") == json!([8, 8, 8])).then_some(()));
     assert_eq!(nodes.sums("orders"), sums);
 }
 
