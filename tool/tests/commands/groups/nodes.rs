@@ -80,7 +80,7 @@ impl Nodes {
             .id(node)
             .listen(self.address(node))
             .data_dir(self.data(node))
-            .election_timeout(Duration::from_millis(500))
+            .election_timeout(Duration::from_secs(1))
             .groups("orders", self.count, move |_| Sum { node, sum: 0 });
         if let Some(replicas) = self.replicas {
             builder = builder.replicas(replicas);
@@ -152,11 +152,21 @@ impl Nodes {
             let is_led = row["leader"] == row["intended_leader"] || row["group"] == "directory";
             is_led && ["awake", "asleep", "lost"].contains(&row["state"].as_str().unwrap())
         };
+        let mut shown = String::new();
         until("the groups have settled", || {
             let all = self.json("groups --all");
-            let is_ready = self.running.values().all(|node| node.health() == Health::Ready);
-            (is_ready && all["count"] != 0 && all["groups"].as_array().unwrap().iter().all(is_settled))
-                .then_some(())
+            let health: Vec<Health> = self.running.values().map(Node::health).collect();
+            let unsettled = all["groups"].as_array().unwrap().iter().find(|row| !is_settled(row));
+            let state = format!(
+                "{health:?}, {}, first unsettled: {}",
+                all["summary"],
+                unsettled.unwrap_or(&Value::Null)
+            );
+            if std::mem::replace(&mut shown, state) != shown {
+                println!("{shown}");
+            }
+            let is_ready = health.iter().all(|health| *health == Health::Ready);
+            (is_ready && all["count"] != 0 && unsettled.is_none()).then_some(())
         });
     }
 
