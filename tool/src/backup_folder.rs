@@ -53,7 +53,7 @@ pub(crate) struct BackupFolder {
 }
 
 impl BackupFolder {
-    /// Continues the incomplete backup in `parent` whose name begins with `prefix`. If there is none, or if it is too old, begins a new one.
+    /// Continues the incomplete backup in `parent` whose name begins with `prefix`. Begins a new one if there is no recent one.
     pub(crate) fn open(parent: &Path, prefix: &str, time: &str) -> Result<BackupFolder, Failure> {
         let is_ours = |name: &str| name.starts_with(prefix) && name.ends_with(PARTIAL);
         for (name, path) in entries(parent)?.into_iter().rev() {

@@ -92,7 +92,7 @@ fn the_page_shows_the_death_and_the_return_of_the_leader() {
 #[test]
 #[ignore = "needs Chromium; `.ci/run` runs it"]
 fn the_page_shows_a_map_of_groups_and_leaders() {
-    let mut nodes = Nodes::start(4, 64, Some(3));
+    let mut nodes = Nodes::start(4, 24, Some(3));
     nodes.tool("groups create sessions --machine orders --count 8 --replicas 1").done();
     let address = ports::free_address();
     let arguments = ["dashboard", "--listen", &address, "--node", &nodes.address(1)].map(str::to_owned);
@@ -101,12 +101,12 @@ fn the_page_shows_a_map_of_groups_and_leaders() {
     let mut browser = Browser::open(&format!("http://{address}/"), &nodes.path("browser"));
     let cells = |state: &str| format!("document.querySelectorAll('#grids .cell.{state}').length");
     browser.wait_for(&format!(
-        "{} == 72 && byId('legend').innerText.includes('node 4 leads 18')",
+        "{} == 32 && byId('legend').innerText.includes('node 4 leads 8')",
         cells("asleep")
     ));
 
     let on_node_2 = |number: &u32| nodes.row(&format!("orders/{number}"))["voters"] == json!([1, 2, 3]);
-    nodes.add("orders", (0..64).find(on_node_2).unwrap(), PANIC_ON_NODE_2);
+    nodes.add("orders", (0..24).find(on_node_2).unwrap(), PANIC_ON_NODE_2);
     browser.wait_for(&format!("{} == 1 && byId('state').innerText == 'degraded'", cells("stopped")));
     nodes.stop(4);
     browser.wait_for(&format!("{} == 2 && {} > 0", cells("no_leader"), cells("awake")));

@@ -8,7 +8,7 @@ use lovebird::{Context, GroupClient, Health, Node, NodeBuilder, Read, StateMachi
 use lovebird_tests::harness::{WAIT_TIMEOUT, ports, until};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::support::{ToolOutput, json, run};
 
@@ -62,7 +62,9 @@ pub(crate) struct Nodes {
 impl Nodes {
     pub(crate) fn stopped(founders: u64, count: u32, replicas: Option<u32>) -> Nodes {
         let addresses = (0..5).map(|_| ports::free_address()).collect();
-        let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+        // Two threads for each node. With fewer, a busy machine delays the heartbeats of all nodes at once.
+        let runtime = Builder::new_multi_thread().worker_threads(10).enable_all().build().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         Nodes { running: BTreeMap::new(), addresses, founders, count, replicas, runtime, directory }
     }
 
