@@ -1,0 +1,115 @@
+//! Changes the directory for an operator.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+
+use super::Groups;
+use super::directory::{Command, Move, NO_GROUP};
+use super::leading::catch_up;
+use super::operating::REPLY_TIMEOUT;
+use super::planner::Planner;
+use crate::format::directory::{Arrangement, Directory, Placement, check_name, is_on_disk};
+use crate::format::identity::{GroupId, RaftId, Standing};
+use crate::ports::runtime;
+use crate::ports::transport::{ArrangeReply, Status};
+use crate::raft::Refusal;
+
+impl Groups {
+    /// Changes the directory for an operator.
+    pub(super) async fn arrange(&self, arrangement: Arrangement) -> ArrangeReply {
+        match self.try_to_arrange(arrangement).await {
+            Ok(index) => ArrangeReply::Done { index },
+            Err(Refusal { reason, retry, .. }) => ArrangeReply::Refused { reason, retry },
+        }
+    }
+
+    async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
+        let unavailable =
+            |reason: &str| Refusal::temporary(format!("the directory is unavailable: {reason}"));
+        catch_up(&self.directory_replica.handler, REPLY_TIMEOUT)
+            .await
+            .map_err(|reason| unavailable(&reason))?;
+        let directory = self.directory().ok_or_else(|| unavailable("it is still empty"))?;
+        let command = match arrangement {
+            Arrangement::Create { name, machine, count, replicas, limits } => {
+                check_name(&name, count, replicas)
+                    .and(check_name(&machine, 1, None))
+                    .map_err(Refusal::permanent)?;
+                return self.create(&directory, &name, &machine, count, replicas, limits).await;
+            }
+            Arrangement::Limit { name, .. } if !directory.names.contains_key(&name) => {
+                let known: Vec<&String> = directory.names.keys().collect();
+                return Err(Refusal::permanent(format!(
+                    "the cluster has no such name; its names are {known:?}"
+                )));
+            }
+            Arrangement::Limit { name, limits } => Command::Limit { name, limits },
+            Arrangement::Rebalance { at_once } => Command::Rebalance { at_once },
+            Arrangement::Lead { group, node } => Command::Lead { group, node },
+            Arrangement::Recreate { group } => match self.recreation(&directory, group).await? {
+                Some(recreation) => Command::Recreate(recreation),
+                None => return Ok(directory.index),
+            },
+        };
+        self.propose(command).await
+    }
+
+    /// Chooses new nodes for a group that cannot recover. `None` if the group is being founded already.
+    async fn recreation(&self, directory: &Directory, group: GroupId) -> Result<Option<Move>, Refusal> {
+        let found = directory.name_of(group).zip(directory.placements.get(&group));
+        let ((_, name), placement) = found.ok_or_else(|| Refusal::permanent(NO_GROUP))?;
+        // A node that does not answer may only be cut off from this node. So the operator must have given it up.
+        let up = self.nodes_up(directory);
+        let remains = |id: &RaftId| {
+            directory.nodes.get(&id.node).is_some_and(|node| {
+                is_on_disk(*id, node.disk) && (up.contains(&id.node) || !node.is_leaving())
+            })
+        };
+        let remaining: BTreeSet<RaftId> = placement.replicas().filter(remains).collect();
+        if !placement.founders.is_empty() && placement.founders.is_subset(&remaining) {
+            return Ok(None);
+        }
+        if self.may_have_majority(group, placement, &remaining).await {
+            return Err(Refusal::permanent(
+                "the group may still have a majority. If its nodes are lost for good, first ask to remove or replace them",
+            ));
+        }
+        let to = Planner::new(directory, &up).place(name.first, 1, name.replicas).remove(0);
+        Ok(Some(Move { group, version: placement.version, to }))
+    }
+
+    /// Whether the `remaining` replicas may be a majority. During a move, only the replicas know the real members. If the remaining replicas
+    /// are a majority of a committed membership, one of them knows that membership.
+    async fn may_have_majority(
+        &self,
+        group: GroupId,
+        placement: &Placement,
+        remaining: &BTreeSet<RaftId>,
+    ) -> bool {
+        let is_majority =
+            |voters: &BTreeSet<RaftId>| 2 * voters.intersection(remaining).count() > voters.len();
+        let statuses = join_all(remaining.iter().map(|id| self.status_of(*id, group))).await;
+        let is_enough = |status: &Status| {
+            let without = |other: Standing| {
+                let voters = status
+                    .members
+                    .iter()
+                    .filter(|member| ![Standing::Learner, other].contains(&member.standing));
+                voters.map(|member| RaftId::new(member.id, member.incarnation)).collect()
+            };
+            is_majority(&without(Standing::Joining)) && is_majority(&without(Standing::Leaving))
+        };
+        is_majority(&placement.founders)
+            || statuses.iter().any(|status| status.as_ref().is_none_or(is_enough))
+    }
+
+    async fn status_of(&self, replica: RaftId, group: GroupId) -> Option<Status> {
+        if replica.node == self.disk().node {
+            return Some(self.replicas.get(group).ok()?.handler.status_now());
+        }
+        let endpoint = self.directory_replica.handler.peers.endpoint_of(replica, &Default::default());
+        let status = runtime::timeout(REPLY_TIMEOUT, endpoint.status(group)).await.ok()?.ok()?;
+        (status.id == replica.node).then_some(status)
+    }
+}
