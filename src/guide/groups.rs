@@ -96,7 +96,8 @@
 //!
 //! So choose a key that keeps together what must change together: the customer, not the single order.
 //!
-//! If `apply` panics in one group, only that group stops on that node. It starts again with the node.
+//! If `apply` panics in one group, only that group stops on that node. It starts again with the node. If the group then fails again
+//! although it runs on other nodes, the node does not become ready. So a bad build stops a rolling restart at the first node.
 //!
 //! # How many groups
 //!
@@ -122,7 +123,8 @@
 //! | a lost disk is replaced | the node gets its groups again. It is not [ready](crate::Node::health) before that |
 //!
 //! With `replicas(3)`, each group survives the loss of **one** of its three nodes, however large the cluster is. So replace a dead node
-//! soon. `lovebird groups` shows the state of all groups.
+//! soon. `lovebird groups` shows the state of all groups. A group that has lost its majority for good cannot continue from its last replica
+//! alone. You can restore the whole cluster from a backup, or start that group again with an empty state.
 //!
 //! # Limits for a name
 //!
@@ -138,6 +140,7 @@
 //! # Upgrades
 //!
 //! Each group has its own [version](super::upgrades), which rises when all of *its* nodes support a newer one. A hold applies to one group.
-//! Once a cluster has groups, its nodes cannot go back to a program without them.
+//! Once a cluster has groups, its nodes cannot go back to a program without them. So a hold on the first group also delays the first
+//! groups. A node refuses to start if its program lacks a state machine whose groups it holds.
 //!
 //! Next: [the limits](super::limits).

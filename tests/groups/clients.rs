@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lovebird::{
-    Arrangement, Client, ClientOptions, Event, GroupLimits, GroupsError, OperatorError, Read,
-    ReplicaActivity, group_of,
+    Arrangement, Client, ClientOptions, Context, Event, GroupLimits, GroupsError, OperatorError, Primary,
+    PrimaryBackup, Read, ReplicaActivity, StateMachine, group_of,
 };
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{Gate, LONG, List, Sum};
@@ -174,5 +175,99 @@ async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
     assert_eq!(cluster.replicas(1).iter().map(is_stopped).collect::<Vec<_>>(), [true, false, false]);
     assert_ne!(cluster.leaders()[&FIRST], 1);
     assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 5);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_of_a_group_outlives_its_parent_and_the_runtime_of_its_first_use() {
+    let mut cluster = Cluster::with_counts(2, 2, Some(1)).await;
+    let all = cluster.client().await;
+    let elsewhere = move || {
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async move { all.group(1) })
+    };
+    let client = tokio::task::spawn_blocking(elsewhere).await.unwrap();
+    let mut subscription = client.subscribe(1);
+    cluster.start(3).await;
+    cluster.change(lovebird::Change::Replace { old: 2, node: 3, address: address(3) }).await;
+    cluster.kill(2).await;
+    assert_eq!(client.propose(count("a")).await.unwrap().index, 1);
+    drop(client);
+    assert!(matches!(subscription.next().await.unwrap(), Event::Record(_)));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_that_hang_at_their_start_hold_up_no_other_name() {
+    let gate = Gate::default();
+    let (blocking, _closed) = (gate.clone(), gate.close());
+    let mut cluster = Cluster::new(1, move |_| {
+        let blocking = blocking.clone();
+        let hanging = GroupDefinition::new("a-hanging-one", 40, move |group| {
+            blocking.pass();
+            Counts::new(group)
+        });
+        vec![hanging, counts(2, None)]
+    });
+    cluster.start(1).await;
+    write_to_all(&cluster.client().await, 1).await;
+    assert_eq!(gate.waiting(), 40);
+    cluster.end().await;
+}
+
+/// A primary that counts, and whose `execute` passes a gate.
+#[derive(Clone)]
+struct Gated(u64, Gate);
+
+impl StateMachine for Gated {
+    type Command = ();
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+    type Snapshot = u64;
+
+    fn apply(&mut self, _: &Context, (): ()) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    fn query(&self, _: &Context, (): ()) -> u64 {
+        self.0
+    }
+
+    fn snapshot(&self, _: u32) -> u64 {
+        self.0
+    }
+
+    fn restore(&mut self, _: u32, count: u64) {
+        self.0 = count;
+    }
+}
+
+impl PrimaryBackup for Gated {
+    type Request = ();
+
+    fn execute(&self, _: &Context, (): ()) {
+        self.1.pass();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back() {
+    let gate = Gate::default();
+    let stuck = gate.clone();
+    let cluster = Cluster::new(3, move |id| {
+        let gate = if id == 1 { stuck.clone() } else { Gate::default() };
+        vec![GroupDefinition::new(NAME, 1, move |_| Primary(Gated(0, gate.clone())))]
+    });
+    let (cluster, _closed) = (cluster.started().await, gate.close());
+    let client = cluster.client_of::<Primary<Gated>>(NAME).await.group(0);
+    client.without_session().with_timeout(Duration::from_millis(200)).propose(()).await.unwrap_err();
+    cluster
+        .until("another node leads", || cluster.leaders().get(&FIRST).is_some_and(|leader| *leader != 1))
+        .await;
+    // Without a refusal, the group would return within two election timeouts.
+    tokio::time::sleep(cluster.options.election * 6).await;
+    client.propose(()).await.unwrap();
+    assert_eq!(gate.arrivals(), 1);
     cluster.end().await;
 }

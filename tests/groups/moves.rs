@@ -283,3 +283,18 @@ async fn a_group_whose_successors_have_died_is_not_created_again() {
     gate.set_closed(false);
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_disk_of_a_running_node_is_not_replaced_while_a_group_needs_it() {
+    let cluster = Cluster::with_counts(3, 3, Some(1)).await;
+    let refusal = cluster
+        .operator()
+        .change(Change::Replace { old: 3, node: 3, address: address(4) }, None, |_| {})
+        .await
+        .unwrap_err();
+    assert!(
+        refusal.to_string().contains("still runs on its old disk, and the group counts/2 needs it"),
+        "{refusal}"
+    );
+    cluster.end().await;
+}

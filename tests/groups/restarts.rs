@@ -1,12 +1,15 @@
 //! Nodes with many groups stop and start.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use lovebird::{Health, StartError};
+use lovebird::{Change, Health, ReplicaActivity, ReplicaStatus, StartError};
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::node::groups::GroupDefinition;
 use lovebird_storage::Disk;
 
-use crate::cluster::{Cluster, Load, counts, until_stopped, write_to_all};
+use crate::cluster::{Cluster, Load, NAME, counts, until_stopped, write_to_all};
+use crate::service::Counts;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_leave_and_come_back_in_a_rolling_restart_without_an_error() {
@@ -110,5 +113,50 @@ async fn lost_disks_are_replaced_one_after_the_other_as_soon_as_each_node_is_rea
     }
     load.finish().await;
     cluster.until_in_place().await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_that_breaks_or_lacks_the_groups_of_its_node_stops_a_rolling_restart() {
+    let mut cluster = Cluster::with_counts(3, 2, None).await;
+    write_to_all(&cluster.client().await, 1).await;
+    cluster.until_asleep().await;
+    cluster.shut_down(1).await;
+    cluster.define = Box::new(|_| vec![GroupDefinition::new("misspelled", 2, Counts::new)]);
+    let refusal = cluster.try_start(1, IfEmpty::Form).await.unwrap_err();
+    assert!(refusal.to_string().contains("the program does not define counts"), "{refusal}");
+    cluster.define = Box::new(|_| {
+        vec![GroupDefinition::new(NAME, 2, |group| {
+            Counts::hooked(group, Arc::new(|_| panic!("a bad build")))
+        })]
+    });
+    cluster.start(1).await;
+    let has_failed = |replica: &ReplicaStatus| matches!(&replica.activity, ReplicaActivity::Stopped(why) if why.contains("panicked"));
+    cluster
+        .until("both groups have failed", || {
+            cluster.replicas(1).iter().filter(|replica| has_failed(replica)).count() == 2
+        })
+        .await;
+    // A sound node is ready well within this time.
+    tokio::time::sleep(cluster.options.election * 4).await;
+    assert_eq!(cluster.nodes[&1].health(), Health::CatchingUp);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_delays_the_first_groups_so_that_the_old_program_can_return() {
+    let mut cluster = Cluster::new(1, |_| Vec::new()).started().await;
+    cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.change(Change::Hold { version: 1 }).await;
+    for groups in [1, 0, 1] {
+        cluster.shut_down(1).await;
+        cluster.define = Box::new(move |_| vec![counts(2, None); groups]);
+        cluster.start(1).await;
+        cluster.nodes[&1].client().propose(1).await.unwrap();
+        // One node founds its directory well within this time.
+        tokio::time::sleep(cluster.options.election * 2).await;
+    }
+    cluster.change(Change::Release).await;
+    write_to_all(&cluster.client().await, 1).await;
     cluster.end().await;
 }

@@ -164,3 +164,20 @@ async fn a_quiet_group_gets_a_leader_after_a_hand_over_whose_messages_were_lost(
         .await;
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscriber_leaves_a_sleeping_leader_that_was_deposed_behind_its_back() {
+    let cluster = Cluster::with_counts(3, 1, None).await;
+    let client = cluster.client().await;
+    let mut subscription = client.group(0).subscribe(1);
+    write_to_all(&client, 1).await;
+    subscription.next().await.unwrap();
+    cluster.until_asleep().await;
+    cluster.network.cut(&address(1), &address(2));
+    cluster.network.cut(&address(2), &address(1));
+    cluster.until("node 2 leads", || cluster.replicas(2)[0].role == lovebird::Role::Leader).await;
+    write_to_all(&cluster.nodes[&2].groups(crate::cluster::NAME).await.unwrap(), 2).await;
+    // The rare check of a trusted leader would come only after 30 s.
+    tokio::time::timeout(Duration::from_secs(25), subscription.next()).await.unwrap().unwrap();
+    cluster.end().await;
+}

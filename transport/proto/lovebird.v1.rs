@@ -1286,6 +1286,9 @@ pub struct Pulse {
     /// Groups that the node holds, but that have stopped or have not started yet.
     #[prost(uint32, repeated, tag = "7")]
     pub stopped: ::prost::alloc::vec::Vec<u32>,
+    /// Groups that the node does not want to lead now, because their service has been stuck here.
+    #[prost(uint32, repeated, tag = "8")]
+    pub declined: ::prost::alloc::vec::Vec<u32>,
 }
 /// Asks a node about its groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

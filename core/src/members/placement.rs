@@ -1,14 +1,19 @@
 //! Changes the members of one of a node's further groups, until they match the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 
 use super::changer::Changer;
 use super::goal::Goal;
 use crate::format::identity::{Membership, RaftId};
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::Confirm;
 use crate::raft::Refusal;
+
+/// Interval for asking a new replica how far it has applied the log.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The members that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +42,7 @@ impl Changer {
         // The read index is an entry of this leader's term. Once it is committed, the uncommitted entries of earlier leaders are gone.
         let raft_index = self.consensus.read_index(Confirm::Quorum).await.map_err(Refusal::temporary)?;
         self.replica.wait_applied(raft_index).await;
-        let (version, now) = self.latest_membership().await?;
+        let (mut version, mut now) = self.latest_membership().await?;
         let (committed, _) = self.consensus.membership_committed().await.map_err(Refusal::temporary)?;
         if committed != Some(version) || now.is_joint() {
             return Err(Refusal::temporary("an earlier change is still in progress"));
@@ -60,6 +65,16 @@ impl Changer {
                 }
             }
         }
+        // Nobody reads the progress, but a closed channel would cancel the change.
+        let (progress, _unread) = mpsc::channel(1);
+        let joining: Vec<RaftId> = goal.voters.iter().copied().filter(|id| !now.is_voter(*id)).collect();
+        if !joining.is_empty() {
+            let members = now.members.clone().into_iter().chain(goal.members.clone()).collect();
+            let learning = Goal { members, ..Goal::of_joint(&now) };
+            self.take_steps(version, now, learning, &progress).await?;
+            (version, now) = self.latest_membership().await?;
+            self.until_applied_by(&joining, &now).await?;
+        }
         // The leader must hand over before it leaves. If no present voter stays, the new voters first join the leader.
         if !goal.voters.iter().any(|id| now.is_voter(*id)) {
             goal.voters.insert(self.peers.local());
@@ -68,9 +83,27 @@ impl Changer {
         let is_final = goal == wanted.goal();
         self.hand_over_if_removed(&now, &goal).await?;
         self.check_quorum_is_reachable(&now, &goal, &BTreeSet::new()).await?;
-        // Nobody reads the progress, but a closed channel would cancel the change.
-        let (progress, _unread) = mpsc::channel(1);
         self.take_steps(version, now, goal, &progress).await?;
         if is_final { Ok(()) } else { Err(Refusal::temporary("the members must change once more")) }
+    }
+
+    /// Waits until new replicas have applied everything that this leader has applied now. A replica that holds the log may still fail
+    /// to apply it. As a voter, it could then take the group's majority away.
+    async fn until_applied_by(&self, replicas: &[RaftId], now: &Membership) -> Result<(), Refusal> {
+        let (target, deadline) = (self.replica.applied_index(), Instant::now() + self.election * 4);
+        for id in replicas {
+            while self
+                .peers
+                .status(*id, now, self.election)
+                .await
+                .is_none_or(|status| status.applied < target)
+            {
+                if Instant::now() >= deadline {
+                    return Err(Refusal::temporary(format!("node {} has not applied the log yet", id.node)));
+                }
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
     }
 }

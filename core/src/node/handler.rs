@@ -129,7 +129,7 @@ impl Handler {
 
     pub(super) fn running(&self) -> TransportResult<()> {
         match self.stop.get() {
-            Some(reason) => Err(TransportError::Refused(reason.summary().to_owned())),
+            Some(reason) => Err(TransportError::Refused(self.stop.summary(&reason))),
             None => Ok(()),
         }
     }
@@ -187,7 +187,8 @@ impl Handler {
 
     /// Whether this group has a leader, and the pulses say that this leader and a majority run.
     pub(super) fn seems_available(&self) -> bool {
-        seems_available(&self.consensus, &self.peers)
+        self.consensus.leadership().leader.is_some_and(|leader| self.peers.seems_up(leader))
+            && self.consensus.membership().is_majority(|id| self.peers.seems_up(id))
     }
 
     /// Checks whether the caller may make this change now.
@@ -224,12 +225,6 @@ impl Handler {
             if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
         ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
     }
-}
-
-/// See [`Handler::seems_available`].
-pub(super) fn seems_available(consensus: &Consensus, peers: &Peers) -> bool {
-    consensus.leadership().leader.is_some_and(|leader| peers.seems_up(leader))
-        && consensus.membership().is_majority(|id| peers.seems_up(id))
 }
 
 #[async_trait]
@@ -283,7 +278,7 @@ impl Endpoint for Handler {
         self.admit(&route)?;
         tokio::select! {
             biased;
-            reason = self.stop.wait() => Err(TransportError::Refused(reason.summary().to_owned())),
+            reason = self.stop.wait() => Err(TransportError::Refused(self.stop.summary(&reason))),
             pieces = self.source.snapshots.send_to_leader(route, last, &self.account) => pieces,
         }
     }

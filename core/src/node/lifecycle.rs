@@ -251,7 +251,7 @@ pub(super) fn stop_on_drop(consensus: Consensus) -> oneshot::Sender<()> {
 pub(super) fn close(handler: &Handler, client: Option<&Core>, reason: Stopped) -> Stopped {
     handler.stop.set(reason.clone());
     let reason = handler.stop.get().unwrap_or(reason);
-    handler.queue.close(reason.summary());
+    handler.queue.close(&handler.stop.summary(&reason));
     if let Some(client) = client {
         client.close(reason.summary());
     }

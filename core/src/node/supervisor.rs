@@ -198,6 +198,9 @@ impl Supervisor {
             warn,
             "the state machine is stuck in a query, a command or a request: handing leadership over to another node"
         );
+        if let Some(on_demand) = self.consensus.on_demand() {
+            on_demand.decline_for(TOLERANCE_RESET);
+        }
         match self.changer.hand_over.run(None).await {
             Ok(successor) => {
                 crate::sometimes!("a stuck leader hands over");

@@ -19,7 +19,7 @@ use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::monitoring::NodeState;
 use crate::node::formation::{Formation, IfEmpty};
-use crate::node::handler::{Handler, seems_available};
+use crate::node::handler::Handler;
 use crate::node::monitor::Monitor;
 use crate::node::permissions::Permissions;
 use crate::node::shutdown::Tasks;
@@ -287,7 +287,11 @@ impl Wiring {
         let others =
             OtherLogs { group: self.group, consensus: self.consensus.clone(), peers: self.peers.clone() };
         let (consensus, peers) = (self.consensus.clone(), self.peers.clone());
-        let trusts_leader = Box::new(move || consensus.is_asleep() && seems_available(&consensus, &peers));
+        let trusts_leader = Box::new(move || {
+            // A voter that this node cannot hear may have become the leader.
+            let hears_all = || consensus.membership().voters.iter().flatten().all(|id| peers.seems_up(*id));
+            consensus.is_asleep() && consensus.leadership().leader.is_some() && hears_all()
+        });
         let (replica, log) = (self.replica.clone(), self.log.clone());
         let source = Source { replica, log, snapshots: handle, others, reads, trusts_leader };
         (snapshot_manager, Arc::new(source))

@@ -43,6 +43,9 @@ pub const REQUEST_QUERIES_MAX: u32 = 8 << 10;
 /// Longest time that a request can wait on a node. A caller that wants to wait longer sends the request again.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
+/// A stream of commands or queries to one of many groups closes after this idle time. Each open stream takes memory on its node.
+pub(crate) const IDLE_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Memory that a record or a query takes in addition to its own bytes.
 pub(crate) const ITEM_BYTES: usize = 128;
 

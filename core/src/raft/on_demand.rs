@@ -27,11 +27,15 @@ pub(crate) struct OnDemand {
     demand: Notify,
     is_asleep: AtomicBool,
     wakes: Signal,
-    /// Number of [`Heartbeats`] values.
+    /// Number of [`Busy`] values with heartbeats.
     heartbeats: AtomicU32,
     /// A term, and a time until which this leader's lease in that term needs no renewal.
     lease: Mutex<Option<(u64, Instant)>>,
     probes: Mutex<Probes>,
+    /// Number of [`Busy`] values without heartbeats.
+    jobs: AtomicU32,
+    /// Until this time, the group should not return to this node.
+    declines_until: Mutex<Option<Instant>>,
     /// The last term in which this node has begun to transfer its leadership. It then serves nothing until an election.
     pub(super) transfers_in: AtomicU64,
 }
@@ -58,6 +62,20 @@ impl OnDemand {
     /// Whether the leader of `term` has begun to transfer its leadership.
     pub(crate) fn is_transferring(&self, term: u64) -> bool {
         self.transfers_in.load(Ordering::SeqCst) == term
+    }
+
+    /// Whether the leader is planning an entry. A primary may be stuck in this step.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.jobs.load(Ordering::SeqCst) > 0
+    }
+
+    /// Asks the other nodes not to return the group to this node for some time.
+    pub(crate) fn decline_for(&self, time: Duration) {
+        *lock(&self.declines_until) = Some(Instant::now() + time);
+    }
+
+    pub(crate) fn declines(&self) -> bool {
+        lock(&self.declines_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Whether somebody needs regular heartbeats.
@@ -91,14 +109,18 @@ impl Probes {
     }
 }
 
-/// While a value of this type exists, the leader sends regular heartbeats. So it knows which members answer.
-pub(crate) struct Heartbeats<'a>(Option<&'a OnDemand>);
+/// While a value of this type exists, the leader stays awake.
+pub(crate) struct Busy<'a>(Option<&'a AtomicU32>);
 
-impl Drop for Heartbeats<'_> {
+impl<'a> Busy<'a> {
+    fn count_in(counter: Option<&'a AtomicU32>) -> Self {
+        Busy(counter.inspect(|counter| _ = counter.fetch_add(1, Ordering::SeqCst)))
+    }
+}
+
+impl Drop for Busy<'_> {
     fn drop(&mut self) {
-        if let Some(on_demand) = self.0 {
-            on_demand.heartbeats.fetch_sub(1, Ordering::SeqCst);
-        }
+        self.0.inspect(|counter| _ = counter.fetch_sub(1, Ordering::SeqCst));
     }
 }
 
@@ -133,14 +155,21 @@ impl Consensus {
         }
     }
 
-    /// Makes a leader send regular heartbeats until the result is dropped.
-    pub(crate) async fn keep_heartbeats(&self) -> Heartbeats<'_> {
-        let Some(on_demand) = self.on_demand() else { return Heartbeats(None) };
-        on_demand.heartbeats.fetch_add(1, Ordering::SeqCst);
-        let heartbeats = Heartbeats(Some(on_demand));
+    /// Keeps a leader awake until the result is dropped.
+    pub(crate) fn keep_awake(&self) -> Busy<'_> {
+        let busy = Busy::count_in(self.on_demand().map(|on_demand| &on_demand.jobs));
         self.wake();
-        self.send_heartbeat().await;
-        heartbeats
+        busy
+    }
+
+    /// Makes a leader send regular heartbeats until the result is dropped. So it knows which members answer.
+    pub(crate) async fn keep_heartbeats(&self) -> Busy<'_> {
+        let busy = Busy::count_in(self.on_demand().map(|on_demand| &on_demand.heartbeats));
+        if self.on_demand().is_some() {
+            self.wake();
+            self.send_heartbeat().await;
+        }
+        busy
     }
 
     /// Sends each member a heartbeat, if this node leads.

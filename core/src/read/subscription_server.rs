@@ -67,6 +67,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// While a subscriber gets no records, its node checks at this interval that it still reaches a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
+/// In a sleeping group, only one of this many checks asks the leader. The others rely on the pulses.
+const SLEEPING_CHECKS: u32 = 10;
+
 /// The parts of a node that subscriptions read from.
 pub(crate) struct Source {
     pub(crate) replica: Arc<Replica>,
@@ -74,7 +77,7 @@ pub(crate) struct Source {
     pub(crate) snapshots: SnapshotManagerHandle,
     pub(crate) others: OtherLogs,
     pub(crate) reads: Arc<ReadRounds>,
-    /// Whether the group sleeps, and its leader and a majority seem to run. A check of the leader would then only wake the group.
+    /// Whether the group sleeps, and all its voters seem to run. A check of the leader would then only wake the group.
     pub(crate) trusts_leader: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -83,15 +86,16 @@ impl Source {
     /// then tries another node.
     async fn wait_for_record(&self, index: u64) -> TransportResult<()> {
         let failure = async {
-            let mut committed = None;
+            let (mut committed, mut checks) = (None, 0_u32);
             loop {
+                checks = (checks + 1) % SLEEPING_CHECKS;
                 let reached = self.replica.reached();
                 runtime::sleep(LEADER_CHECK_INTERVAL).await;
                 let applied = self.replica.position().last.map(|last| last.raft_index);
                 if applied < committed && self.replica.reached() == reached {
                     return "this node applies no records".to_owned();
                 }
-                if (self.trusts_leader)() {
+                if checks > 0 && (self.trusts_leader)() {
                     committed = self.log.state().committed.map(|last| last.raft_index);
                     continue;
                 }

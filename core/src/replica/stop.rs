@@ -51,6 +51,16 @@ impl Stop {
         }
     }
 
+    /// [`Stopped::summary`], but with the name of a further group.
+    pub(crate) fn summary(&self, reason: &Stopped) -> String {
+        match &self.group {
+            Some(group) => {
+                reason.summary().replacen("the node", &format!("this node's replica of {group}"), 1)
+            }
+            None => reason.summary().to_owned(),
+        }
+    }
+
     /// The reason, or `None` if the node has not stopped.
     pub(crate) fn get(&self) -> Option<Stopped> {
         lock(&self.state).reason.clone()

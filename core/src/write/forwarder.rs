@@ -12,6 +12,7 @@ use futures_util::{FutureExt, StreamExt};
 
 use crate::client::queue::Queue;
 use crate::planted::{self, Bug};
+use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{not_committed, unknown};
 use crate::ports::transport::request_stream::{RequestStream, no_answer};
@@ -30,7 +31,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// The reason why a forwarder stopped.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// The future `until` has completed. A background task still waits for the batches in flight.
+    /// The future `until` has completed, or the stream was idle. A background task still waits for the batches in flight.
     Interrupted,
     /// The stream could not be opened, the stream broke, or the leader gave no answer in time.
     Broken(TransportError),
@@ -58,7 +59,12 @@ pub(crate) async fn forward_queued(
         Ok(stream) => stream,
         Err(error) => return End::Broken(error),
     };
-    let mut forwarder = Forwarder { queue: queue.clone(), stream, last_reply: Instant::now() };
+    let mut forwarder = Forwarder {
+        queue: queue.clone(),
+        stream,
+        last_reply: Instant::now(),
+        closes_when_idle: open.group != 0,
+    };
     let end = forwarder.run(until).await;
     match end {
         End::Broken(ref error) => {
@@ -82,6 +88,7 @@ struct Forwarder {
     stream: RequestStream<ProposeRequest, ProposeReply, Batch>,
     /// The time of the leader's last reply. If no batch was in flight after that reply, this is the time at which the next batch was sent.
     last_reply: Instant,
+    closes_when_idle: bool,
 }
 
 impl Forwarder {
@@ -115,6 +122,7 @@ impl Forwarder {
                         return End::Broken(no_answer());
                     }
                 }
+                () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.closes_when_idle && self.stream.in_flight.is_empty() => return End::Interrupted,
             }
         }
     }
@@ -201,6 +209,7 @@ mod tests {
             queue: queue.clone(),
             stream: RequestStream::new(requests, UnboundedReceiverStream::new(replies).boxed()),
             last_reply: Instant::now(),
+            closes_when_idle: false,
         };
         let end = runtime::spawn(async move {
             forwarder.run(std::future::pending()).await;

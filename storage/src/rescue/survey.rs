@@ -158,8 +158,10 @@ fn summarize(
     let first = state_of(FIRST_GROUP, identity.id);
 
     let mut problems = problems(&inspection.report.verdict, &first, &groups);
-    if metadata.is_none() && logs.keys().chain(files.keys()).any(|group| *group > DIRECTORY_GROUP) {
-        let text = "the metadata file is damaged, so it is unknown which of the stored groups this node holds: \
+    let has_list =
+        metadata.as_ref().is_some_and(|found| found.directory_index > 0 || !found.replicas.is_empty());
+    if !has_list && logs.keys().chain(files.keys()).any(|group| *group > DIRECTORY_GROUP) {
+        let text = "the metadata file is damaged or lost, so it is unknown which of the stored groups this node holds: \
                     choose another survivor, or import snapshots of the groups";
         problems.push(text.to_owned());
     }

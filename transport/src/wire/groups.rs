@@ -25,13 +25,14 @@ impl Wire for Pulse {
     type Proto = proto::Pulse;
 
     fn into_proto(self) -> proto::Pulse {
-        let Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped } = self;
-        proto::Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped }
+        let Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined } = self;
+        proto::Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined }
     }
 
     fn from_proto(proto: proto::Pulse) -> TransportResult<Self> {
-        let proto::Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped } = proto;
-        Ok(Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped })
+        let proto::Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined } =
+            proto;
+        Ok(Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined })
     }
 }
 

@@ -34,6 +34,7 @@ use super::{Denials, Nodes, millis, read_opened};
 use crate::client::queue::{Queue, Queued};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
+use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{Pieces, not_committed, unknown};
 use crate::ports::transport::request_stream::RequestStream;
@@ -258,6 +259,7 @@ impl CommandSender {
                         return Err(());
                     }
                 }
+                () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.nodes.group != 0 && stream.messages.in_flight.is_empty() => return Ok(()),
             }
         }
     }

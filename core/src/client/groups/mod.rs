@@ -94,7 +94,7 @@ impl<S: Service> GroupClient<S> {
         group_of(key, self.count())
     }
 
-    /// The client of the group with this number. Use it to subscribe, or to ask each group a query. Call this within an async runtime.
+    /// The client of the group with this number. Use it to subscribe, or to ask each group a query.
     ///
     /// # Panics
     /// Panics if `number` is not less than [`GroupClient::count`].
@@ -102,7 +102,7 @@ impl<S: Service> GroupClient<S> {
         Client { timeout: self.timeout, ..Client::of(self.clients.core(number)) }
     }
 
-    /// The client of the group that owns `key`. Call this within an async runtime.
+    /// The client of the group that owns `key`.
     pub fn for_key(&self, key: &[u8]) -> Client<S> {
         self.group(self.number_of(key))
     }

@@ -15,7 +15,7 @@ use crate::client::{ClientOptions, Core};
 use crate::error::GroupsError;
 use crate::format::directory::Directory;
 use crate::format::identity::{GroupId, NodeId};
-use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::runtime::{self, Instant, Spawner, lock};
 use crate::ports::transport::request_stream::no_answer;
 use crate::ports::transport::{
     Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
@@ -41,12 +41,21 @@ pub(crate) struct NameClients {
     pub(super) name: String,
     pub(super) options: ClientOptions,
     first: GroupId,
+    routes: Arc<Routes>,
+    /// The runtime in which this value was created. The client of a group starts its tasks there, whoever uses it first.
+    spawner: Spawner,
+    cores: Vec<OnceLock<Core>>,
+}
+
+/// Knows where the groups are. It lives as long as any client or subscription of the name.
+struct Routes {
     /// The nodes of the cluster.
     nodes: Arc<Nodes>,
     /// The node in whose process this client runs. It comes first for all groups that it holds.
     local: Option<NodeId>,
     directory: Mutex<Arc<Directory>>,
-    cores: Vec<OnceLock<Core>>,
+    /// The nodes of each group that is in use.
+    of_groups: Mutex<BTreeMap<GroupId, Weak<Nodes>>>,
 }
 
 impl NameClients {
@@ -74,9 +83,9 @@ impl NameClients {
             let groups = directory.names[&name].groups();
             let (first, cores) = (groups.start, groups.map(|_| OnceLock::new()).collect());
             let directory = Mutex::new(Arc::new(directory));
-            let clients = Arc::new(NameClients { name, options, first, nodes, local, directory, cores });
-            runtime::spawn(follow(Arc::downgrade(&clients)));
-            Ok(clients)
+            let routes = Arc::new(Routes { nodes, local, directory, of_groups: Mutex::default() });
+            runtime::spawn(follow(Arc::downgrade(&routes)));
+            Ok(Arc::new(NameClients { name, options, first, routes, spawner: Spawner::current(), cores }))
         })
     }
 
@@ -85,16 +94,22 @@ impl NameClients {
     }
 
     pub(super) fn directory(&self) -> Arc<Directory> {
-        lock(&self.directory).clone()
+        lock(&self.routes.directory).clone()
     }
 
     pub(super) fn core(&self, number: u32) -> Core {
         let count = self.count();
         assert!(number < count, "{} has the groups 0 to {}, but not {number}", self.name, count - 1);
         let group = self.first + number;
-        let core = self.cores[number as usize]
-            .get_or_init(|| Core::new(self.route(group), ClientOptions { group, ..self.options }));
-        if let Some(reason) = self.nodes.ended() {
+        let core = self.cores[number as usize].get_or_init(|| {
+            let core = self
+                .spawner
+                .within(|| Core::new(self.routes.route(group), ClientOptions { group, ..self.options }));
+            core.nodes().keep(self.routes.clone());
+            lock(&self.routes.of_groups).insert(group, Arc::downgrade(core.nodes()));
+            core
+        });
+        if let Some(reason) = self.routes.nodes.ended() {
             core.close(reason);
         }
         core.clone()
@@ -102,22 +117,24 @@ impl NameClients {
 
     /// Ends the clients of all groups.
     pub(crate) fn close(&self, reason: &str) {
-        self.nodes.end(reason);
-        self.used().for_each(|(_, core)| core.close(reason));
+        self.routes.nodes.end(reason);
+        self.cores.iter().filter_map(OnceLock::get).for_each(|core| core.close(reason));
     }
 
     /// Whether a caller waits for the outcome of a command or a query.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.used().any(|(_, core)| core.is_awaited())
+        self.cores.iter().filter_map(OnceLock::get).any(Core::is_awaited)
     }
+}
 
-    fn used(&self) -> impl Iterator<Item = (GroupId, &Core)> {
-        (self.first..).zip(&self.cores).filter_map(|(group, core)| Some((group, core.get()?)))
+impl Routes {
+    fn used(&self) -> BTreeMap<GroupId, Arc<Nodes>> {
+        lock(&self.of_groups).iter().filter_map(|(group, nodes)| Some((*group, nodes.upgrade()?))).collect()
     }
 
     /// All nodes, in the order in which the client of a group tries them.
     fn route(&self, group: GroupId) -> Vec<KnownNode> {
-        let directory = self.directory();
+        let directory = lock(&self.directory).clone();
         let mut nodes = self.nodes.all();
         let Some(placement) = directory.placements.get(&group) else { return nodes };
         let rank = |address: &String| {
@@ -148,9 +165,10 @@ impl NameClients {
     /// Sends each client back to its first node, if that node leads the group. The local node need not lead.
     async fn return_to_first_nodes(&self) {
         let mut away: BTreeMap<String, (Arc<dyn Endpoint>, BTreeSet<GroupId>)> = BTreeMap::new();
-        for (group, core) in self.used() {
+        let used = &self.used();
+        for (&group, nodes) in used {
             let (address, first) = self.route(group).swap_remove(0);
-            if core.nodes().all()[0].0 != address {
+            if nodes.all()[0].0 != address {
                 away.entry(address).or_insert((first, BTreeSet::new())).1.insert(group);
             }
         }
@@ -164,29 +182,29 @@ impl NameClients {
                     && !matches!(replica.activity, ReplicaActivity::Stopped(_))
             };
             for replica in report.replicas.iter().filter(|at| groups.contains(&at.group) && serves(at)) {
-                self.core(replica.group - self.first).nodes().redirect(self.route(replica.group));
+                used[&replica.group].redirect(self.route(replica.group));
             }
         });
         join_all(returns).await;
     }
 }
 
-/// Follows the directory and the members, as long as a handle uses these clients.
-async fn follow(clients: Weak<NameClients>) {
+/// Follows the directory and the members, as long as a handle uses these routes.
+async fn follow(routes: Weak<Routes>) {
     let mut known = BTreeSet::new();
     loop {
         runtime::sleep(INTERVAL).await;
-        let Some(clients) = clients.upgrade().filter(|clients| clients.nodes.ended().is_none()) else {
+        let Some(routes) = routes.upgrade().filter(|routes| routes.nodes.ended().is_none()) else {
             return;
         };
-        let is_newer = clients.refresh_directory().await;
+        let is_newer = routes.refresh_directory().await;
         let addresses: BTreeSet<String> =
-            clients.nodes.all().into_iter().map(|(address, _)| address).collect();
+            routes.nodes.all().into_iter().map(|(address, _)| address).collect();
         if is_newer || addresses != known {
-            clients.used().for_each(|(group, core)| core.nodes().replace(clients.route(group)));
+            routes.used().into_iter().for_each(|(group, nodes)| nodes.replace(routes.route(group)));
         }
         known = addresses;
-        clients.return_to_first_nodes().await;
+        routes.return_to_first_nodes().await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod discovery;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -25,6 +26,8 @@ pub(crate) struct Nodes {
     redirects: AtomicUsize,
     /// The reason why no node will ever answer again. Not set while a node may still answer.
     end: OnceLock<String>,
+    /// A value that must live as long as a client or a subscription uses these nodes.
+    companion: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 struct Ring {
@@ -46,7 +49,13 @@ impl Nodes {
             ring,
             redirects: AtomicUsize::new(0),
             end: OnceLock::new(),
+            companion: OnceLock::new(),
         }
+    }
+
+    /// Keeps a value alive as long as these nodes.
+    pub(super) fn keep(&self, companion: Arc<dyn Any + Send + Sync>) {
+        self.companion.get_or_init(|| companion);
     }
 
     /// Stores the reason why no node will ever answer again. Keeps the first reason if this is called twice.

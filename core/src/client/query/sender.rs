@@ -20,6 +20,7 @@ use crate::client::queue::{Queue, Queued};
 use crate::client::{Denials, GRACE, Nodes, millis};
 use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
+use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::limits::REQUEST_QUERIES_MAX;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::request_stream::{RequestStream, no_answer};
@@ -140,8 +141,8 @@ impl QuerySender {
 enum End {
     /// The client must send some queries again.
     Again,
-    /// There are no queries to send again. Possible reasons: the client prefers another node, the client is closed, or the stream broke
-    /// while it was idle.
+    /// There are no queries to send again. Possible reasons: the client prefers another node, the client is closed, or the stream was
+    /// idle when it broke or timed out.
     Left,
 }
 
@@ -214,6 +215,7 @@ impl Stream {
                 Ok(())
             }
             () = runtime::sleep(now.until(self.next_tick)), if !self.messages.in_flight.is_empty() => Ok(()),
+            () = runtime::sleep(IDLE_STREAM_TIMEOUT), if self.nodes.group != 0 && self.messages.in_flight.is_empty() => Err(End::Left),
         }
     }
 

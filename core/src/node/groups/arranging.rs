@@ -60,10 +60,10 @@ impl Groups {
         let found = directory.name_of(group).zip(directory.placements.get(&group));
         let ((_, name), placement) = found.ok_or_else(|| Refusal::permanent(NO_GROUP))?;
         // A node that does not answer may only be cut off from this node. So the operator must have given it up.
-        let up = self.nodes_up(directory);
+        let up = self.availability(directory);
         let remains = |id: &RaftId| {
             directory.nodes.get(&id.node).is_some_and(|node| {
-                is_on_disk(*id, node.disk) && (up.contains(&id.node) || !node.is_leaving())
+                is_on_disk(*id, node.disk) && (up.nodes.contains(&id.node) || !node.is_leaving())
             })
         };
         let remaining: BTreeSet<RaftId> = placement.replicas().filter(remains).collect();

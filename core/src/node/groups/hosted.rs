@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::directory::DirectoryMachine;
+use super::leading::ReturnPace;
 use super::sleep::{Founding, Sleeper};
 use super::stores::OpenStores;
 use crate::client::{ClientOptions, Core};
@@ -21,7 +22,7 @@ use crate::node::shutdown::{Shutdown, Tasks};
 use crate::node::wiring::{Foundation, GroupKind, spawn_critical};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
-use crate::ports::runtime::{self, Instant, Signal, WorkerPool, lock};
+use crate::ports::runtime::{self, Signal, WorkerPool, lock};
 use crate::ports::transport::Role;
 use crate::replica::Surroundings;
 use crate::replica::stop::Stop;
@@ -151,7 +152,7 @@ impl SharedParts {
             tasks,
             is_settling: AtomicBool::new(false),
             is_measuring: AtomicBool::new(false),
-            next_return: Mutex::new(Instant::now()),
+            returns: Mutex::default(),
         }))
     }
 
@@ -159,7 +160,10 @@ impl SharedParts {
     pub(super) fn on_stop(&self, group: GroupId, label: &str, reason: Stopped) {
         match reason {
             Stopped::Shutdown => {}
-            Stopped::Storage(_) | Stopped::Refused(_) => self.first.stop.set(reason),
+            Stopped::Storage(cause) => {
+                self.first.stop.set(Stopped::Storage(format!("in the group {label}: {cause}")))
+            }
+            Stopped::Refused(_) => self.first.stop.set(reason),
             _ if group == DIRECTORY_GROUP => self.first.stop.set(reason),
             _ => {
                 crate::sometimes!("one group stops, and its node goes on");
@@ -183,8 +187,7 @@ pub(super) struct Hosted {
     pub(super) is_settling: AtomicBool,
     /// Whether a task is taking a snapshot to measure the state.
     pub(super) is_measuring: AtomicBool,
-    /// Before this time, the replica does not try again to return its leadership.
-    pub(super) next_return: Mutex<Instant>,
+    pub(super) returns: Mutex<ReturnPace>,
 }
 
 impl Hosted {

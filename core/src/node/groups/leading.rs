@@ -23,11 +23,43 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// A node gets its leaderships back when it has been running for this many election timeouts. So a node that flaps gets none.
 const STABLE_ELECTIONS: u32 = 2;
 
-/// After an attempt to return a leadership, the group waits this many election timeouts before the next one.
+/// If a group must return to the same run of a node again, it first waits this many election timeouts. The pause doubles each time.
 const RETURN_ELECTIONS: u32 = 10;
+
+/// Longest pause between two attempts to return a leadership. After twice this time without an attempt, the pause is short again.
+const RETURN_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// A leader measures a state that may be too large after this part of the limit has been added to the log.
 const MEASURE_DIVISOR: u64 = 8;
+
+/// Slows down the attempts to return a leadership to a node that does not keep it, for example because its disk is slow.
+#[derive(Debug, Default)]
+pub(super) struct ReturnPace {
+    /// The run of the node to which the leadership should return.
+    run: u64,
+    attempts: u32,
+    last_attempt: Option<Instant>,
+    /// The end of the current pause.
+    due: Option<Instant>,
+}
+
+impl ReturnPace {
+    /// Whether this leader should try now. The pause begins at the first call after an attempt, which is when this node leads again.
+    fn begins_attempt(&mut self, run: u64, now: Instant, first_pause: Duration) -> bool {
+        if run != self.run || self.last_attempt.is_some_and(|last| last.until(now) > RETURN_PAUSE_MAX * 2) {
+            *self = ReturnPace { run, ..ReturnPace::default() };
+        }
+        let pause = self
+            .attempts
+            .checked_sub(1)
+            .map_or(Duration::ZERO, |doublings| first_pause * (1 << doublings.min(16)));
+        let is_due = now >= *self.due.get_or_insert(now + pause.min(RETURN_PAUSE_MAX));
+        if is_due {
+            *self = ReturnPace { run, attempts: self.attempts + 1, last_attempt: Some(now), due: None };
+        }
+        is_due
+    }
+}
 
 /// The members that a group should have, and the version of that decision.
 pub(super) fn wanted(directory: &Directory, group: GroupId) -> Option<(WantedMembers, u64)> {
@@ -178,7 +210,7 @@ impl Groups {
             runtime::sleep(election).await;
             for hosted in self.replicas.started() {
                 let Some(successor) = self.intended_leader(&hosted) else { continue };
-                *lock(&hosted.next_return) = Instant::now() + election * RETURN_ELECTIONS;
+
                 match hosted.handler.changer.hand_over.run(Some(BTreeSet::from([successor]))).await {
                     Ok(_) => crate::sometimes!("a group returns to its intended leader"),
                     Err(refusal) => tracing::debug!(
@@ -197,14 +229,18 @@ impl Groups {
         let group = hosted.handler.group;
         let placement =
             directory.placements.get(&group).filter(|placement| placement.leader != self.disk().node)?;
-        if !placement.is_settled || !hosted.leads() || now < *lock(&hosted.next_return) {
+        if !placement.is_settled || !hosted.leads() {
             return None;
         }
         let successor = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
         let is_stable =
             liveness.up_since(successor, group)?.until(now) >= self.parts.options.election * STABLE_ELECTIONS;
         let stays = !directory.nodes.get(&successor.node)?.is_leaving();
-        (is_stable && stays && liveness.with_pulse(successor, |pulse| pulse.takes_leaders)?)
+        let run = liveness.with_pulse(successor, |pulse| {
+            (pulse.takes_leaders && !pulse.declined.contains(&group)).then_some(pulse.run)
+        })??;
+        let first_pause = self.parts.options.election * RETURN_ELECTIONS;
+        (is_stable && stays && lock(&hosted.returns).begins_attempt(run, now, first_pause))
             .then_some(successor)
     }
 }
@@ -228,5 +264,20 @@ pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
             }
             measuring.is_measuring.store(false, Ordering::SeqCst);
         }));
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_to_return_a_leadership_slow_down_until_the_node_restarts() {
+        let (mut pace, start) = (ReturnPace::default(), Instant::now());
+        let mut is_due = |run, second| {
+            pace.begins_attempt(run, start + Duration::from_secs(second), Duration::from_secs(5))
+        };
+        assert_eq!((0..50).filter(|second| is_due(1, *second)).collect::<Vec<_>>(), [0, 6, 17, 38]);
+        assert!(is_due(2, 50));
     }
 }

@@ -58,6 +58,7 @@ mod survey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
@@ -85,6 +86,9 @@ pub(super) use stores::OpenStores;
 
 /// Number of groups that a node starts, stops or hands over at the same time.
 const GROUPS_AT_ONCE: usize = 32;
+
+/// A node that shuts down waits this long for the state machines of its further groups.
+const END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Says for which group a state machine is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,6 +208,8 @@ pub(super) struct Groups {
     /// Whether this node may be writing the first entry of the directory.
     is_founding: AtomicBool,
     is_leaving: AtomicBool,
+    /// The groups that this node does not want to lead now.
+    declined: Mutex<Vec<GroupId>>,
     clients: Mutex<BTreeMap<String, Arc<NameClients>>>,
     tasks: Tasks,
 }
@@ -253,6 +259,7 @@ impl Groups {
             has_settled: Signal::default(),
             is_founding: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            declined: Mutex::default(),
             clients: Mutex::default(),
             tasks: Tasks::default(),
         });
@@ -304,7 +311,10 @@ impl Groups {
             if *text != name.machine && self.definitions.contains_key(text) {
                 return Some(format!("an operator has created {text} with the state machine of {}: choose another name", name.machine));
             }
-            let definition = self.definitions.get(&name.machine)?;
+            let Some(definition) = self.definitions.get(&name.machine) else {
+                let is_held = self.parts.metadata.get().replicas.range(name.groups()).next().is_some();
+                return is_held.then(|| format!("this node holds groups of {text}, but the program does not define {}", name.machine));
+            };
             if definition.model != name.model {
                 return Some(format!("the groups of {text} use the {} model: define them in this model", name.model));
             }
@@ -398,7 +408,9 @@ impl Groups {
     pub(super) async fn end(&self) {
         let ending = stream::iter(self.all())
             .for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move { hosted.end().await });
-        (Box::pin(ending) as BoxFuture<'_, ()>).await;
+        if runtime::timeout(END_TIMEOUT, Box::pin(ending) as BoxFuture<'_, ()>).await.is_err() {
+            tracing::warn!("the node shuts down while the state machines of some groups are still busy");
+        }
         self.forget_replicas();
     }
 

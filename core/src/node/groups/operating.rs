@@ -24,8 +24,8 @@ use super::Groups;
 use super::directory::{CANCELLED, Command, changed};
 use super::leading::{catch_up, wanted};
 use super::planner::{Planner, groups};
-use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent};
-use crate::format::identity::{Membership, NodeId};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Placement};
+use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
@@ -115,6 +115,11 @@ impl Groups {
             self.check_machines(*node, address).await?;
         }
         let (version, membership) = self.first().consensus.membership_and_version();
+        if let Change::Replace { old, node, .. } = request.change
+            && old == node
+        {
+            self.check_disk_is_spare(node)?;
+        }
         let leaving = leaving(&intents(&request.change, &membership));
         if request.expected.is_some_and(|expected| Some(expected) != version) {
             // The first group refuses this request, and says why.
@@ -131,6 +136,28 @@ impl Groups {
                 "the nodes {leaving:?} may still hold groups: ask a node that has groups"
             ))
         })
+    }
+
+    /// Refuses to replace the disk of a node that still runs, if a group needs that disk for its majority. The old process would stop, and
+    /// its groups cannot move first: the directory knows only one disk for each node.
+    fn check_disk_is_spare(&self, node: NodeId) -> Result<(), Refusal> {
+        let (directory, liveness) = (self.local.get(), &self.parts.liveness);
+        let needs_disk = |(group, placement): &(&GroupId, &Placement)| {
+            let running = || placement.voters.iter().filter(|voter| liveness.is_up(**voter, **group));
+            let others = running().filter(|voter| voter.node != node).count();
+            others < running().count() && 2 * others <= placement.voters.len()
+        };
+        let is_new = |disk: &RaftId| {
+            disk.node == node && directory.nodes.get(&node).is_some_and(|known| known.disk != *disk)
+        };
+        let is_done = self.first().consensus.membership().voters.iter().flatten().any(is_new);
+        match directory.placements.iter().find(needs_disk).filter(|_| !is_done) {
+            Some((group, _)) => Err(Refusal::permanent(format!(
+                "node {node} still runs on its old disk, and the group {} needs it: give the new node another id",
+                directory.label(*group)
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Passes a change to the first group, and its progress to the caller.
@@ -210,9 +237,10 @@ impl Groups {
         let members_version = directory.members_version.unwrap_or_default();
         let command = Command::Intend { members_version, intents: intents.clone(), is_exclusive };
         let after = changed(&directory, command.clone()).map_err(Refusal::permanent)?;
-        let (voters, up) = (after.nodes.iter().filter(|(_, node)| node.should_vote()), self.nodes_up(&after));
+        let (voters, up) =
+            (after.nodes.iter().filter(|(_, node)| node.should_vote()), self.availability(&after));
         let voters: Vec<NodeId> = voters.map(|(id, _)| *id).collect();
-        let absent: Vec<NodeId> = voters.iter().copied().filter(|id| !up.contains(id)).collect();
+        let absent: Vec<NodeId> = voters.iter().copied().filter(|id| !up.nodes.contains(id)).collect();
         if absent.len() >= voters.len().div_ceil(2) {
             return Err(Refusal::temporary(format!(
                 "the new voters would be {voters:?}, but the nodes {absent:?} do not answer: the cluster would stop. \
@@ -297,7 +325,7 @@ impl Groups {
 
     /// Number of groups that must still move to or from these nodes, including the directory itself.
     fn groups_left(&self, directory: &Directory, nodes: &BTreeSet<NodeId>) -> u32 {
-        let up = self.nodes_up(directory);
+        let up = self.availability(directory);
         let planner = Planner::new(directory, &up);
         let must_move = groups(directory).filter(|(name, _, placement)| {
             let repair = planner.repair_of(name, placement);

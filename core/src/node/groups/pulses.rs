@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::Groups;
 use crate::format::identity::RaftId;
-use crate::ports::runtime::{self, Task};
+use crate::ports::runtime::{self, Task, lock};
 use crate::ports::transport::{Pulse, Replies};
 
 /// Number of pulses in one election timeout.
@@ -68,6 +68,7 @@ impl Groups {
                 && !self.is_leaving.load(Ordering::SeqCst),
             machines: self.definitions.keys().cloned().collect(),
             stopped: self.parts.not_running.list(),
+            declined: lock(&self.declined).clone(),
         }
     }
 

@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::hosted::{Hosted, NewReplica, SharedParts};
 use super::sleep::Founding;
@@ -19,7 +20,9 @@ use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
 use crate::monitoring::metrics;
+use crate::node::wiring::spawn_critical;
 use crate::ports::runtime::{self, Task, lock};
+use crate::replica::stop::Stop;
 use crate::service::panics::contain;
 use crate::write::door::{Door, NameQuota};
 
@@ -156,6 +159,7 @@ impl Groups {
     async fn end_replica(&self, group: GroupId) {
         let opening = lock(&self.replicas.0).slots.get_mut(&group).and_then(|slot| slot.opening.take());
         if let Some(opening) = opening {
+            opening.abort();
             opening.ended().await;
         }
         let slot = lock(&self.replicas.0).slots.remove(&group);
@@ -178,9 +182,14 @@ impl Groups {
             let (id, door) = (RaftId::new(self.disk().node, incarnation), Arc::new(Door::new(quota.clone())));
             let new = NewReplica { group, id, label: directory.label(group), door: Some(door) };
             let (groups, directory, turns) = (self.clone(), directory.clone(), turns.clone());
-            let opening = runtime::spawn(async move {
-                let _turn = turns.acquire().await;
-                groups.open_replica(new, &directory).await;
+            let opening = spawn_critical(&self.first().stop, async move {
+                let turn = turns.acquire().await;
+                let mut opening = pin!(groups.open_replica(new, &directory));
+                // A slow group gives up its turn, so that it does not hold up the others.
+                if runtime::timeout(groups.parts.options.election, &mut opening).await.is_err() {
+                    drop(turn);
+                    opening.await;
+                }
             });
             state.slots.insert(group, Slot { opening: Some(opening), opened: None });
         }
@@ -199,7 +208,7 @@ impl Groups {
         let (group, id, label) = (new.group, new.id, new.label.clone());
         let opened = self.make_and_open(new, directory).await.map_err(|reason| {
             tracing::error!(target: "lovebird", group = label, %reason, "a group cannot start on this node");
-            let summary = reason.summary().to_owned();
+            let summary = Stop::of_group(label.clone()).summary(&reason);
             self.parts.on_stop(group, &label, reason);
             summary
         });
@@ -226,8 +235,12 @@ impl Groups {
             ))
         })?;
         let group = Group { name: text.clone(), number: new.group - name.first, count: name.count };
-        let machine = contain(|| (definition.make)(&group))
-            .map_err(|panic| Stopped::StateMachine { index: 0, panic })?;
+        // The user's function may be slow, so it must not run on the async runtime.
+        let ((done, made), make) = (oneshot::channel(), definition.make.clone());
+        self.parts.workers.worker().submit(move || drop(done.send(contain(|| make(&group)))));
+        let made =
+            made.await.map_err(|_| Stopped::Internal("a state machine could not be created".to_owned()))?;
+        let machine = made.map_err(|panic| Stopped::StateMachine { index: 0, panic })?;
         self.parts.open(new, machine).await.map_err(|error| match error {
             StartError::Stopped(reason) => reason,
             StartError::Storage(error) => Stopped::Storage(error.to_string()),

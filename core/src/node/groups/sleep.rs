@@ -176,7 +176,7 @@ impl Sleeper {
                 continue;
             }
             let (last, committed) = (log.state().last, consensus.committed());
-            if last != before {
+            if last != before || self.on_demand().is_busy() {
                 continue;
             }
             let is_behind = |id: &RaftId| {

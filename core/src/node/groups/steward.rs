@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::Groups;
 use super::directory::Command;
 use super::leading::{catch_up, wanted};
-use super::planner::Planner;
+use super::planner::{Availability, Planner};
 use crate::error::ProposeError;
 use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
 use crate::format::identity::{ClusterId, NodeId};
@@ -33,7 +33,8 @@ impl Groups {
         // Planning looks at every group. So the steward plans again only after the directory or the running nodes have changed.
         let mut planned = None;
         while !members.has_ended() {
-            let (changes, news) = (self.local.changes.count(), self.parts.liveness.changes.count());
+            let news = self.parts.liveness.changes.count() + self.parts.not_running.changes.count();
+            let changes = self.local.changes.count();
             members.now();
             let is_formed = self.directory_replica.handler.formation.is_formed();
             let outcome = match is_formed {
@@ -75,14 +76,21 @@ impl Groups {
         }
     }
 
-    /// The nodes that send pulses, and this node.
-    pub(super) fn nodes_up(&self, directory: &Directory) -> BTreeSet<NodeId> {
-        directory
-            .nodes
-            .iter()
-            .filter(|(_, node)| self.parts.liveness.is_node_up(node.disk))
-            .map(|(id, _)| *id)
-            .collect()
+    /// The nodes that send pulses, including this node, and their stopped groups.
+    pub(super) fn availability(&self, directory: &Directory) -> Availability {
+        let mut up = Availability::default();
+        for (id, node) in directory.nodes.iter().filter(|(_, node)| self.parts.liveness.is_node_up(node.disk))
+        {
+            let stopped = self.parts.liveness.with_pulse(node.disk, |pulse| pulse.stopped.clone());
+            up.nodes.insert(*id);
+            up.stopped.extend(
+                stopped
+                    .unwrap_or_else(|| self.parts.not_running.list())
+                    .into_iter()
+                    .map(|group| (*id, group)),
+            );
+        }
+        up
     }
 
     /// Writes the first entry of the directory, if the rule in the module documentation allows it.
@@ -102,6 +110,8 @@ impl Groups {
             && !membership.is_joint()
             && membership.is_voter(self.disk())
             && first.peers.cluster().key() != 0;
+        // A hold promises that the old program can still start. It could not, if the cluster had a directory.
+        let is_steady = is_steady && first.replica.version_entry().hold.is_none();
         if leadership.role != Role::Leader || !is_steady || !membership.members.keys().copied().all(agrees) {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }
@@ -143,7 +153,7 @@ impl Groups {
         if !may_have_moves {
             return Ok(());
         }
-        let up = self.nodes_up(&directory);
+        let up = self.availability(&directory);
         let rebalance = directory.rebalance.or(self.rebalances.then_some(MOVES_AT_ONCE));
         let moves = Planner::new(&directory, &up).next_moves(rebalance);
         if !moves.is_empty() {
@@ -240,7 +250,7 @@ impl Groups {
             return Err(Refusal::temporary("the directory does not know the nodes yet"));
         }
         let first = DIRECTORY_GROUP + 1 + directory.placements.len() as u32;
-        let choices = Planner::new(directory, &self.nodes_up(directory)).place(first, count, replicas);
+        let choices = Planner::new(directory, &self.availability(directory)).place(first, count, replicas);
         let (name, machine) = (name.to_owned(), machine.to_owned());
         self.propose(Command::Create { name, machine, model, replicas, limits, choices }).await
     }

@@ -1,6 +1,7 @@
 //! The open logs and snapshots of a node's further groups.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::{Arc, Mutex};
 
@@ -42,9 +43,11 @@ impl OpenStores {
 
     pub(super) async fn open(self: &Arc<Self>, group: GroupId) -> io::Result<Stores> {
         self.run(move |stores, open| {
-            let opened = stores.open(group)?;
-            open.insert(group, opened.clone());
-            Ok(opened)
+            // The caller of an earlier call may have given up. Its stores are then still open, and unused.
+            match open.entry(group) {
+                Entry::Occupied(opened) => Ok(opened.get().clone()),
+                Entry::Vacant(place) => Ok(place.insert(stores.open(group)?).clone()),
+            }
         })
         .await
     }

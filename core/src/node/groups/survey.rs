@@ -13,8 +13,9 @@ use crate::format::directory::{DIRECTORY_GROUP, Directory, is_on_disk};
 use crate::format::identity::{GroupId, RaftId};
 use crate::monitoring::metrics;
 use crate::node::handler::Handler;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role};
+use crate::raft::OnDemand;
 use crate::service::panics::contain;
 
 /// Shortest time between two surveys.
@@ -36,6 +37,10 @@ impl Groups {
         loop {
             let (changes, leaderships) = (self.local.changes.count(), self.parts.leaderships.count());
             let replicas = self.all();
+            let declining = replicas
+                .iter()
+                .filter(|hosted| hosted.handler.consensus.on_demand().is_some_and(OnDemand::declines));
+            *lock(&self.declined) = declining.map(|hosted| hosted.handler.group).collect();
             if let Some(directory) = self.directory() {
                 replicas
                     .iter()
@@ -98,8 +103,22 @@ impl Groups {
             && directory.index >= self.parts.metadata.get().directory_index
             && !directory.placements.values().any(|placement| placement.replicas().any(is_on_lost_disk))
             && unopened.iter().all(|(_, failure)| failure.is_some())
+            && self
+                .parts
+                .not_running
+                .list()
+                .into_iter()
+                .all(|group| self.has_stopped_everywhere(directory, group))
             && replicas.len() + unopened.len() > self.parts.metadata.get().replicas.len()
             && replicas.iter().all(|hosted| is_up_to_date(&hosted.handler))
+    }
+
+    /// Whether a group has other voters, and runs on none of them. Otherwise this node's build or disk is the likely cause, and a rolling
+    /// restart must not go on.
+    fn has_stopped_everywhere(&self, directory: &Directory, group: GroupId) -> bool {
+        let voters = directory.placements.get(&group).into_iter().flat_map(|placement| &placement.voters);
+        let others: Vec<&RaftId> = voters.filter(|voter| voter.node != self.disk().node).collect();
+        !others.is_empty() && others.into_iter().all(|voter| !self.parts.liveness.is_up(*voter, group))
     }
 
     /// This node's view of the groups.
@@ -158,18 +177,21 @@ impl Groups {
     }
 }
 
-/// Whether a replica holds nearly all of its leader's log. A replica that has stopped, or whose group lacks a majority, cannot do better.
+/// Whether a replica holds nearly all of its leader's log. A replica cannot do better if it has stopped, if no leader has added it yet, or
+/// if its group lacks a majority.
 fn is_up_to_date(handler: &Handler) -> bool {
-    let Handler { consensus, leader_contact, replica, peers, formation, .. } = handler;
+    let Handler { consensus, leader_contact, replica, peers, formation, group, .. } = handler;
     let leadership = consensus.leadership();
     let applied = replica.position().last.map_or(0, |last| last.raft_index);
     let target = leader_contact.target(leadership.term, Duration::MAX);
-    handler.stop.get().is_some()
-        || leadership.role == Role::Leader
-        || (formation.takes_part() && target.is_some_and(|target| applied + LAG_MAX >= target.raft_index))
-        || (formation.is_formed()
-            && consensus.is_asleep()
-            && !consensus.membership().is_majority(|id| peers.seems_up(id)))
+    match formation.is_formed() {
+        _ if handler.stop.get().is_some() || leadership.role == Role::Leader => true,
+        false => *group != DIRECTORY_GROUP,
+        true => {
+            target.is_some_and(|target| applied + LAG_MAX >= target.raft_index)
+                || (consensus.is_asleep() && !consensus.membership().is_majority(|id| peers.seems_up(id)))
+        }
+    }
 }
 
 fn status(handler: &Handler) -> ReplicaStatus {
@@ -188,7 +210,7 @@ fn status(handler: &Handler) -> ReplicaStatus {
     };
     match handler.stop.get() {
         Some(reason) => {
-            let activity = ReplicaActivity::Stopped(reason.summary().to_owned());
+            let activity = ReplicaActivity::Stopped(handler.stop.summary(&reason));
             ReplicaStatus { role: Role::Follower, leader: None, activity, ..running }
         }
         None if handler.consensus.is_asleep() => {

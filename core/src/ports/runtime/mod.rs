@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+pub(crate) use chosen::Spawner;
 pub use chosen::{Instant, Task, Worker, WorkerPool};
 pub(crate) use signal::Signal;
 pub(crate) use sync::lock;

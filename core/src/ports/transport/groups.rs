@@ -21,6 +21,8 @@ pub struct Pulse {
     pub machines: Vec<String>,
     /// The groups that the node holds, but that have stopped or have not started yet.
     pub stopped: Vec<GroupId>,
+    /// The groups that the node does not want to lead now, because their service has been stuck here.
+    pub declined: Vec<GroupId>,
 }
 
 /// Asks a node about its groups.

@@ -172,6 +172,7 @@ impl Leader<'_> {
         &mut self,
         make: impl FnOnce(&mut LeaderState, &ExecutionTimer) -> Plan + Send + 'static,
     ) -> Result<(), Ended> {
+        let _awake = self.proposer.consensus.keep_awake();
         let planning = self.proposer.planner.plan(self.working.take().ok_or(Ended)?, make);
         // A primary's service may be slow. If the leadership ends, the proposer does not wait for the service.
         let planned = self.proposer.while_leading(self.term, self.watch, planning).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lovebird::directory::{DIRECTORY_GROUP, Intent, Name};
+use lovebird::directory::{DIRECTORY_GROUP, Name};
 use lovebird::{GroupLimits, NodeId, OperatorError};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ pub(super) fn spread(map: &GroupMap) -> Vec<NodeShare> {
         node: *id,
         address: node.address.clone(),
         answers: map.nodes.contains_key(id),
-        leaving: node.intent == Some(Intent::Leave),
+        leaving: node.is_leaving(),
         replicas: rows.iter().filter(|row| holds(row, id)).count(),
         leaders: rows.iter().filter(|row| row.leader == Some(*id)).count(),
     });

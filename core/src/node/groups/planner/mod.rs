@@ -11,8 +11,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::directory::{Choice, Move};
-use crate::format::directory::{Directory, MOVES_AT_ONCE, Name, Placement, is_on_disk};
-use crate::format::identity::{GroupId, NodeId};
+use crate::format::directory::{Directory, MOVES_AT_ONCE, Name, Placement, is_on_disk, replica_id};
+use crate::format::identity::{GroupId, NodeId, RaftId};
 
 /// Counts replicas or leaders on each node.
 #[derive(Clone, Debug, Default)]
@@ -39,11 +39,17 @@ impl Counts {
     }
 }
 
+/// The nodes that answer, and the replicas that do not run on them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Availability {
+    pub(super) nodes: BTreeSet<NodeId>,
+    pub(super) stopped: BTreeSet<(NodeId, GroupId)>,
+}
+
 /// Plans changes of one directory.
 pub(super) struct Planner<'a> {
     directory: &'a Directory,
-    /// The nodes that answer.
-    up: &'a BTreeSet<NodeId>,
+    up: &'a Availability,
     /// The nodes that should vote.
     voters: Vec<NodeId>,
     replicas: Counts,
@@ -51,7 +57,7 @@ pub(super) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(directory: &'a Directory, up: &'a BTreeSet<NodeId>) -> Self {
+    pub(super) fn new(directory: &'a Directory, up: &'a Availability) -> Self {
         let voters =
             directory.nodes.iter().filter(|(_, node)| node.should_vote()).map(|(id, _)| *id).collect();
         let mut planner =
@@ -81,7 +87,7 @@ impl<'a> Planner<'a> {
     fn completed(&self, name: GroupId, replicas: Option<u32>, now: &Choice) -> Choice {
         let mut best = self.voters.clone();
         best.sort_by_key(|node| {
-            (!now.voters.contains(node), !self.up.contains(node), self.replicas.get(name, *node))
+            (!now.voters.contains(node), !self.up.nodes.contains(node), self.replicas.get(name, *node))
         });
         best.truncate(replicas.map_or(usize::MAX, |replicas| replicas as usize));
         let learns = |id: &&NodeId| {
@@ -105,29 +111,47 @@ impl<'a> Planner<'a> {
         (!is_sound && !placement.is_lost() && !wanted.voters.is_empty()).then_some(wanted)
     }
 
-    /// Whether a majority of a group's replicas answers. Otherwise the group cannot change its members.
-    pub(super) fn can_move(&self, placement: &Placement) -> bool {
-        let answers = |id: &&_| {
-            self.directory.nodes.iter().any(|(node, at)| self.up.contains(node) && is_on_disk(**id, at.disk))
+    fn runs(&self, group: GroupId, replica: RaftId) -> bool {
+        self.directory.nodes.get(&replica.node).is_some_and(|node| is_on_disk(replica, node.disk))
+            && self.up.nodes.contains(&replica.node)
+            && !self.up.stopped.contains(&(replica.node, group))
+    }
+
+    /// Whether a majority of a group's replicas runs. Otherwise the group cannot change its members.
+    fn can_move(&self, group: GroupId, placement: &Placement) -> bool {
+        let replicas = || placement.voters.iter().chain(&placement.leaving);
+        2 * replicas().filter(|replica| self.runs(group, **replica)).count() > replicas().count()
+    }
+
+    /// Whether a group is moving, and nothing is known to stop it. A move that cannot end must not hold up the others.
+    fn is_moving(&self, group: GroupId, placement: &Placement) -> bool {
+        let is_new = |replica: &&RaftId| {
+            self.directory
+                .nodes
+                .get(&replica.node)
+                .is_none_or(|node| **replica == replica_id(node.disk, placement.version as u32))
         };
-        2 * placement.voters.iter().filter(answers).count() > placement.voters.len()
+        !placement.is_settled
+            && placement.founders.is_empty()
+            && self.can_move(group, placement)
+            && placement
+                .voters
+                .iter()
+                .chain(&placement.learners)
+                .filter(is_new)
+                .all(|replica| self.runs(group, *replica))
     }
 
     /// The moves that should begin now. `rebalance` is the number of groups that may move at the same time in a rebalance.
     pub(super) fn next_moves(mut self, rebalance: Option<u32>) -> Vec<Move> {
-        // A move that waits for an absent node must not hold up the others.
-        let is_moving = |placement: &Placement| {
-            !placement.is_settled
-                && placement.founders.is_empty()
-                && placement.voting_nodes().is_subset(self.up)
-        };
-        let moving = groups(self.directory).filter(|(_, _, placement)| is_moving(placement)).count();
+        let moving =
+            groups(self.directory).filter(|(_, group, placement)| self.is_moving(*group, placement)).count();
         let mut room = (rebalance.unwrap_or(MOVES_AT_ONCE) as usize).saturating_sub(moving);
         let mut moves = Vec::new();
         for (name, group, placement) in groups(self.directory) {
             let Some(to) = self.repair_of(name, placement) else { continue };
-            let is_ready = self.can_move(placement)
-                && to.voters.difference(&placement.voting_nodes()).all(|node| self.up.contains(node));
+            let is_ready = self.can_move(group, placement)
+                && to.voters.difference(&placement.voting_nodes()).all(|node| self.up.nodes.contains(node));
             // An unsettled group may wait for a node that is gone. So it gets its new nodes at once.
             if !placement.is_settled || (is_ready && room > 0) {
                 room = room.saturating_sub(1);
@@ -155,8 +179,9 @@ impl<'a> Planner<'a> {
     fn spread(&mut self, room: usize, better: fn(&Self, &Name, Choice) -> Option<Choice>) -> Vec<Move> {
         let mut moves = Vec::new();
         for (name, group, placement) in groups(self.directory) {
-            let is_free =
-                placement.is_settled && self.can_move(placement) && self.repair_of(name, placement).is_none();
+            let is_free = placement.is_settled
+                && self.can_move(group, placement)
+                && self.repair_of(name, placement).is_none();
             if moves.len() < room
                 && is_free
                 && let Some(to) = better(self, name, choice_of(placement))
@@ -171,7 +196,7 @@ impl<'a> Planner<'a> {
     /// moves low.
     fn better_voters(&self, name: &Name, mut choice: Choice) -> Option<Choice> {
         let load = |node: &NodeId| self.replicas.get(name.first, *node);
-        let available = || self.voters.iter().copied().filter(|node| self.up.contains(node));
+        let available = || self.voters.iter().copied().filter(|node| self.up.nodes.contains(node));
         let from = available().filter(|node| choice.voters.contains(node)).max_by_key(load)?;
         let to = available().filter(|node| !choice.voters.contains(node)).min_by_key(load)?;
         if !self.replicas.improves(name.first, from, to)
@@ -185,7 +210,7 @@ impl<'a> Planner<'a> {
     }
 
     fn better_leader(&self, name: &Name, choice: Choice) -> Option<Choice> {
-        let available = choice.voters.iter().copied().filter(|node| self.up.contains(node));
+        let available = choice.voters.iter().copied().filter(|node| self.up.nodes.contains(node));
         let leader = available.min_by_key(|node| self.leaders.get(name.first, *node))?;
         self.leaders.improves(name.first, choice.leader, leader).then_some(Choice { leader, ..choice })
     }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::format::directory::{ClusterNode, GroupLimits, Intent};
-use crate::format::identity::{ClusterId, RaftId};
+use crate::format::identity::ClusterId;
 use crate::format::versions::Versions;
 use crate::node::groups::directory::{Command, Settled, changed};
 use crate::service::Model;
@@ -14,6 +14,7 @@ use crate::service::Model;
 struct World {
     directory: Directory,
     down: BTreeSet<NodeId>,
+    stopped: BTreeSet<(NodeId, GroupId)>,
     /// Number of replicas that have moved.
     moved: usize,
 }
@@ -45,8 +46,9 @@ impl World {
         });
     }
 
-    fn up(&self) -> BTreeSet<NodeId> {
-        self.directory.nodes.keys().copied().filter(|node| !self.down.contains(node)).collect()
+    fn up(&self) -> Availability {
+        let nodes = self.directory.nodes.keys().copied().filter(|node| !self.down.contains(node)).collect();
+        Availability { nodes, stopped: self.stopped.clone() }
     }
 
     fn create(&mut self, count: u32, replicas: Option<u32>) {
@@ -226,4 +228,18 @@ fn a_rescued_node_keeps_its_groups_and_the_others_are_lost() {
         world.directory.placements.values().map(|placement| placement.voters.clone()).collect();
     assert_eq!(voters, [[own].into(), [].into(), [].into()]);
     assert!(world.directory.index > 100);
+}
+
+#[test]
+fn groups_that_have_stopped_do_not_hold_up_the_repair_of_others() {
+    let mut world = World::with_nodes(3);
+    world.create(20, Some(3));
+    world.set_disks((1..=4).map(|node| RaftId::new(node, node)));
+    world.intend(3, Some(Intent::Leave));
+    world.step(None);
+    let first: Vec<GroupId> = world.directory.unsettled().collect();
+    assert!(!world.step(None), "all moves are taken");
+    world.stopped = first.iter().flat_map(|group| [(1, *group), (2, *group)]).collect();
+    world.step(None);
+    assert_eq!(world.directory.unsettled().count(), 2 * MOVES_AT_ONCE as usize);
 }

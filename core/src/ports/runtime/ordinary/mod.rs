@@ -72,6 +72,23 @@ where
     Task(raft::spawn(future))
 }
 
+/// Remembers a runtime, so that code on any thread can start tasks there.
+#[derive(Debug)]
+pub(crate) struct Spawner(tokio::runtime::Handle);
+
+impl Spawner {
+    /// The runtime of the calling task.
+    pub(crate) fn current() -> Self {
+        Spawner(tokio::runtime::Handle::current())
+    }
+
+    /// Calls `start`. Its new tasks run in this runtime.
+    pub(crate) fn within<T>(&self, start: impl FnOnce() -> T) -> T {
+        let _entered = self.0.enter();
+        start()
+    }
+}
+
 pub(super) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }

@@ -1,7 +1,7 @@
 //! Threads that many [`Worker`]s share.
 //!
 //! The pool starts one thread for each core. A job may block its thread for long. So if a worker has waited for [`WAIT_MAX`], the pool
-//! starts another thread. At worst, each busy worker has a thread of its own. Idle threads end.
+//! starts another thread. If all threads are blocked, it starts half as many again. At worst, each busy worker has a thread of its own. Idle threads end.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +17,7 @@ const WAIT_MAX: Duration = Duration::from_millis(4);
 /// A thread ends after this time without work.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
-/// Creates workers that share threads. A slow worker delays the others by a few milliseconds at most.
+/// Creates workers that share threads. A slow worker delays the others by a few milliseconds.
 #[derive(Clone)]
 pub struct WorkerPool(Arc<Pool>);
 
@@ -54,6 +54,8 @@ struct PoolState {
     threads: usize,
     /// Threads that have no job, including those that are starting.
     idle: usize,
+    /// Number of jobs that have ended.
+    finished: u64,
     /// Whether a thread runs [`Pool::watch`].
     is_watched: bool,
 }
@@ -94,19 +96,24 @@ impl Pool {
             drop(state);
             let unfinished = queue.run_one();
             state = lock(&self.state);
-            state.idle += 1;
+            (state.idle, state.finished) = (state.idle + 1, state.finished + 1);
             state.ready.extend(unfinished.map(|queue| (Instant::now(), queue)));
         }
     }
 
     /// Adds threads while workers wait too long. Ends when no worker has waited for a while.
     fn watch(self: &Arc<Self>) {
-        let mut last_wait = Instant::now();
+        let (mut last_wait, mut finished) = (Instant::now(), 0);
         loop {
             rest(WAIT_MAX / 2);
             let (mut state, now) = (lock(&self.state), Instant::now());
+            let is_blocked = std::mem::replace(&mut finished, state.finished) == state.finished;
             match state.ready.get(state.idle) {
-                Some((since, _)) if since.until(now) >= WAIT_MAX => self.add_thread(&mut state),
+                Some((since, _)) if since.until(now) >= WAIT_MAX => {
+                    let wanted = if is_blocked { state.threads / 2 } else { 1 };
+                    (0..wanted.clamp(1, state.ready.len() - state.idle))
+                        .for_each(|_| self.add_thread(&mut state));
+                }
                 Some(_) => {}
                 None if last_wait.until(now) > IDLE_MAX / 10 => return state.is_watched = false,
                 None => continue,

@@ -43,6 +43,20 @@ where
     Task::start(future)
 }
 
+/// Stands for the runtime. A simulation has only one, and new tasks belong to the calling node.
+#[derive(Debug)]
+pub(crate) struct Spawner;
+
+impl Spawner {
+    pub(crate) fn current() -> Self {
+        Spawner
+    }
+
+    pub(crate) fn within<T>(&self, start: impl FnOnce() -> T) -> T {
+        start()
+    }
+}
+
 pub(super) async fn sleep(duration: Duration) {
     sleep::Sleep::new(duration).await;
 }
