@@ -6,6 +6,7 @@ mod cluster;
 
 mod builder;
 mod clients;
+mod founding;
 mod limits;
 mod moves;
 mod restarts;

@@ -58,6 +58,22 @@ impl Router {
         }
         Ok(handler)
     }
+
+    /// Like [`Router::peer_handler`], for a candidate. An empty replica of the directory copies the founder's entry before its first vote
+    /// ([`super::steward`]).
+    fn voter(&self, route: &Route, request: &VoteRequest) -> TransportResult<Handler> {
+        let handler = self.peer_handler(route)?;
+        let own = handler.log.state();
+        if route.group == DIRECTORY_GROUP
+            && (own.last, own.vote) == (None, None)
+            && request.last.is_some_and(|last| last.raft_index == 0)
+        {
+            return Err(TransportError::Refused(
+                "this node does not have the directory's first entry yet".to_owned(),
+            ));
+        }
+        Ok(handler)
+    }
 }
 
 #[async_trait]
@@ -84,11 +100,11 @@ impl Endpoint for Router {
     }
 
     async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.peer_handler(&route)?.vote(route, request).await
+        self.voter(&route, &request)?.vote(route, request).await
     }
 
     async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.peer_handler(&route)?.pre_vote(route, request).await
+        self.voter(&route, &request)?.pre_vote(route, request).await
     }
 
     async fn snapshot(

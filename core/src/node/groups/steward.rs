@@ -6,6 +6,11 @@
 //! directory. A member in term *t* will never found a directory as the leader of an earlier term. If it has done so already, its pulse
 //! says so. That leaves a former leader that has been removed. All members know of the removal, and an empty replica of the directory
 //! listens only to members.
+//!
+//! # Why the founder may fail at any time
+//!
+//! A replica that has voted can no longer write a first entry. If only the founder had that entry and lost its disk, its voters would wait
+//! forever. So each of them copies the first entry before it votes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,9 +23,9 @@ use super::leading::{catch_up, wanted};
 use super::planner::{Availability, Planner};
 use crate::error::ProposeError;
 use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
-use crate::format::identity::{ClusterId, NodeId};
+use crate::format::identity::{ClusterId, NodeId, RaftId};
 use crate::ports::runtime;
-use crate::ports::transport::Role;
+use crate::ports::transport::{Role, Status};
 use crate::raft::Refusal;
 
 /// Shortest time between two decisions.
@@ -38,7 +43,10 @@ impl Groups {
             members.now();
             let is_formed = self.directory_replica.handler.formation.is_formed();
             let outcome = match is_formed {
-                false => self.found_directory().await,
+                false => match self.founders_of_others().await {
+                    Some((source, founders)) => self.copy_first_entry(source, founders).await,
+                    None => self.found_directory().await,
+                },
                 true if self.directory_replica.leads() => {
                     self.update_directory(planned != Some((changes, news))).await
                 }
@@ -115,14 +123,54 @@ impl Groups {
         if leadership.role != Role::Leader || !is_steady || !membership.members.keys().copied().all(agrees) {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }
+        self.write_first_entry(&membership.voters[0], || first.consensus.leadership() == leadership).await
+    }
+
+    /// Finds a member whose replica of the directory still has the first membership, with this node in it. Returns that member and the
+    /// founders.
+    async fn founders_of_others(&self) -> Option<(RaftId, BTreeSet<RaftId>)> {
+        let (first, election) = (self.first(), self.parts.options.election);
+        let membership = first.consensus.membership();
+        let has_directory = |disk: &&RaftId| {
+            self.parts.liveness.with_pulse(**disk, |pulse| pulse.has_directory) == Some(true)
+        };
+        for source in membership.members.keys().filter(has_directory) {
+            let endpoint = first.peers.endpoint_of(*source, &membership);
+            let Ok(Ok(status)) = runtime::timeout(election, endpoint.status(DIRECTORY_GROUP)).await else {
+                continue;
+            };
+            let Status { members, version, .. } = status;
+            let founders: BTreeSet<_> =
+                members.iter().map(|one| RaftId::new(one.id, one.incarnation)).collect();
+            if version.is_some_and(|version| version.raft_index == 0) && founders.contains(&self.disk()) {
+                return Some((*source, founders));
+            }
+        }
+        None
+    }
+
+    async fn copy_first_entry(&self, source: RaftId, founders: BTreeSet<RaftId>) -> Result<(), Refusal> {
+        self.write_first_entry(&founders, || {
+            self.first().consensus.membership().members.contains_key(&source)
+        })
+        .await
+    }
+
+    /// Checks `is_allowed` only when the pulses already show a directory. So no other node founds one between the check and the write.
+    async fn write_first_entry(
+        &self,
+        founders: &BTreeSet<RaftId>,
+        is_allowed: impl Fn() -> bool,
+    ) -> Result<(), Refusal> {
         self.is_founding.store(true, Ordering::SeqCst);
-        let founded = match first.consensus.leadership() == leadership {
+        let founded = match is_allowed() {
             true => {
-                let founders = membership.voters[0].iter().map(|disk| (*disk, String::new())).collect();
+                let founders = founders.iter().map(|disk| (*disk, String::new())).collect();
                 self.directory_replica.handler.consensus.initialize(founders).await
             }
-            false => Err("the leader has changed".to_owned()),
+            false => Err("the leader or the members have changed".to_owned()),
         };
+
         self.is_founding.store(false, Ordering::SeqCst);
         founded.map_err(Refusal::temporary)
     }

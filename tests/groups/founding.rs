@@ -1,0 +1,100 @@
+//! The founder of a group loses its disk after the others have voted for it, and before they have any entry from it.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use lovebird::{Arrangement, GroupLimits, Health, NodeId};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
+
+use crate::cluster::{Cluster, NAME, address, counts, write_to_all};
+use crate::service::Counts;
+
+/// A network that, once it is armed, loses all entries. It notes the first node that sends any: that node has won an election.
+#[derive(Default)]
+struct Trap {
+    state: Mutex<TrapState>,
+}
+
+#[derive(Default)]
+struct TrapState {
+    is_armed: bool,
+    candidates: Vec<String>,
+    winner: Option<String>,
+}
+
+impl Conditions for Trap {
+    fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        let (mut state, from) = (self.state.lock().unwrap(), envelope.from.to_owned());
+        if state.is_armed && envelope.kind == "vote" {
+            state.candidates.push(from);
+        } else if state.is_armed && envelope.kind == "append opening" && state.candidates.contains(&from) {
+            state.winner.get_or_insert(from);
+            return Delivery::Lost;
+        }
+        Delivery::Arrives { at: Duration::ZERO, again: None }
+    }
+
+    fn until(&self, _: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+}
+
+impl Trap {
+    fn around(cluster: &mut Cluster) -> Arc<Trap> {
+        let trap = Arc::new(Trap::default());
+        cluster.network = MemoryNetwork::with_conditions(trap.clone());
+        trap
+    }
+
+    fn arm(&self) {
+        self.state.lock().unwrap().is_armed = true;
+    }
+
+    /// Waits for the winner of an election, and replaces its disk.
+    async fn spring(&self, cluster: &mut Cluster) {
+        let winner = || self.state.lock().unwrap().winner.clone();
+        cluster.until("a founder is elected", || winner().is_some()).await;
+        let id: NodeId = (1..=3).find(|id| Some(address(*id)) == winner()).unwrap();
+        cluster.kill(id).await;
+        self.state.lock().unwrap().is_armed = false;
+        cluster.disks.remove(&id);
+        cluster.try_start(id, IfEmpty::Replace).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_group_survives_its_founder() {
+    let mut cluster = Cluster::new(3, |_| vec![counts(1, None)]);
+    let trap = Trap::around(&mut cluster);
+    let mut cluster = cluster.started().await;
+    cluster.until_asleep().await;
+    trap.arm();
+    let (name, machine, limits) = ("later".to_owned(), NAME.to_owned(), GroupLimits::default());
+    let creation = Arrangement::Create { name, machine, count: 1, replicas: None, limits };
+    cluster.operator().arrange(creation).await.unwrap();
+    trap.spring(&mut cluster).await;
+    cluster.until_in_place().await;
+    write_to_all(&cluster.client_of::<Counts>("later").await, 1).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directory_survives_its_founder() {
+    let mut cluster = Cluster::new(3, |id| vec![counts(1, None); usize::from(id != 3)]);
+    let trap = Trap::around(&mut cluster);
+    cluster.start_all(1..=3).await;
+    cluster
+        .until("all are ready", || cluster.nodes.values().all(|node| node.health() == Health::Ready))
+        .await;
+    cluster.shut_down(3).await;
+    cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.define = Box::new(|_| vec![counts(1, None)]);
+    trap.arm();
+    cluster.start(3).await;
+    trap.spring(&mut cluster).await;
+    cluster.until_in_place().await;
+    write_to_all(&cluster.client().await, 1).await;
+    cluster.end().await;
+}
