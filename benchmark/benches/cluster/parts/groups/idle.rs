@@ -21,11 +21,10 @@ const RESIDENT_BYTES_MAX: f64 = 1e9;
 /// Two measurements of the same cluster differ by up to this ratio in their packets.
 const PACKETS_NOISE: f64 = 1.03;
 
-/// The resources of an idle cluster. CPU time, memory and context switches are those of the node that needs most.
+/// The resources of an idle cluster. CPU time and memory are those of the node that needs most.
 struct Idle {
     cpu_percent: f64,
     resident_bytes: f64,
-    switches_per_second: f64,
     packets_per_second: f64,
 }
 
@@ -45,22 +44,20 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let groups = grouped(scale.many_groups.into());
     let mut table = Table::new(
         format!("idle groups on three nodes, for {}", duration(scale.idle)),
-        &["groups", "CPU of a node", "memory of a node", "switches/s of a node", "TCP packets/s"],
+        &["groups", "CPU of a node", "memory of a node", "TCP packets/s"],
     );
     let mut figures = json!({ "created_s": created.as_secs_f64() });
     for (count, idle) in [(1, &one), (scale.many_groups, &many)] {
-        let Idle { cpu_percent, resident_bytes, switches_per_second, packets_per_second } = *idle;
+        let Idle { cpu_percent, resident_bytes, packets_per_second } = *idle;
         table.row([
             grouped(count.into()),
             format!("{cpu_percent:.1} %"),
             mebibytes(resident_bytes),
-            grouped(switches_per_second),
             grouped(packets_per_second),
         ]);
         figures[count.to_string()] = json!({
             "cpu_percent": cpu_percent,
             "resident_bytes": resident_bytes,
-            "switches_per_second": switches_per_second,
             "packets_per_second": packets_per_second,
         });
     }
@@ -101,7 +98,6 @@ async fn watch(processes: &[u32], time: Duration) -> Outcome<Idle> {
     Ok(Idle {
         cpu_percent: 100.0 * most(|used| used.cpu.as_secs_f64()) / seconds,
         resident_bytes: most(|used| used.resident_bytes as f64),
-        switches_per_second: most(|used| used.switches as f64) / seconds,
         packets_per_second: sent as f64 / seconds,
     })
 }
