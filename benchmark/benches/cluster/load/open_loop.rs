@@ -34,7 +34,9 @@ pub(crate) async fn paced<C: Client>(
     acknowledged.resize(acknowledged.len().max(LANES as usize), Value(0));
     let begins = Instant::now() + Duration::from_millis(20);
     let mut lanes = Vec::with_capacity(LANES as usize);
-    for lane in 0..LANES {
+    // A short run needs fewer lanes. Each lane costs a read at the end.
+    let calls = (load.rate * (load.warm_up + load.time).as_secs_f64()).ceil() as u64;
+    for lane in 0..LANES.min(calls) {
         let caller = Caller::new(client.clone(), lane as u32, load.mix, acknowledged[lane as usize]);
         lanes.push(tokio::spawn(call(caller, lane, begins, load)));
     }
