@@ -14,7 +14,8 @@
 //! | `sleep` | each replica | decides when the replica sends heartbeats, stands for election, or sleeps |
 //! | `leading` | each group's leader | changes the members to match the directory; returns the leadership to the right node |
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
-//! | `operating` | the node that an operator asks | moves the groups before a node leaves; changes the directory |
+//! | `operating` | the node that an operator asks | moves the groups before a node leaves |
+//! | `arranging` | the node that an operator asks | changes the directory |
 //!
 //! # How a group moves
 //!
@@ -33,7 +34,8 @@
 //! 2. A node erases a replica only after the group has committed a membership without it, or after an operator has given the group up.
 //! 3. A node never acts on an older directory than the one from which it last took its list of groups.
 //! 4. A cluster founds at most one directory that gets followers (`steward`).
-//! 5. Pulses and sleep affect only when a group has a leader. Elections, commits and reads follow the same rules as in the first group.
+//! 5. A node leaves the cluster only after the directory shows that it holds no group and will get none.
+//! 6. Pulses and sleep affect only when a group has a leader. Elections, commits and reads follow the same rules as in the first group.
 //!
 //! # What is not here
 //!
@@ -50,11 +52,13 @@ mod sleep;
 mod leading;
 mod steward;
 mod operating;
+mod arranging;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
@@ -82,6 +86,9 @@ pub(super) use stores::OpenStores;
 
 /// Number of groups that a node starts, stops or hands over at the same time.
 const GROUPS_AT_ONCE: usize = 32;
+
+/// A node that shuts down waits this long for the state machines of its further groups.
+const END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Says for which group a state machine is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -201,6 +208,8 @@ pub(super) struct Groups {
     /// Whether this node may be writing the first entry of the directory.
     is_founding: AtomicBool,
     is_leaving: AtomicBool,
+    /// The groups that this node does not want to lead now.
+    declined: Mutex<Vec<GroupId>>,
     clients: Mutex<BTreeMap<String, Arc<NameClients>>>,
     tasks: Tasks,
 }
@@ -250,6 +259,7 @@ impl Groups {
             has_settled: Signal::default(),
             is_founding: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            declined: Mutex::default(),
             clients: Mutex::default(),
             tasks: Tasks::default(),
         });
@@ -298,7 +308,13 @@ impl Groups {
     /// Says how the program's definitions contradict the directory, if they do.
     fn contradiction(&self, directory: &Directory) -> Option<String> {
         directory.names.iter().find_map(|(text, name)| {
-            let definition = self.definitions.get(&name.machine)?;
+            if *text != name.machine && self.definitions.contains_key(text) {
+                return Some(format!("an operator has created {text} with the state machine of {}: choose another name", name.machine));
+            }
+            let Some(definition) = self.definitions.get(&name.machine) else {
+                let is_held = self.parts.metadata.get().replicas.range(name.groups()).next().is_some();
+                return is_held.then(|| format!("this node holds groups of {text}, but the program does not define {}", name.machine));
+            };
             if definition.model != name.model {
                 return Some(format!("the groups of {text} use the {} model: define them in this model", name.model));
             }
@@ -392,7 +408,9 @@ impl Groups {
     pub(super) async fn end(&self) {
         let ending = stream::iter(self.all())
             .for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move { hosted.end().await });
-        (Box::pin(ending) as BoxFuture<'_, ()>).await;
+        if runtime::timeout(END_TIMEOUT, Box::pin(ending) as BoxFuture<'_, ()>).await.is_err() {
+            tracing::warn!("the node shuts down while the state machines of some groups are still busy");
+        }
         self.forget_replicas();
     }
 
