@@ -64,6 +64,8 @@ pub enum Invariant {
     /// No build meets a version that it does not support, and no command comes before its version. A snapshot keeps its version, and the
     /// build of this version can read it. No version above an acknowledged hold comes into force.
     Versions,
+    /// A group applies only the commands that clients have sent to this group.
+    OwnRecords,
     /// An invariant that the workload itself checks.
     #[serde(rename = "users")]
     Workload,
@@ -73,7 +75,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Invariant; 24] = [
+    pub const ALL: [Invariant; 25] = [
         Invariant::OneLeader,
         Invariant::VoteIsKept,
         Invariant::LogsMatch,
@@ -96,6 +98,7 @@ impl Invariant {
         Invariant::LogTime,
         Invariant::Timers,
         Invariant::Versions,
+        Invariant::OwnRecords,
         Invariant::Workload,
         Invariant::NoPanic,
     ];
@@ -125,6 +128,7 @@ impl Invariant {
             Invariant::LogTime => "log time runs like true time",
             Invariant::Timers => "wakes come when timers are due",
             Invariant::Versions => "versions switch as agreed",
+            Invariant::OwnRecords => "a group has only its own records",
             Invariant::Workload => "the workload's own invariant",
             Invariant::NoPanic => "no panic",
         }

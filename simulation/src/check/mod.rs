@@ -17,6 +17,7 @@ mod final_state;
 pub(crate) mod logs;
 mod replay;
 mod log_time;
+mod groups;
 #[cfg(test)]
 mod tests;
 
@@ -24,10 +25,12 @@ use std::any::Any;
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use lovebird_core::format::directory::Directory;
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::service::context::Context;
 use madsim::time::TimeHandle;
 use serde::{Deserialize, Serialize};
@@ -51,7 +54,10 @@ const VIOLATIONS_MAX: usize = 1000;
 
 /// Collects the events of one run and checks them. Clones share their state.
 #[derive(Clone)]
-pub struct Checker(Arc<Mutex<State>>);
+pub struct Checker {
+    state: Arc<Mutex<State>>,
+    group: GroupId,
+}
 
 /// Counts and violations of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +192,12 @@ struct State {
     log_time: Option<LogTime>,
     /// Data that the workload's own check stores between its calls.
     notes: Option<Box<dyn Any + Send>>,
+    /// The checkers of the further groups. Their locks must not be taken while this state is locked.
+    further: BTreeMap<GroupId, Checker>,
+    /// In the checker of a further group: the id of this group, and the checker of group 0.
+    whole_run: Option<(GroupId, Weak<Mutex<State>>)>,
+    /// In the checker of the directory: its state at each index.
+    directories: BTreeMap<u64, Directory>,
 }
 
 impl State {
@@ -193,7 +205,23 @@ impl State {
         self.start.map_or(0, |start| (TimeHandle::current().elapsed() - start).as_nanos() as u64)
     }
 
+    /// Calls `action` with the id of this further group and the state of the whole run.
+    fn pass_on(&self, action: impl FnOnce(GroupId, &mut State)) {
+        if let Some((group, whole_run)) = &self.whole_run
+            && let Some(whole_run) = whole_run.upgrade()
+        {
+            action(*group, &mut lock(&whole_run));
+        }
+    }
+
     fn record_event(&mut self, kind: EventKind, detail: impl FnOnce(&State) -> String) {
+        if self.whole_run.is_none() {
+            return self.store_event(kind, detail);
+        }
+        self.pass_on(|group, run| run.store_event(kind, |_| format!("group {group}: {}", detail(self))));
+    }
+
+    fn store_event(&mut self, kind: EventKind, detail: impl FnOnce(&State) -> String) {
         let at_nanos = self.now_nanos();
         (at_nanos, &kind).hash(&mut self.trace);
         self.stats.events += 1;
@@ -210,6 +238,10 @@ impl State {
     }
 
     fn report(&mut self, invariant: Invariant, nodes: Vec<u64>, message: String) {
+        if self.whole_run.is_some() {
+            return self
+                .pass_on(|group, run| run.report(invariant, nodes, format!("group {group}: {message}")));
+        }
         if self.stats.violations.len() < VIOLATIONS_MAX {
             let at_nanos = self.now_nanos();
             let kind = EventKind::Violation { invariant: invariant.name().into(), nodes };
@@ -242,7 +274,7 @@ impl State {
 impl Checker {
     /// Creates a checker. `keep` selects whether the checker stores all events.
     pub(crate) fn new(formatters: Formatters, initial_digest: u64, keep: Retention) -> Self {
-        Checker(Arc::new(Mutex::new(State {
+        let state = State {
             stats: Stats::default(),
             start: None,
             trace: DefaultHasher::new(),
@@ -268,11 +300,15 @@ impl Checker {
             waiter: None,
             log_time: None,
             notes: None,
-        })))
+            further: BTreeMap::new(),
+            whole_run: None,
+            directories: BTreeMap::new(),
+        };
+        Checker { state: Arc::new(Mutex::new(state)), group: 0 }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.0)
+        lock(&self.state)
     }
 
     /// Starts the clock of the run.
@@ -340,8 +376,11 @@ impl Checker {
             state.stats.stops += 1;
         }
         let now = state.now_nanos();
-        if let (Transition::Start, Some(log_time)) = (transition, &mut state.log_time) {
-            log_time.on_start(node, now);
+        drop(state);
+        for checker in self.further().iter().chain([self]) {
+            if let (Transition::Start, Some(log_time)) = (transition, &mut checker.state().log_time) {
+                log_time.on_start(node, now);
+            }
         }
     }
 
@@ -382,10 +421,11 @@ impl Checker {
         self.state().highest_observed
     }
 
-    /// The counts and violations so far.
+    /// The counts and violations so far, of all groups together.
     pub fn stats(&self) -> Stats {
-        let state = self.state();
-        Stats { trace: state.trace.finish(), ..state.stats.clone() }
+        let mut stats = self.state().stats.clone();
+        self.further().iter().for_each(|checker| stats.add(&checker.state().stats));
+        Stats { trace: self.state().trace.finish(), ..stats }
     }
 
     /// Returns all events, if they were stored, and removes them from the checker.

@@ -54,6 +54,7 @@ impl State {
                 || format!("node {node} applied {stamp} after {before}: the term or the log time goes back"),
             );
         }
+        applied.name.into_iter().for_each(|name| self.check_own_record(node, stamp.index, name));
         self.check_timer(node, &applied);
         self.on_version(node, stamp.version);
         self.stats.wakes += u64::from(applied.name.is_none());

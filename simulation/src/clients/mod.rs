@@ -10,15 +10,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lovebird_core::client::{Client, ClientOptions};
+use lovebird_core::client::{Client, ClientOptions, GroupClient};
+use lovebird_core::error::GroupsError;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::service::Service;
 use lovebird_transport::{MemoryNetwork, MemoryTransport};
 use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 
-use crate::check::{Checker, Session, Wait};
-use crate::cluster::address;
+use crate::check::{Checker, Invariant, Session, Wait};
+use crate::cluster::{address, groups};
 use crate::plan::{Client as ClientPlan, Op, OpKind, Plan, Rng};
 use crate::service::{ProposalId, ProposalKind, Subject, TaggedCommand};
 use crate::workload::Workload;
@@ -46,6 +47,8 @@ struct Shared<S: Subject> {
     /// Timeout for one command.
     timeout: Duration,
     client: Client<S::Service>,
+    /// In a further group, `client` follows the directory as long as this value exists.
+    _groups: Option<GroupClient<S::Service>>,
     /// A monotonic handle, which uses the same session as `client`. Reads through this handle never return an older state than before.
     monotonic: Client<S::Service>,
     /// The highest log index that the handle `monotonic` has seen.
@@ -72,10 +75,38 @@ struct Handles {
 impl Handles {
     /// Creates a handle. The handle tries all nodes in turn. `first` selects the node that it tries first.
     fn handle<S: Service>(&self, first: u64) -> Client<S> {
+        Client::over_with(&self.transport, self.addresses(first), self.options)
+    }
+
+    /// Like [`Handles::handle`], but in a further group the handle follows the directory. Waits until the cluster has created its groups.
+    /// Returns `None` if `stop` is set before that.
+    async fn connect<S: Service>(
+        &self,
+        first: u64,
+        checker: &Checker,
+        stop: &AtomicBool,
+    ) -> Option<(Option<GroupClient<S>>, Client<S>)> {
+        if self.options.group == 0 {
+            return Some((None, self.handle(first)));
+        }
+        while !stop.load(Ordering::Relaxed) {
+            match groups::connect(self.transport.clone(), self.addresses(first), self.options).await {
+                Ok((all, one)) => return Some((Some(all), one)),
+                Err(GroupsError::Unavailable { .. }) => {}
+                Err(error) => {
+                    checker.violation(Invariant::NoEarlyError, format!("a client cannot connect: {error}"));
+                    break;
+                }
+            }
+        }
+        None
+    }
+
+    fn addresses(&self, first: u64) -> Vec<String> {
         let mut addresses: Vec<String> = self.nodes.iter().copied().map(address).collect();
         let first = first as usize % addresses.len();
         addresses.rotate_left(first);
-        Client::over_with(&self.transport, addresses, self.options)
+        addresses
     }
 }
 
@@ -89,7 +120,13 @@ struct Caller<S: Subject> {
 
 impl<S: Subject> Shared<S> {
     /// Creates both handles of a client. Must be called in a task on the client's own simulated machine.
-    fn open(client_plan: &ClientPlan, plan: &Plan, network: &MemoryNetwork, checker: Checker) -> Self {
+    async fn open(
+        client_plan: &ClientPlan,
+        plan: &Plan,
+        network: &MemoryNetwork,
+        checker: Checker,
+        stop: &AtomicBool,
+    ) -> Option<Self> {
         let id = client_plan.address;
         let nodes =
             client_plan.only_node.map_or_else(|| plan.all_nodes().into_iter().collect(), |node| vec![node]);
@@ -98,15 +135,17 @@ impl<S: Subject> Shared<S> {
         let may_expire = client_plan.may_expire || plan.has_clock_jump();
         let transport = network.transport(&address(id));
         let timeout = Duration::from_millis(client_plan.timeout_ms);
-        let options = ClientOptions { timeout, ..ClientOptions::default() };
+        let options = ClientOptions { timeout, group: client_plan.group, ..ClientOptions::default() };
         let options = match client_plan.may_expire {
             true => ClientOptions { session_expiry: SHORT_EXPIRY, ..options },
             false => options,
         };
         // The two handles begin with different nodes.
         let handles = Handles { transport, nodes, options };
-        let (client, other) = (handles.handle(id), handles.handle(id + 1));
-        Shared {
+        let (groups, client) = handles.connect(id, &checker, stop).await?;
+        let other = handles.handle(id + 1);
+        Some(Shared {
+            _groups: groups,
             handles,
             id,
             timeout,
@@ -122,7 +161,7 @@ impl<S: Subject> Shared<S> {
             keys: AtomicU64::new(1),
             keys_may_expire: plan.has_clock_jump(),
             clocks_are_right: !plan.has_drift(),
-        }
+        })
     }
 
     fn observe_index(&self, index: u64) {
@@ -137,10 +176,12 @@ impl Clients {
         let clients = plan.clients.iter().map(|client_plan| {
             let node = Handle::current().create_node().name(address(client_plan.address)).build();
             let (client_plan, plan) = (client_plan.clone(), plan.clone());
-            let (network, checker, stop) = (network.clone(), checker.clone(), stop.clone());
+            let (network, checker, stop) =
+                (network.clone(), checker.of_group(client_plan.group), stop.clone());
             node.spawn(async move {
                 runtime::sleep(Duration::from_millis(client_plan.from_ms)).await;
-                let shared = Arc::new(Shared::<S>::open(&client_plan, &plan, &network, checker));
+                let opened = Shared::<S>::open(&client_plan, &plan, &network, checker, &stop).await;
+                let Some(shared) = opened.map(Arc::new) else { return };
                 let callers = client_plan.callers.into_iter().map(|ops| {
                     let caller = Caller { shared: shared.clone(), stop: stop.clone(), rng: Rng::new(0, 0) };
                     madsim::task::spawn(caller.run(ops))

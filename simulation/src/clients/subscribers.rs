@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use lovebird_core::client::Client;
 use lovebird_core::client::subscription::{Event, Subscription};
+use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::SubscribeError;
 use lovebird_core::ports::runtime;
 use lovebird_transport::MemoryNetwork;
 use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 
+use super::Handles;
 use crate::check::{Checker, Invariant, SubscriberRecord};
 use crate::cluster::address;
 use crate::plan::{Plan, Rng, Subscriber as SubscriberPlan};
@@ -50,14 +51,22 @@ impl Subscribers {
     pub(crate) fn start<S: Subject>(plan: &Plan, network: &MemoryNetwork, checker: &Checker) -> Subscribers {
         let catch_up = Arc::new(AtomicBool::new(false));
         let mut tasks = Vec::new();
-        for SubscriberPlan { address: id, only_node, seed } in plan.subscribers.iter().cloned() {
+        for SubscriberPlan { address: id, group, only_node, seed } in plan.subscribers.iter().cloned() {
             let nodes = only_node.map_or_else(|| plan.all_nodes().into_iter().collect(), |node| vec![node]);
             let transport = network.transport(&address(id));
-            let (checker, catch_up) = (checker.clone(), catch_up.clone());
+            let (checker, catch_up) = (checker.of_group(group), catch_up.clone());
             checker.on_subscribe(id);
             let node = Handle::current().create_node().name(address(id)).build();
             tasks.push(node.spawn(async move {
-                let client = Client::over(&transport, nodes.into_iter().map(address));
+                let handles = Handles {
+                    transport,
+                    nodes,
+                    options: ClientOptions { group, ..ClientOptions::default() },
+                };
+                let Some((_groups, client)) = handles.connect(0, &checker, &AtomicBool::new(false)).await
+                else {
+                    return;
+                };
                 let (last_index, is_new, is_behind) = (0, false, false);
                 let rng = Rng::new(seed, 0);
                 Subscriber::<S> { id, client, checker, catch_up, rng, last_index, is_new, is_behind }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use lovebird_core::format::directory::Arrangement;
 use lovebird_core::ports::runtime::{self, Clocks};
 use lovebird_core::ports::transport::Change;
 use lovebird_storage::MemoryDisk;
@@ -78,6 +79,12 @@ impl<S: Subject> Cluster<S> {
                 self.send_hold(fault.kind(), Change::Hold { version });
             }
             Fault::Release => self.send_hold(fault.kind(), Change::Release),
+            Fault::Rebalance { at_once } => {
+                self.arrange(fault.kind(), Arrangement::Rebalance { at_once: *at_once })
+            }
+            Fault::Lead { group, node } => {
+                self.arrange(fault.kind(), Arrangement::Lead { group: *group, node: *node })
+            }
             // These two faults take a long time, so other functions execute them: `Cluster::restore_older_copy` and
             // `Cluster::restart_voters`.
             Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}

@@ -11,7 +11,7 @@ use std::time::Duration;
 use lovebird_core::client::operator::{Operator, OperatorError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::{Change, Member, MembershipVersion, Role, Standing, Status};
+use lovebird_core::ports::transport::{Change, Member, MembershipVersion, Standing, Status};
 use madsim::runtime::Handle;
 
 use super::{Cluster, Crash, NodeState, address};
@@ -35,11 +35,9 @@ enum Action {
 }
 
 impl<S: Subject> Cluster<S> {
-    /// Returns the status of the leader. If several nodes claim to lead, returns the status of the node with the highest term.
+    /// Returns the status of the leader of group 0.
     pub(crate) fn leader_status(&self) -> Option<Status> {
-        let statuses = self.replicas().into_iter().map(|(_, replica)| replica.node.status());
-        let leaders = statuses.filter(|status| status.role == Role::Leader);
-        leaders.max_by_key(|status| (status.term, status.id))
+        self.leader_of(0)
     }
 
     /// Returns `true` if a majority of the voters has the same membership version as this leader. In the middle of a membership change,
@@ -136,7 +134,7 @@ impl<S: Subject> Cluster<S> {
         }
         let state = &machine.state;
         let formed = state.running().as_ref().is_some_and(|r| r.log.state().committed.is_some());
-        if formed && !state.may_stop() {
+        if formed && !state.may_stop() && self.groups_survive_a_loss() {
             self.kill(node, Crash::Process);
             state.take_new_disk(IfEmpty::Replace);
         }
@@ -209,6 +207,13 @@ impl<S: Subject> Cluster<S> {
             if voters.len() < VOTERS_MIN {
                 return None;
             }
+        }
+        // The further groups leave a node even if its removal never ends.
+        voters.retain(|id| {
+            self.machines.get(id).is_some_and(|it| !it.state.removal_requested.load(Ordering::Relaxed))
+        });
+        if self.env.groups.is_some() && voters.len() < VOTERS_MIN {
+            return None;
         }
         let machine = self.machines.get(&gone)?;
         machine.state.removal_requested.store(true, Ordering::Relaxed);

@@ -10,13 +10,15 @@ mod members;
 mod older_copy;
 mod forged_vote;
 mod voter_restart;
+pub(crate) mod groups;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use lovebird_core::client::Client;
+use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::Stopped;
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::Node;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::access::{Caller, CallerRole};
@@ -34,7 +36,7 @@ pub(crate) use crate::cluster::network::address;
 use crate::cluster::node_disk::NodeDisk;
 use crate::cluster::sync_latency::{SyncEvent, SyncLatency};
 use crate::lock;
-use crate::plan::{Plan, Target, UnsyncedData};
+use crate::plan::{Groups, Plan, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
 use crate::trace::{EventKind, Transition};
 use crate::workload::Workload;
@@ -62,6 +64,7 @@ struct Environment {
     /// The ids of all nodes that exist at any time during the run. These ids are used only if the plan changes the members. A node that
     /// does not know any other node contacts these nodes.
     contacts: Vec<u64>,
+    groups: Option<Groups>,
     checker: Checker,
 }
 
@@ -127,17 +130,25 @@ enum Crash<'a> {
     Machine(&'a mut dyn FnMut() -> bool),
 }
 
-/// A running node.
+/// One group on a running node.
 pub(crate) struct Replica<S: Subject> {
     /// The node.
     pub(crate) node: Node<S::Service>,
-    /// Its log.
+    group: GroupId,
+    /// The group's log.
     pub(crate) log: Arc<dyn LogStore>,
+    /// `None` if the cluster has only one group.
+    files: Option<groups::Files>,
 }
 
 impl<S: Subject> Clone for Replica<S> {
     fn clone(&self) -> Self {
-        Replica { node: self.node.clone(), log: self.log.clone() }
+        Replica {
+            node: self.node.clone(),
+            group: self.group,
+            log: self.log.clone(),
+            files: self.files.clone(),
+        }
     }
 }
 
@@ -257,7 +268,8 @@ impl<S: Subject> Cluster<S> {
         certify(&network, plan);
         let changes = plan.has_changes();
         let contacts = if changes { plan.all_nodes().into_iter().collect() } else { Vec::new() };
-        let env = Arc::new(Environment { seed, links, network, members, contacts, checker });
+        let env =
+            Arc::new(Environment { seed, links, network, members, contacts, groups: plan.groups, checker });
         let machines = plan
             .all_nodes()
             .into_iter()
@@ -295,9 +307,19 @@ impl<S: Subject> Cluster<S> {
         Build::Older.newest::<<S::Load as Workload>::Machine>()
     }
 
-    /// Creates a client that knows these nodes. `from` is the client's own address. Must be called in the client's own task.
-    pub(crate) fn client(&self, from: u64, nodes: impl IntoIterator<Item = u64>) -> Client<S::Service> {
-        Client::over(&self.env.network.transport(&address(from)), nodes.into_iter().map(address))
+    /// Creates a client of a group that knows these nodes. `from` is the client's own address. Must be called in the client's own task.
+    pub(crate) fn client(
+        &self,
+        from: u64,
+        group: GroupId,
+        nodes: impl IntoIterator<Item = u64>,
+    ) -> Client<S::Service> {
+        let options = ClientOptions { group, ..ClientOptions::default() };
+        Client::over_with(
+            &self.env.network.transport(&address(from)),
+            nodes.into_iter().map(address),
+            options,
+        )
     }
 
     /// The network, for tasks that have no access to the cluster.
@@ -346,6 +368,7 @@ impl<S: Subject> Cluster<S> {
         match target {
             Target::Node(id) => self.machines.contains_key(&id).then_some(id),
             Target::Leader => self.leader_status().map(|status| status.id),
+            Target::LeaderOf(group) => self.leader_of(group).map(|status| status.id),
         }
     }
 

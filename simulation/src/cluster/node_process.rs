@@ -16,12 +16,13 @@ use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
 use lovebird_storage::log::Prepare;
 use lovebird_storage::{
-    DataDirectory, ExpectedIdentity, Log, LogOptions, Origin, SnapshotDirectory, SnapshotOptions,
+    DataDirectory, ExpectedIdentity, GroupFiles, Log, LogOptions, Origin, SnapshotDirectory, SnapshotOptions,
 };
 use lovebird_transport::Host;
 use madsim::runtime::Handle;
 use tokio::sync::Notify;
 
+use super::groups::{Files, hosting};
 use super::{Environment, NodeState, Replica, address};
 use crate::check::Invariant;
 use crate::cluster::sync_latency::drive_writer;
@@ -44,20 +45,26 @@ const fn model<S: Subject>() -> lovebird_core::service::Model {
 
 /// Creates options with small limits. So even a run of a few seconds has elections, new segments, snapshots and purges. Users may change a
 /// node's configuration when they restart the node. So later starts of a simulated node may also get other options.
-fn options(seed: u64, node: u64, run: u64) -> Options {
-    let mut rng = Rng::new(seed, 1_000_000 * node + run);
+fn options(env: &Environment, node: u64, run: u64) -> Options {
+    let mut rng = Rng::new(env.seed, 1_000_000 * node + run);
     let usual = run == 1 || rng.coin_flip();
     let (snapshot_records, keep_records) =
         if usual { (150, 40) } else { (rng.between(20, 400), rng.below(100)) };
+    let divisor = limit_divisor(env);
     Options {
-        snapshot_records,
-        keep_records,
+        snapshot_records: snapshot_records / divisor,
+        keep_records: keep_records / divisor,
         heartbeat: Duration::from_millis(50),
         election: Duration::from_millis(250),
         applies_in_place: rng.below(4) == 0,
         snapshot_fetch_timeout: rng.once_in(3).then(|| Duration::from_millis(rng.between(20, 2000))),
         ..Options::default()
     }
+}
+
+/// Many groups share the commands of a run. So they need smaller limits to take snapshots, and to make the log write entries forward.
+fn limit_divisor(env: &Environment) -> u64 {
+    if env.groups.is_some() { 4 } else { 1 }
 }
 
 /// Most starts reuse segments, as in production. The other starts have no spare, so a full disk stops them sooner.
@@ -200,7 +207,7 @@ async fn open<S: Subject>(
     let mut directory = DataDirectory::open(disk.clone(), path, &expected, incarnation(state))?;
     state.incarnation.store(directory.identity().id.incarnation, Ordering::Relaxed);
     let log_options = LogOptions {
-        segment_bytes: 64 << 10,
+        segment_bytes: (64 << 10) / limit_divisor(env),
         cache_bytes: 16 << 10,
         missing: directory.missing_log(),
         prepare: prepare(env.seed, state.id, run),
@@ -211,7 +218,8 @@ async fn open<S: Subject>(
     let opened = Log::open_manual(disk.clone(), &path.join("log"), &log_options, move || more.notify_one());
     let (log, writer) = opened.map_err(StartError::Storage)?;
     runtime::spawn(drive_writer(writer, work, state.sync_latency.clone()));
-    let snapshots = SnapshotDirectory::open(disk, &path.join("snapshots"), GROUP, SnapshotOptions::default())
+    let snapshots_path = path.join("snapshots");
+    let snapshots = SnapshotDirectory::open(disk.clone(), &snapshots_path, GROUP, SnapshotOptions::default())
         .map_err(StartError::Storage)?;
     directory.count_start()?;
     let group = log.group(GROUP);
@@ -222,24 +230,43 @@ async fn open<S: Subject>(
         members: members(env, state),
         contacts: env.contacts.iter().filter(|id| **id != state.id).map(|id| address(*id)).collect(),
         if_empty: if_empty(state, env.seed, run, group.state().last.is_none()),
-        log: group.clone(),
+        log: group,
         snapshots,
         metadata: Arc::new(directory.metadata()),
         transport: Arc::new(env.network.transport(&own)),
         guard: Box::new(directory),
     };
-    let build = *lock(&state.build);
+    let files = env.groups.map(|_| {
+        let stores = GroupFiles::new(log.clone(), disk, &snapshots_path, SnapshotOptions::default());
+        Files { log, stores: Arc::new(stores) }
+    });
+    start(env, state, run, parts, files).await
+}
+
+/// Starts a node whose files are open.
+async fn start<S: Subject>(
+    env: &Environment,
+    state: &NodeState<S>,
+    run: u64,
+    parts: Parts,
+    files: Option<Files>,
+) -> Result<Replica<S>, StartError> {
+    let (build, log) = (*lock(&state.build), parts.log.clone());
     let newest = build.newest::<<S::Load as Workload>::Machine>();
     let replica = service::Replica { node: state.id, run, model: model::<S>(), newest };
     state.was_newer.fetch_or(build == Build::Newer, Ordering::Relaxed);
     let service = S::service(Wrapper::new(env.checker.clone(), replica), build);
-    let node = Node::open(service, parts, options(env.seed, state.id, run)).await?;
+    let hosting = env
+        .groups
+        .zip(files.as_ref())
+        .map(|(groups, files)| hosting::<S>(groups, files, &env.checker, replica, build));
+    let node = Node::open_with(service, parts, options(env, state.id, run), hosting).await?;
     let host_node = Handle::current().get_node(madsim::plugin::node()).unwrap_or_else(|| {
         panic!("the task of node {} runs on no node", state.id);
     });
     let host: Arc<dyn Host> = Arc::new(move |task| drop(host_node.spawn(task)));
-    env.network.register_on(&own, node.endpoint(), host);
-    let replica = Replica { node, log: group };
+    env.network.register_on(&address(state.id), node.endpoint(), host);
+    let replica = Replica { node, group: GROUP, log, files };
     *state.running() = Some(replica.clone());
     replica.node.join().await?;
     Ok(replica)

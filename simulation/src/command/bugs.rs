@@ -10,7 +10,7 @@ use lovebird_core::planted::Bug;
 
 use super::shrink::{minimize, size};
 use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess};
-use super::{Failure, Verdict};
+use super::{Failure, Verdict, generate_plan};
 use crate::check::{Invariant, Violation};
 use crate::plan::Plan;
 use crate::run::{Scenario, scenario_of_seed};
@@ -51,6 +51,15 @@ const RARE: &[Bug] = &[
     Bug::SendBehindGap,
     Bug::ForgetHalfWay,
     Bug::CountEarlyAnswers,
+];
+
+/// Bugs that show only in a cluster with many groups.
+const IN_GROUPS: &[Bug] = &[
+    Bug::WrongGroup,
+    Bug::FreeSegmentEarly,
+    Bug::ForwardLosesEntry,
+    Bug::SleepThroughFailure,
+    Bug::SleepThroughDemand,
 ];
 
 #[derive(Args, Clone, Debug)]
@@ -101,7 +110,7 @@ fn run_options(bug: Bug) -> RunOptions {
 fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<Search, Failure> {
     for tried in 1..=seeds {
         let seed = sample * SEED_STRIDE + tried;
-        let plan = Plan::of(seed, scenario_of_seed(scenarios, seed).name());
+        let plan = generate_plan(seed, scenario_of_seed(scenarios, seed), false, IN_GROUPS.contains(&bug));
         let report = run_in_subprocess(&plan, &run_options(bug))?;
         if let Some(violation) = report.outcome.stats.violations.into_iter().next() {
             return Ok(Search { bug, found: Some((tried, plan, violation)) });

@@ -69,8 +69,11 @@ struct PlanSelector {
     /// Damages a majority of the disks. The cluster may then refuse all requests, but must not give a wrong answer.
     #[arg(long)]
     beyond: bool,
+    /// Runs several groups of the service on the same nodes and disks.
+    #[arg(long, conflicts_with = "beyond")]
+    groups: bool,
     /// A file with a saved plan, which is used instead of a seed.
-    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond"])]
+    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups"])]
     plan: Option<PathBuf>,
 }
 
@@ -78,16 +81,22 @@ impl PlanSelector {
     fn plan(&self, scenarios: &[Scenario]) -> Result<Plan, Failure> {
         match (&self.plan, self.seed) {
             (Some(path), _) => Ok(saved_plan::SavedPlan::read(path)?.plan),
-            (None, Some(seed)) => {
-                Ok(generate_plan(seed, by_name(scenarios, self.scenario.as_deref(), seed)?, self.beyond))
-            }
+            (None, Some(seed)) => Ok(generate_plan(
+                seed,
+                by_name(scenarios, self.scenario.as_deref(), seed)?,
+                self.beyond,
+                self.groups,
+            )),
             (None, None) => Err("missing run: give a seed, or a plan with --plan".into()),
         }
     }
 }
 
 /// Creates the random plan that belongs to a seed.
-fn generate_plan(seed: u64, scenario: &Scenario, beyond: bool) -> Plan {
+fn generate_plan(seed: u64, scenario: &Scenario, beyond: bool, groups: bool) -> Plan {
+    if groups {
+        return Plan::with_groups(seed, scenario.name());
+    }
     let plan = Plan::of(seed, scenario.name());
     if beyond { plan.beyond() } else { plan }
 }

@@ -128,11 +128,12 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
     let left = left.ok_or_else(|| {
         format!(
             "the reduced plan broke [{}] in one run but not in the next, so it is not kept. Find the difference between two runs with \
-             `{} replay {} --scenario {}`",
+             `{} replay {} --scenario {}{}`",
             broken.invariant,
             program(),
             plan.seed,
-            plan.scenario
+            plan.scenario,
+            if plan.groups.is_some() { " --groups" } else { "" }
         )
     })?;
     println!("{left}\nwith {}, after {runs} runs", size(&reduced));

@@ -30,6 +30,9 @@ pub(super) struct Options {
     /// Damages a majority of the disks. The cluster may then refuse all requests, but must not give a wrong answer.
     #[arg(long)]
     pub(super) beyond: bool,
+    /// Runs several groups of the service on the same nodes and disks.
+    #[arg(long, conflicts_with = "beyond")]
+    pub(super) groups: bool,
     /// Number of parallel runs. By default, this is one run for each core.
     #[arg(long)]
     pub(super) jobs: Option<usize>,
@@ -103,6 +106,7 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
                 seed,
                 by_name(scenarios, options.scenario.as_deref(), seed).ok()?,
                 options.beyond,
+                options.groups,
             ))
         }),
     );
@@ -117,6 +121,9 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
         };
         if path.is_none() && options.beyond {
             selector += " --beyond";
+        }
+        if path.is_none() && options.groups {
+            selector += " --groups";
         }
         selector + &options.run_options.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"))
     };

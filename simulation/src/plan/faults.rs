@@ -21,6 +21,8 @@ pub enum Target {
     /// The node that leads when the fault happens. If several nodes claim to lead, this is the node with the highest term. If no node
     /// leads, nothing happens.
     Leader,
+    /// Like [`Target::Leader`], for the group with this id.
+    LeaderOf(u32),
 }
 
 /// Selects which messages of a node are lost.
@@ -242,6 +244,18 @@ pub enum Fault {
         /// The term.
         term: u64,
     },
+    /// An operator begins to spread the groups evenly over the nodes.
+    Rebalance {
+        /// The number of groups that move at the same time. 0 ends the rebalance.
+        at_once: u32,
+    },
+    /// An operator chooses the node that should lead a group.
+    Lead {
+        /// The id of the group.
+        group: u32,
+        /// The node.
+        node: u64,
+    },
     /// An operator sends a request.
     #[serde(rename = "Ask")]
     OperatorRequest {
@@ -257,7 +271,7 @@ impl Fault {
     /// The name of this kind of fault.
     pub fn kind(&self) -> &'static str {
         match self {
-            Fault::Kill { target: Target::Leader } => "kill of the leader",
+            Fault::Kill { target: Target::Leader | Target::LeaderOf(_) } => "kill of the leader",
             Fault::Kill { .. } => "kill",
             Fault::PowerLoss { nodes, .. } if nodes.len() == 1 => "power loss of one",
             Fault::PowerLoss { .. } => "power loss of all",
@@ -290,6 +304,8 @@ impl Fault {
             Fault::OlderCopy { .. } => "older copy",
             Fault::RestartedVoters { .. } => "restarted voters",
             Fault::AbsurdTerm { .. } => "absurd term",
+            Fault::Rebalance { .. } => "rebalance",
+            Fault::Lead { .. } => "choose a leader",
             Fault::OperatorRequest { request, .. } => request.kind(),
         }
     }

@@ -92,8 +92,13 @@ impl Class {
 impl Plan {
     /// Generates the plan of a seed, for the scenario with this name.
     pub fn of(seed: u64, scenario: &str) -> Plan {
+        Plan::generate(seed, scenario, None, &[])
+    }
+
+    /// Generates a plan without the classes in `omitted`. By default, the seed selects the number of nodes.
+    pub(super) fn generate(seed: u64, scenario: &str, nodes: Option<u64>, omitted: &[Class]) -> Plan {
         let mut rng = Rng::new(seed, 1);
-        let nodes = *rng.one_of(&[3, 3, 3, 5]);
+        let nodes = nodes.unwrap_or(*rng.one_of(&[3, 3, 3, 5]));
         let length_ms = rng.between(15_000, 25_000);
         let mut plan = Plan::empty(seed, scenario, nodes, length_ms);
         plan.clients = (0..CLIENTS).map(|position| plan.client(FIRST_CLIENT + position, CALLERS)).collect();
@@ -102,7 +107,7 @@ impl Plan {
         let pause_max = *rng.one_of(&[400, 1500, 4000]);
         // A quarter of the runs have only a few classes of faults.
         let mut sparse = Some(Rng::new(seed, 9)).filter(|_| Rng::new(seed, 10).once_in(4));
-        for class in CLASSES.into_iter().filter(|_| rng.coin_flip()) {
+        for class in CLASSES.into_iter().filter(|class| rng.coin_flip() && !omitted.contains(class)) {
             if sparse.as_mut().is_some_and(|rng| !rng.once_in(4)) {
                 continue;
             }
@@ -153,6 +158,7 @@ impl Plan {
             nodes,
             length_ms,
             beyond: false,
+            groups: None,
             steps: Vec::new(),
             clients: Vec::new(),
             subscribers: Vec::new(),
@@ -168,6 +174,7 @@ impl Plan {
         let ops = ops.map(|_| Op { pause_ms, seed: rng.any(), kind: OpKind::Propose }).collect();
         plan.clients.push(Client {
             address: FIRST_CLIENT,
+            group: 0,
             from_ms: 0,
             timeout_ms: 1500,
             may_expire: false,
@@ -204,7 +211,15 @@ impl Plan {
             }
             ops
         });
-        Client { address, from_ms, timeout_ms, may_expire, only_node: None, callers: callers.collect() }
+        Client {
+            address,
+            group: 0,
+            from_ms,
+            timeout_ms,
+            may_expire,
+            only_node: None,
+            callers: callers.collect(),
+        }
     }
 
     /// Two subscribers: one knows all nodes, the other knows only one node.
@@ -212,8 +227,13 @@ impl Plan {
         let mut rng = Rng::new(self.seed, 2);
         let only_node = 1 + rng.below(self.nodes);
         vec![
-            Subscriber { address: FIRST_SUBSCRIBER, only_node: None, seed: rng.any() },
-            Subscriber { address: FIRST_SUBSCRIBER + 1, only_node: Some(only_node), seed: rng.any() },
+            Subscriber { address: FIRST_SUBSCRIBER, group: 0, only_node: None, seed: rng.any() },
+            Subscriber {
+                address: FIRST_SUBSCRIBER + 1,
+                group: 0,
+                only_node: Some(only_node),
+                seed: rng.any(),
+            },
         ]
     }
 

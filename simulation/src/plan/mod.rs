@@ -12,10 +12,12 @@ mod faults;
 mod members;
 mod rare_faults;
 mod operations;
+mod groups;
 
 use serde::{Deserialize, Serialize};
 
 pub use faults::{Direction, Fault, Target, UnsyncedData};
+pub use groups::{FIRST_NAMED_GROUP, Groups};
 pub use members::Request;
 pub use operations::{BadRequest, Client, Op, OpKind, ReadKind, Subscriber};
 pub use rng::Rng;
@@ -34,6 +36,9 @@ pub struct Plan {
     /// Whether a majority of the disks is damaged. Then the cluster may stop serving permanently, but it must never give a wrong answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub beyond: bool,
+    /// The further groups, if the cluster has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Groups>,
     /// The faults, in the order of their times.
     pub steps: Vec<Step>,
     /// The clients.
@@ -77,6 +82,7 @@ impl Plan {
     /// Whether an operator sends requests during this plan.
     pub fn has_operator(&self) -> bool {
         self.has_changes()
+            || self.groups.is_some()
             || self.steps.iter().any(|step| matches!(step.fault, Fault::Hold { .. } | Fault::Release))
     }
 

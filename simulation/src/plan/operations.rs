@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct Client {
     /// Its address. No node and no other client has the same address.
     pub address: u64,
+    /// The id of the group that the client uses.
+    #[serde(default, skip_serializing_if = "is_first_group")]
+    pub group: u32,
     /// The time when the client starts, in milliseconds since the start of the run.
     pub from_ms: u64,
     /// The client's timeout for one command, in milliseconds.
@@ -22,6 +25,10 @@ pub struct Client {
     pub only_node: Option<u64>,
     /// The operations of each caller. A caller executes its operations one after the other.
     pub callers: Vec<Vec<Op>>,
+}
+
+fn is_first_group(group: &u32) -> bool {
+    *group == 0
 }
 
 /// One operation of a caller.
@@ -142,6 +149,9 @@ impl ReadKind {
 pub struct Subscriber {
     /// Its address. No node, client or other subscriber has the same address.
     pub address: u64,
+    /// The id of the group that the subscriber uses.
+    #[serde(default, skip_serializing_if = "is_first_group")]
+    pub group: u32,
     /// The only node that the subscriber knows. `None` if the subscriber knows all nodes.
     #[serde(rename = "bound")]
     pub only_node: Option<u64>,

@@ -117,6 +117,7 @@ impl Plan {
             let address = FIRST_CLIENT + CLIENTS + node;
             Client {
                 address,
+                group: 0,
                 from_ms: 0,
                 timeout_ms: 1500,
                 may_expire: false,
@@ -145,6 +146,7 @@ impl Plan {
         let address = FIRST_CLIENT + CLIENTS;
         Client {
             address,
+            group: 0,
             from_ms: 0,
             timeout_ms: 1500,
             may_expire: false,

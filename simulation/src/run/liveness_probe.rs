@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lovebird_core::client::Client;
 use lovebird_core::client::subscription::{Event, Logged};
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
@@ -38,6 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The probe's address on the network.
 const ADDRESS: u64 = 100;
 
+/// Probes the group of its checker.
 pub(super) struct Probe<S: Subject> {
     cluster: Arc<Cluster<S>>,
     checker: Checker,
@@ -47,7 +49,7 @@ pub(super) struct Probe<S: Subject> {
     pinned_subscribers: Vec<(u64, u64)>,
     /// `changes`: whether the members change in this run. `required`: the nodes that must serve.
     changes: bool,
-    required: Vec<u64>,
+    pub(super) required: Vec<u64>,
     /// Whether the plan damages a majority of the disks. Then the cluster need not serve.
     beyond: bool,
 }
@@ -57,17 +59,23 @@ impl<S: Subject> Probe<S> {
         let pinned_subscribers = plan
             .subscribers
             .iter()
+            .filter(|subscriber| subscriber.group == checker.group())
             .filter_map(|subscriber| Some((subscriber.address, subscriber.only_node?)));
         Probe {
             cluster,
-            checker,
             rng: Rng::new(plan.seed, 5),
-            next: 0,
+            // The probes of all groups have the same address, but their commands need different ids.
+            next: u64::from(checker.group()) << 32,
             pinned_subscribers: pinned_subscribers.collect(),
-            changes: plan.has_changes(),
+            changes: plan.has_changes() || checker.group() != 0,
+            checker,
             required: Vec::new(),
             beyond: plan.beyond,
         }
+    }
+
+    pub(super) fn group(&self) -> GroupId {
+        self.checker.group()
     }
 
     /// Checks that each node with undamaged data serves a command within the time limit.
@@ -81,10 +89,11 @@ impl<S: Subject> Probe<S> {
         }
     }
 
-    async fn check_each_node(&mut self, since: &str) {
+    /// Checks that each required node serves a command within the time limit.
+    pub(super) async fn check_each_node(&mut self, since: &str) {
         let deadline = Instant::now() + SERVE_TIMEOUT;
         for id in self.required.clone() {
-            let client = self.cluster.client(ADDRESS, [id]).with_timeout(TIMEOUT);
+            let client = self.cluster.client(ADDRESS, self.group(), [id]).with_timeout(TIMEOUT);
             let session = self.checker.new_session(false);
             while !self.is_served(&client, session).await {
                 self.forget_removed();
@@ -135,7 +144,7 @@ impl<S: Subject> Probe<S> {
     /// A leader may finish a removal even after the operator has stopped waiting for it. A removed node need not serve, so this function
     /// removes former members from `required`.
     fn forget_removed(&mut self) {
-        if let Some(status) = self.cluster.leader_status().filter(|_| self.changes) {
+        if let Some(status) = self.cluster.leader_of(self.group()).filter(|_| self.changes) {
             self.required.retain(|id| status.members.iter().any(|member| member.id == *id));
         }
     }
@@ -154,7 +163,7 @@ impl<S: Subject> Probe<S> {
             return;
         }
         self.wait_for_wake().await;
-        service::faults::end_timers(self.checker.last_timer().0 + 1);
+        service::faults::end_timers(self.group(), self.checker.last_timer().0 + 1);
         // One more record takes the log to the end of the timers.
         self.check_each_node("the timers were ended").await;
     }
@@ -162,7 +171,7 @@ impl<S: Subject> Probe<S> {
     async fn wait_for_wake(&self) {
         let (index, Some(timer)) = self.checker.last_timer() else { return };
         // If a member has lost its data before the first version entry, the cluster never allows wakes.
-        let leader = self.cluster.leader_status().filter(|status| status.versions.allow_wakes());
+        let leader = self.cluster.leader_of(self.group()).filter(|status| status.versions.allow_wakes());
         let Some(now) = leader.and_then(|status| status.clock?.log_time_ns) else { return };
         let left = Duration::from_nanos(timer.saturating_sub(now));
         if left > TIMER_HORIZON {
@@ -183,15 +192,15 @@ impl<S: Subject> Probe<S> {
 
     /// Reports a violation. The first line says what is wrong. Each other line has the status of a running node.
     fn violation(&self, invariant: Invariant, message: &str) {
-        let replicas = self.cluster.replicas();
-        let statuses = replicas.iter().map(|(_, replica)| format!("\n{:?}", replica.node.status()));
+        let statuses =
+            self.cluster.statuses_of(self.group()).into_iter().map(|status| format!("\n{status:?}"));
         self.checker.violation(invariant, statuses.fold(message.to_owned(), |all, status| all + &status));
     }
 
     /// The replicas that must reach the end of the log.
     fn required_replicas(&self) -> Vec<(u64, Replica<S>)> {
         let required = &self.required;
-        self.cluster.replicas().into_iter().filter(|(id, _)| required.contains(id)).collect()
+        self.cluster.replicas_of(self.group()).into_iter().filter(|(id, _)| required.contains(id)).collect()
     }
 
     /// Waits until all replicas and subscribers have reached the same log index. Then compares states and logs.
@@ -226,9 +235,9 @@ impl<S: Subject> Probe<S> {
 
     /// Finds the oldest record that any log still has. Checks that a subscriber can get this record from every node.
     async fn check_oldest_record(&self, replicas: &[(u64, Replica<S>)]) {
-        let first = || replicas.iter().map(|(_, replica)| replica.node.status().first).min();
+        let first = || replicas.iter().filter_map(|(_, replica)| Some(replica.status()?.first)).min();
         for (id, _) in replicas {
-            let client = self.cluster.client(ADDRESS, [*id]);
+            let client = self.cluster.client(ADDRESS, self.group(), [*id]);
             loop {
                 let Some(oldest) = first().filter(|oldest| *oldest > 0) else { return };
                 let received = runtime::timeout(TIMEOUT, client.subscribe(oldest).next()).await;
@@ -262,7 +271,7 @@ impl<S: Subject> Probe<S> {
             self.check_replica(*id, replica).await;
         }
         self.checker.check_final_log();
-        if let Some(status) = self.cluster.leader_status().filter(|_| self.changes) {
+        if let Some(status) = self.cluster.leader_of(self.group()).filter(|_| self.changes) {
             self.checker.check_final_members(&status);
         }
         replay::<S::Load>(&self.checker);
@@ -275,7 +284,11 @@ impl<S: Subject> Probe<S> {
     }
 
     async fn check_replica(&self, id: u64, replica: &Replica<S>) {
-        match replica.node.client().query(Query::Digest, Read::Stale).await.map(|answered| answered.answer) {
+        let client = match self.group() {
+            0 => replica.node.client(),
+            group => self.cluster.client(ADDRESS, group, [id]),
+        };
+        match client.query(Query::Digest, Read::Stale).await.map(|answered| answered.answer) {
             Ok(Answer::Digest(index, digest)) => self.checker.check_final_state(id, index, digest),
             Ok(Answer::User(..) | Answer::Large(_)) => {
                 let message = format!("node {id} gave the answer to another query");
@@ -292,7 +305,10 @@ impl<S: Subject> Probe<S> {
 /// Returns the last log index in the logs of these replicas. Returns `None` if some replica has not applied this log index yet.
 fn common_index<S: Subject>(replicas: &[(u64, Replica<S>)]) -> Option<u64> {
     let highest = replicas.iter().map(|(_, replica)| replica.log.state().last_index).max()?;
-    replicas.iter().all(|(_, replica)| replica.node.status().applied == highest).then_some(highest)
+    replicas
+        .iter()
+        .all(|(_, replica)| replica.status().is_some_and(|status| status.applied == highest))
+        .then_some(highest)
 }
 
 #[cfg(test)]

@@ -3,12 +3,14 @@
 mod scenario;
 mod observer;
 mod liveness_probe;
+mod group_probe;
 mod outcome;
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::select;
+use lovebird_core::format::directory::DIRECTORY_GROUP;
 #[cfg(feature = "planted")]
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant, Simulation};
@@ -16,9 +18,10 @@ use lovebird_core::ports::runtime::{self, Instant, Simulation};
 use crate::check::{Checker, Invariant, Retention};
 use crate::clients::{Clients, Subscribers};
 use crate::cluster::Cluster;
-use crate::plan::{Fault, Plan, UnsyncedData};
+use crate::plan::{Fault, Groups, Plan, UnsyncedData};
 use crate::service::{Formatters, Subject};
 use crate::workload::Workload;
+use group_probe::GroupProbe;
 use liveness_probe::Probe;
 use observer::{observe, observe_links};
 
@@ -131,6 +134,10 @@ const PLAN_DELAY: Duration = Duration::from_millis(750);
 
 async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     checker.start();
+    plan.groups
+        .iter()
+        .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
+        .for_each(|group| checker.add_group(group));
     let cluster = Cluster::<S>::start(&plan, checker.clone());
     let network = cluster.network();
     if checker.keeps_events() {
@@ -139,6 +146,12 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     }
     if !plan.has_drift() && !plan.has_changes() {
         checker.watch_log_time(plan.nodes);
+        // The check needs to know the nodes of a group.
+        let on_all_nodes =
+            plan.groups.iter().filter(|groups| groups.replicas.is_none_or(|it| u64::from(it) >= plan.nodes));
+        on_all_nodes
+            .flat_map(Groups::ids)
+            .for_each(|group| checker.of_group(group).watch_log_time(plan.nodes));
     }
     runtime::sleep(PLAN_DELAY).await;
     let clients = Clients::start::<S>(&plan, &network, &checker);
@@ -156,15 +169,22 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     }
     sleep_until(start, length).await;
     let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
+    let mut groups = GroupProbe::new(&plan, cluster.clone(), checker.clone());
     cluster.heal();
     probe.check_serving("the faults were healed").await;
     clients.stop().await;
+    groups.check_serving("the faults were healed").await;
     // All nodes lose power. After that, they must read the acknowledged commands from their disks.
     cluster.inject(&Fault::PowerLoss { nodes: cluster.ids(), unsynced: UnsyncedData::Nothing });
     cluster.heal();
     subscribers.catch_up();
     probe.check_serving("all nodes lost power").await;
+    groups.check_serving("all nodes lost power").await;
     probe.check_timers().await;
+    groups.check_timers().await;
+    groups.check_failover().await;
+    groups.check_deaf_leader().await;
+    groups.check_convergence().await;
     probe.check_convergence().await;
     subscribers.end();
     observer.abort();

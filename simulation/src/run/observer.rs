@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::Role;
+use lovebird_core::ports::transport::{Role, Status};
 use lovebird_transport::Delivery;
 use madsim::time::TimeHandle;
 
@@ -33,23 +33,32 @@ pub(super) fn observe_links(links: &Links, checker: &Checker) {
     });
 }
 
+fn check_status(checker: &Checker, status: &Status) {
+    let node = status.id;
+    checker.on_versions(node, status.versions);
+    if status.role == Role::Leader {
+        checker.on_leader(node, status.term);
+    }
+    if status.applied > status.committed || status.snapshot > status.applied {
+        checker.violation(
+            Invariant::AppliedInOrder,
+            format!("node {node} reports an impossible status: {status:?}"),
+        );
+    }
+}
+
 /// Reads the status of all nodes at intervals, and reports it to the checker.
 pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Checker) {
     let mut known = std::collections::BTreeMap::new();
     loop {
+        for further in checker.further() {
+            cluster.statuses_of(further.group()).iter().for_each(|status| check_status(&further, status));
+        }
+        cluster.observe_groups();
         for (node, replica) in cluster.replicas() {
             let status = replica.node.status();
             cluster.record_term(node, status.term);
-            checker.on_versions(node, status.versions);
-            if status.role == Role::Leader {
-                checker.on_leader(node, status.term);
-            }
-            if status.applied > status.committed || status.snapshot > status.applied {
-                checker.violation(
-                    Invariant::AppliedInOrder,
-                    format!("node {node} reports an impossible status: {status:?}"),
-                );
-            }
+            check_status(&checker, &status);
             let now = (status.role, status.term, status.committed, status.applied);
             if known.insert(node, now) != Some(now) {
                 checker.trace_event(|| EventKind::Status {

@@ -5,18 +5,19 @@
 //! is in a thread-local variable. This works because each run uses only one thread. Each node has its own entry, which the tasks of this
 //! node use.
 //!
-//! This module also stores the log index at which the timers of all nodes end.
+//! This module also stores the log index at which the timers of each group end.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use lovebird_core::format::identity::GroupId;
 use lovebird_core::service::state_machine::StateMachine;
 use madsim::plugin;
 use madsim::task::NodeId;
 
 thread_local! {
     static SERVICE_FAULTS: RefCell<BTreeMap<NodeId, ServiceFaults>> = const { RefCell::new(BTreeMap::new()) };
-    static TIMERS_END: Cell<u64> = const { Cell::new(u64::MAX) };
+    static TIMERS_END: RefCell<BTreeMap<GroupId, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The build of the service that a node runs.
@@ -76,13 +77,13 @@ pub(crate) fn snapshot_panics() -> bool {
 
 /// From the log index `index` on, the service asks for no more wakes. Otherwise, a periodic timer would keep the log growing during the
 /// final comparison. No replica may have reached this log index yet, so that all replicas agree.
-pub(crate) fn end_timers(index: u64) {
-    TIMERS_END.set(index);
+pub(crate) fn end_timers(group: GroupId, index: u64) {
+    TIMERS_END.with_borrow_mut(|ends| ends.insert(group, index));
 }
 
 /// Whether the state at the log index `index` asks for no more wakes.
-pub(crate) fn timers_have_ended(index: u64) -> bool {
-    index >= TIMERS_END.get()
+pub(crate) fn timers_have_ended(group: GroupId, index: u64) -> bool {
+    TIMERS_END.with_borrow(|ends| ends.get(&group).is_some_and(|end| index >= *end))
 }
 
 fn with_current_node<T: Default>(access: impl FnOnce(&mut ServiceFaults) -> T) -> T {

@@ -189,7 +189,7 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     }
 
     fn next_wake(&self) -> Option<SystemTime> {
-        self.machine.next_wake().filter(|_| !faults::timers_have_ended(self.index))
+        self.machine.next_wake().filter(|_| !faults::timers_have_ended(self.checker.group(), self.index))
     }
 
     fn wake(&mut self, context: &Context) {

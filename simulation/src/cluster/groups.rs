@@ -1,0 +1,257 @@
+//! The further groups of a simulated cluster: starts them, looks at them, and sends operators' requests about them.
+//!
+//! Looking at a group sends no message, so it does not wake the group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use lovebird_core::client::operator::Operator;
+use lovebird_core::client::{Client, ClientOptions, GroupClient};
+use lovebird_core::error::GroupsError;
+use lovebird_core::format::directory::{Arrangement, DIRECTORY_GROUP, Directory, Placement, is_on_disk};
+use lovebird_core::format::identity::{GroupId, RaftId};
+use lovebird_core::node::groups::{Group, GroupDefinition, Hosting};
+use lovebird_core::ports::group_stores::GroupStores;
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::{Member, ReplicaActivity, Role, Standing, Status};
+use lovebird_core::service::Service;
+use lovebird_storage::{GroupFiles, Log};
+use lovebird_transport::MemoryTransport;
+
+use super::members::OPERATOR;
+use super::{Cluster, Replica, address};
+use crate::check::{Checker, Invariant};
+use crate::lock;
+use crate::plan::{FIRST_NAMED_GROUP, Groups};
+use crate::service::{self, Build, Subject, Wrapper};
+
+/// The name of the further groups.
+const NAME: &str = "shards";
+
+/// Timeout for a change of the directory.
+const ARRANGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A group may move away and return during one run of a node. So the checker counts the replicas of each run from the run's number times
+/// this number.
+const REPLICAS_PER_RUN: u64 = 1000;
+
+/// The files of a node's further groups.
+#[derive(Clone)]
+pub(super) struct Files {
+    pub(super) log: Log,
+    pub(super) stores: Arc<GroupFiles>,
+}
+
+/// Describes the further groups for one run of a node.
+pub(super) fn hosting<S: Subject>(
+    groups: Groups,
+    files: &Files,
+    checker: &Checker,
+    replica: service::Replica,
+    build: Build,
+) -> Hosting {
+    let (checker, next_run) = (checker.clone(), AtomicU64::new(replica.run * REPLICAS_PER_RUN));
+    let mut definition = GroupDefinition::new(NAME, groups.count, move |group: &Group| {
+        let replica = service::Replica { run: next_run.fetch_add(1, Ordering::Relaxed), ..replica };
+        S::service(Wrapper::new(checker.of_group(FIRST_NAMED_GROUP + group.number), replica), build)
+    });
+    definition.replicas = groups.replicas;
+    Hosting { definitions: vec![definition], stores: files.stores.clone(), rebalances: groups.rebalances }
+}
+
+/// Returns a client that follows the directory to the group in `options`. Waits until the cluster has created its groups.
+pub(crate) async fn connect<S: Service>(
+    transport: MemoryTransport,
+    addresses: Vec<String>,
+    options: ClientOptions,
+) -> Result<(GroupClient<S>, Client<S>), GroupsError> {
+    let all = GroupClient::connect(Arc::new(transport), addresses, NAME, options).await?;
+    let one = all.group(options.group - FIRST_NAMED_GROUP);
+    Ok((all, one))
+}
+
+impl<S: Subject> Replica<S> {
+    /// The status of this replica. `None` if its node does not hold the group now.
+    pub(crate) fn status(&self) -> Option<Status> {
+        match self.group {
+            0 => Some(self.node.status()),
+            group => self.node.endpoint().status(group).now_or_never().expect("a status needs no wait").ok(),
+        }
+    }
+
+    /// The same node's replica of another group.
+    fn of_group(self, group: GroupId) -> Option<Replica<S>> {
+        if group == 0 {
+            return Some(self);
+        }
+        let replica = Replica { group, ..self };
+        replica.status()?;
+        Some(Replica { log: replica.files.as_ref()?.log.group(group), ..replica })
+    }
+}
+
+impl<S: Subject> Cluster<S> {
+    /// The replicas of a group on the running nodes.
+    pub(crate) fn replicas_of(&self, group: GroupId) -> Vec<(u64, Replica<S>)> {
+        self.replicas().into_iter().filter_map(|(id, replica)| Some((id, replica.of_group(group)?))).collect()
+    }
+
+    /// The statuses of a group's replicas.
+    pub(crate) fn statuses_of(&self, group: GroupId) -> Vec<Status> {
+        self.replicas_of(group).iter().filter_map(|(_, replica)| replica.status()).collect()
+    }
+
+    /// Returns the status of a group's leader. If several nodes claim to lead, returns the status of the node with the highest term.
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<Status> {
+        let leaders = self.statuses_of(group).into_iter().filter(|status| status.role == Role::Leader);
+        leaders.max_by_key(|status| (status.term, status.id))
+    }
+
+    /// The newest directory on any running node.
+    pub(crate) fn directory(&self) -> Option<Directory> {
+        let directories = self.replicas().into_iter().filter_map(|(_, it)| it.node.groups_report().directory);
+        directories.max_by_key(|directory| directory.index)
+    }
+
+    /// Reports each node's directory to the checker. Checks that no group has stopped by itself.
+    pub(crate) fn observe_groups(&self) {
+        for (id, replica) in self.replicas().into_iter().filter(|_| self.env.groups.is_some()) {
+            let (report, state) = (replica.node.groups_report(), &self.machines[&id].state);
+            report.directory.into_iter().for_each(|directory| self.env.checker.on_directory(id, directory));
+            let is_outdated = state.was_newer.load(Ordering::Relaxed) && *lock(&state.build) == Build::Older;
+            if state.may_stop() || is_outdated || replica.node.stopped().now_or_never().is_some() {
+                continue;
+            }
+            for status in report.replicas {
+                if let ReplicaActivity::Stopped(reason) = status.activity
+                    && !reason.contains("still starting")
+                {
+                    let message = format!("the replica on node {id} stopped by itself: {reason}");
+                    self.env.checker.of_group(status.group).violation(Invariant::NoUnexpectedStop, message);
+                }
+            }
+        }
+    }
+
+    /// Fails if a replica of a further group is awake.
+    pub(crate) fn all_asleep(&self) -> Result<(), (GroupId, String)> {
+        for (id, replica) in self.replicas() {
+            let statuses = replica.node.groups_report().replicas;
+            if let Some(awake) = statuses.iter().find(|status| status.activity != ReplicaActivity::Asleep) {
+                return Err((awake.group, format!("the replica on node {id} does not sleep: {awake:?}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the directory if it shows the present nodes and disks, and all groups have reached their placements. Otherwise, returns a
+    /// group and what it lacks.
+    pub(crate) fn settled_directory(&self) -> Result<Directory, (GroupId, String)> {
+        let lacks = |text: String| Err((DIRECTORY_GROUP, text));
+        let Some((directory, groups)) = self.directory().zip(self.env.groups) else {
+            return lacks("no node has a directory".to_owned());
+        };
+        let members = self.stable_members().map_err(|missing| (0, missing))?;
+        let disk = |id: u64| RaftId::new(id, self.machines[&id].state.incarnation.load(Ordering::Relaxed));
+        if !directory.nodes.values().map(|node| node.disk).eq(members.iter().copied().map(disk)) {
+            return lacks(format!(
+                "the members are {members:?}, but the directory has {:?}",
+                directory.nodes
+            ));
+        }
+        let disks = |votes| {
+            directory.nodes.values().filter(move |node| node.should_vote() == votes).map(|node| node.disk)
+        };
+        let own = Placement {
+            voters: disks(true).collect(),
+            learners: disks(false).collect(),
+            ..Placement::default()
+        };
+        self.has_members(DIRECTORY_GROUP, &own).map_err(|text| (DIRECTORY_GROUP, text))?;
+        let wanted = own.voters.len().min(groups.replicas.map_or(usize::MAX, |replicas| replicas as usize));
+        for group in groups.ids() {
+            let Some(placement) = directory.placements.get(&group) else {
+                return lacks("the cluster has not created its groups".to_owned());
+            };
+            let may_vote = |id: &RaftId| own.voters.iter().any(|disk| is_on_disk(*id, *disk));
+            if !placement.is_settled
+                || placement.voters.len() != wanted
+                || !placement.voters.iter().all(may_vote)
+            {
+                return Err((group, format!("the placement is not final: {placement:?}")));
+            }
+            self.has_members(group, placement).map_err(|text| (group, text))?;
+        }
+        Ok(directory)
+    }
+
+    /// Fails unless a group has a leader and exactly these members, and all of them follow that leader.
+    fn has_members(&self, group: GroupId, placement: &Placement) -> Result<(), String> {
+        let leader = self.leader_of(group).ok_or("no node leads")?;
+        let members = |standing| -> BTreeSet<RaftId> {
+            let members = leader.members.iter().filter(|member| member.standing == standing);
+            members.map(|Member { id, incarnation, .. }| RaftId::new(*id, *incarnation)).collect()
+        };
+        if leader.is_joint()
+            || members(Standing::Voter) != placement.voters
+            || members(Standing::Learner) != placement.learners
+        {
+            return Err(format!("the members do not match {placement:?}"));
+        }
+        let statuses = self.statuses_of(group);
+        let follows = |node: u64| {
+            let own = statuses.iter().find(|status| status.id == node);
+            own.is_some_and(|own| {
+                (own.leader, own.term, own.version) == (Some(leader.id), leader.term, leader.version)
+            })
+        };
+        match placement.replicas().find(|replica| !follows(replica.node)) {
+            Some(replica) => Err(format!("node {} does not follow the leader", replica.node)),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if a node still has data of a group that has moved away.
+    pub(crate) fn has_no_leftovers(&self, directory: &Directory) -> Result<(), (GroupId, String)> {
+        for (id, replica) in self.replicas().into_iter().filter(|(id, _)| directory.nodes.contains_key(id)) {
+            let Some(files) = &replica.files else { continue };
+            let stored = files
+                .stores
+                .stored()
+                .map_err(|error| (0, format!("node {id} cannot list its groups: {error}")))?;
+            let has_left = |group: &GroupId| {
+                directory
+                    .placements
+                    .get(group)
+                    .is_some_and(|placement| placement.replicas().all(|it| it.node != id))
+            };
+            if let Some(group) = stored.into_iter().find(has_left) {
+                return Err((group, format!("node {id} has not erased its replica")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether all further groups have a majority without any one disk.
+    pub(super) fn groups_survive_a_loss(&self) -> bool {
+        let has_lost =
+            |machine: &super::Machine<S>| machine.state.previous_incarnation.load(Ordering::Relaxed) != 0;
+        self.env.groups.is_none() || !self.machines.values().any(has_lost) || self.settled_directory().is_ok()
+    }
+
+    /// An operator changes the directory.
+    pub(super) fn arrange(&self, kind: &'static str, arrangement: Arrangement) {
+        let Some(host) = &self.operator else { return };
+        let (checker, transport) = (self.env.checker.clone(), self.env.network.transport(&address(OPERATOR)));
+        let mut addresses: Vec<String> = self.ids().into_iter().map(address).collect();
+        host.spawn(async move {
+            let first = runtime::random_u64() as usize % addresses.len();
+            addresses.rotate_left(first);
+            let operator = Operator::over(&transport, addresses).with_timeout(ARRANGE_TIMEOUT);
+            checker.on_operator_result(kind, None, operator.arrange(arrangement).await.map(|_| None));
+        });
+    }
+}

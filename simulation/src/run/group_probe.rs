@@ -1,0 +1,148 @@
+//! Checks the further groups after all faults are healed. Most of these checks send no request, because a request would wake the group.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lovebird_core::format::directory::{DIRECTORY_GROUP, Directory};
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::runtime::{self, Instant};
+
+use super::POLL_INTERVAL;
+use super::liveness_probe::Probe;
+use crate::check::{Checker, Invariant};
+use crate::cluster::Cluster;
+use crate::plan::{Direction, Fault, Plan, Rng, Target};
+use crate::service::Subject;
+
+/// Time limit for all groups to reach their placements, and to return to their intended leaders.
+const REST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time limit for groups without work to fall asleep.
+const SLEEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time limit for sleeping groups to elect new leaders after a node has failed.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A group, and what it lacks.
+type Missing = (GroupId, String);
+
+/// Does nothing if the plan has no further groups.
+pub(super) struct GroupProbe<S: Subject> {
+    cluster: Arc<Cluster<S>>,
+    checker: Checker,
+    /// One probe for each group with a name. Empty after a wait has failed, because all later checks would fail for the same reason.
+    probes: Vec<Probe<S>>,
+    rng: Rng,
+}
+
+impl<S: Subject> GroupProbe<S> {
+    pub(super) fn new(plan: &Plan, cluster: Arc<Cluster<S>>, checker: Checker) -> Self {
+        let groups = plan.groups.iter().flat_map(|groups| groups.ids());
+        let probes = groups.map(|group| Probe::new(plan, cluster.clone(), checker.of_group(group))).collect();
+        GroupProbe { cluster, checker, probes, rng: Rng::new(plan.seed, 12) }
+    }
+
+    /// Checks that each group comes to rest without any request, and that each of its replicas then serves a command.
+    pub(super) async fn check_serving(&mut self, since: &str) {
+        self.wait_for_rest(since).await;
+        join_all(self.probes.iter_mut().map(|probe| probe.check_each_node(since))).await;
+    }
+
+    /// Checks the timers of each group, and ends them.
+    pub(super) async fn check_timers(&mut self) {
+        join_all(self.probes.iter_mut().map(Probe::check_timers)).await;
+    }
+
+    /// Compares the states and logs of each group.
+    pub(super) async fn check_convergence(&mut self) {
+        join_all(self.probes.iter_mut().map(Probe::check_convergence)).await;
+    }
+
+    /// Kills a node while all groups sleep. Each group must then get a leader without any request.
+    pub(super) async fn check_failover(&mut self) {
+        let Some((_, node)) = self.sleeping_leader().await else { return };
+        self.cluster.inject(&Fault::Kill { target: Target::Node(node) });
+        let groups: Vec<GroupId> = self.probes.iter().map(Probe::group).chain([DIRECTORY_GROUP]).collect();
+        let all_have_leaders =
+            |cluster: &Cluster<S>| match groups.iter().find(|it| cluster.leader_of(**it).is_none()) {
+                Some(group) => Err((*group, "no node leads".to_owned())),
+                None => Ok(()),
+            };
+        self.wait(FAILOVER_TIMEOUT, &format!("node {node} was killed"), all_have_leaders).await;
+        self.cluster.inject(&Fault::Restart { node });
+        self.wait_for_rest(&format!("node {node} was restarted")).await;
+    }
+
+    /// Lets a sleeping leader receive nothing, while its node still sends pulses. Only a request can make its group replace it.
+    pub(super) async fn check_deaf_leader(&mut self) {
+        let Some((position, node)) = self.sleeping_leader().await else { return };
+        self.cluster.inject(&Fault::Isolate { target: Target::Node(node), direction: Direction::Inwards });
+        let probe = &mut self.probes[position];
+        probe.required.retain(|id| *id != node);
+        probe.check_each_node(&format!("node {node} became deaf")).await;
+        self.cluster.inject(&Fault::HealPartitions);
+        self.wait_for_rest(&format!("node {node} could hear again")).await;
+    }
+
+    /// Waits until all groups sleep. Returns the position of some group's probe, and the leader of this group.
+    async fn sleeping_leader(&mut self) -> Option<(usize, u64)> {
+        self.wait(SLEEP_TIMEOUT, "the last command", Cluster::all_asleep).await?;
+        let position = self.rng.below(self.probes.len() as u64) as usize;
+        Some((position, self.cluster.leader_of(self.probes[position].group())?.id))
+    }
+
+    /// Waits until no group moves, each has its intended leader, and all former replicas are erased.
+    async fn wait_for_rest(&mut self, since: &str) {
+        let Some(directory) = self.wait(REST_TIMEOUT, since, directory_at_rest).await else { return };
+        for probe in &mut self.probes {
+            probe.required =
+                directory.placements[&probe.group()].replicas().map(|replica| replica.node).collect();
+        }
+    }
+
+    /// Waits until `look` succeeds. Reports a violation if that takes too long.
+    async fn wait<T>(
+        &mut self,
+        timeout: Duration,
+        since: &str,
+        look: impl Fn(&Cluster<S>) -> Result<T, Missing>,
+    ) -> Option<T> {
+        if self.probes.is_empty() {
+            return None;
+        }
+        let deadline = Instant::now() + timeout;
+        loop {
+            match look(&self.cluster) {
+                Ok(found) => return Some(found),
+                Err((group, missing)) if Instant::now() >= deadline => {
+                    let statuses =
+                        self.cluster.statuses_of(group).into_iter().map(|status| format!("\n{status:?}"));
+                    let message =
+                        format!("{timeout:?} after {since}, {missing}{}", statuses.collect::<String>());
+                    self.checker.of_group(group).violation(Invariant::Liveness, message);
+                    self.probes.clear();
+                    return None;
+                }
+                Err(_) => {
+                    self.cluster.start_refused_members();
+                    runtime::sleep(POLL_INTERVAL).await;
+                }
+            }
+        }
+    }
+}
+
+fn directory_at_rest<S: Subject>(cluster: &Cluster<S>) -> Result<Directory, Missing> {
+    let directory = cluster.settled_directory()?;
+    if directory.rebalance.is_some() {
+        return Err((DIRECTORY_GROUP, "the rebalance has not ended".to_owned()));
+    }
+    for (group, placement) in &directory.placements {
+        if cluster.leader_of(*group).is_none_or(|leader| leader.id != placement.leader) {
+            return Err((*group, format!("the intended leader, node {}, does not lead", placement.leader)));
+        }
+    }
+    cluster.has_no_leftovers(&directory)?;
+    Ok(directory)
+}
