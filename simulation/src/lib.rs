@@ -110,6 +110,10 @@
 //! With the option `--beyond`, a plan damages a majority of the disks. Then the cluster need not serve, and nodes may stop or refuse to
 //! start. All other rules still hold: a node may stop with an error, but must never give a wrong answer.
 //!
+//! With the option `--groups`, the nodes also hold three to six further groups of the service, and their directory. Each group has its own
+//! checker, so all rules above hold for each group. A group applies only the commands that were sent to it. All nodes have the same
+//! directory at the same index. At the end, `run/group_probe.rs` checks that the groups recover without any request.
+//!
 //! # Repeatable runs
 //!
 //! Each run computes a hash of its events ([`trace`]). The same seed gives the same hash in every process. `cargo sim replay` runs a seed
@@ -138,6 +142,8 @@
 //! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the
 //!   library.
 //! - **A hold** is checked only until any request allows a higher version. No plan sets a hold again after a release.
+//! - **Many groups** run without damaged disks, older copies and limits, and under one name. Holds and forged votes affect only group 0,
+//!   and only there is the vote on disk compared with the reported term. Log time is checked only in groups that are on all nodes.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
 //!

@@ -23,6 +23,30 @@ fn seed_is_replayed_to_the_same_end_in_two_processes() {
 }
 
 #[test]
+fn seed_with_many_groups_is_replayed_to_the_same_end() {
+    let output = sim(&["replay", "1", "--groups"]);
+    let text = printed(&output);
+    assert!(output.status.success() && text.contains("a second process gave the same"), "{text}");
+}
+
+/// The runs with many groups would prove little if no group ever moved or slept.
+#[test]
+fn groups_move_and_sleep_and_are_written_forward() {
+    let output = sim(&["coverage", "--groups", "--seeds", "4", "--from", "1"]);
+    let text = printed(&output);
+    assert!(output.status.success(), "{text}");
+    for mark in [
+        "the directory moves groups",
+        "a node erases a group that has moved away",
+        "a sleeping leader renews its lease",
+        "a follower doubts a leader whose node sends pulses",
+        "the log writes entries forward",
+    ] {
+        assert!(text.lines().any(|line| line.contains(mark) && !line.ends_with("NEVER")), "{mark}: {text}");
+    }
+}
+
+#[test]
 fn invalid_argument_is_reported() {
     let output = sim(&["replay", "1", "--scenario", "nothing"]);
     assert_eq!(output.status.code(), Some(2));

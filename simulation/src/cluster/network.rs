@@ -188,6 +188,10 @@ fn id_at(address: &str) -> u64 {
 
 impl Conditions for Links {
     fn delivery(&self, envelope: &Envelope<'_>) -> Delivery {
+        // A further group may have a member whose address this node does not know. gRPC fails such a call at once, too.
+        if envelope.to.is_empty() {
+            return Delivery::Reset;
+        }
         let (from, to) = (id_at(envelope.from), id_at(envelope.to));
         let now = TimeHandle::current().elapsed();
         let fate = self.decide(from, to, now, envelope);
