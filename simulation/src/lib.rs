@@ -142,8 +142,9 @@
 //! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the
 //!   library.
 //! - **A hold** is checked only until any request allows a higher version. No plan sets a hold again after a release.
-//! - **Many groups** run without damaged disks, older copies and limits, and under one name. Holds and forged votes affect only group 0,
-//!   and only there is the vote on disk compared with the reported term. Log time is checked only in groups that are on all nodes.
+//! - **Many groups** run without limits, under one name, and with at most one damaged node, which gets a new disk at the end. Holds and
+//!   forged votes affect only group 0, and only there is the vote on disk compared with the reported term. Log time is checked only in
+//!   groups that are on all nodes.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
 //!

@@ -12,6 +12,7 @@ use lovebird_core::ports::transport::Change;
 use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::{Fault as DiskFault, LostSector, Space};
 use madsim::runtime::Handle;
+use tokio::sync::mpsc;
 
 use super::{Cluster, Crash, NodeState};
 use crate::cluster::sync_latency::Latency;
@@ -85,9 +86,11 @@ impl<S: Subject> Cluster<S> {
             Fault::Lead { group, node } => {
                 self.arrange(fault.kind(), Arrangement::Lead { group: *group, node: *node })
             }
-            // These two faults take a long time, so other functions execute them: `Cluster::restore_older_copy` and
-            // `Cluster::restart_voters`.
-            Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}
+            Fault::CrashInErase { node, operation, unsynced } => {
+                self.with_state(*node, |state| self.crash_in_erase(state, *operation, *unsynced))
+            }
+            // These faults take a long time, so the run's main task executes them.
+            Fault::FounderFails { .. } | Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}
             Fault::AbsurdTerm { node, term } => self.forge_vote(*node, *term),
         }
     }
@@ -127,17 +130,14 @@ impl<S: Subject> Cluster<S> {
     /// Makes the machine lose power in the middle of a disk operation. If the current run of the node ends before this operation, the
     /// machine does not lose power.
     pub(super) fn schedule_crash(&self, state: &Arc<NodeState<S>>, operation: u64, unsynced: UnsyncedData) {
-        if state.has_undetected_damage() {
-            // This machine must not lose power yet. A comment in `Cluster::kill` explains the reason.
-            return;
-        }
-        state.expect_disk_fault();
-        let (node_state, power_losses) = (state.clone(), self.power_losses.clone());
-        state.disk.crash_at(operation, sector_filter(unsynced), move || {
-            node_state.revoke();
-            // An error means that the simulated run has ended.
-            let _ = power_losses.send(node_state.id);
-        });
+        state.schedule_crash(self.power_losses.clone(), operation, unsynced);
+    }
+
+    fn crash_in_erase(&self, state: &Arc<NodeState<S>>, operation: u64, unsynced: UnsyncedData) {
+        let (node_state, power_losses) = (Arc::downgrade(state), self.power_losses.clone());
+        *lock(&state.before_erase) = Some(Box::new(move || {
+            node_state.upgrade().inspect(|state| state.schedule_crash(power_losses, operation, unsynced));
+        }));
     }
 
     /// Kills a running node and damages its disk. Does nothing if the node is stopped, because its machine may have lost power. After a
@@ -255,6 +255,7 @@ impl<S: Subject> Cluster<S> {
             state.sync_latency.set(Latency::default());
             state.set_space(Space::Free);
             *lock(&state.crash_at_start) = None;
+            *lock(&state.before_erase) = None;
             if *lock(&state.build) == Build::Older {
                 self.deploy(node, Build::Newer);
             }
@@ -268,6 +269,25 @@ impl<S: Subject> Cluster<S> {
 }
 
 impl<S: Subject> NodeState<S> {
+    fn schedule_crash(
+        self: &Arc<Self>,
+        power_losses: mpsc::UnboundedSender<u64>,
+        operation: u64,
+        unsynced: UnsyncedData,
+    ) {
+        if self.has_undetected_damage() {
+            // This machine must not lose power yet. A comment in `Cluster::kill` explains the reason.
+            return;
+        }
+        self.expect_disk_fault();
+        let state = self.clone();
+        self.disk.crash_at(operation, sector_filter(unsynced), move || {
+            state.revoke();
+            // An error means that the simulated run has ended.
+            let _ = power_losses.send(state.id);
+        });
+    }
+
     fn fail_sync(&self, nth: u64) {
         self.expect_disk_fault();
         self.disk.fail(DiskFault::Sync, nth, io::ErrorKind::Other);

@@ -3,8 +3,9 @@
 //! Looking at a group sends no message, so it does not wake the group.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -15,7 +16,9 @@ use lovebird_core::format::directory::{Arrangement, DIRECTORY_GROUP, Directory, 
 use lovebird_core::format::identity::{GroupId, RaftId};
 use lovebird_core::node::groups::{Group, GroupDefinition, Hosting};
 use lovebird_core::ports::group_stores::GroupStores;
+use lovebird_core::ports::log_store::{Completion, LogStore};
 use lovebird_core::ports::runtime;
+use lovebird_core::ports::snapshot_store::SnapshotStore;
 use lovebird_core::ports::transport::{Member, ReplicaActivity, Role, Standing, Status};
 use lovebird_core::service::Service;
 use lovebird_storage::{GroupFiles, Log};
@@ -25,7 +28,7 @@ use super::members::OPERATOR;
 use super::{Cluster, Replica, address};
 use crate::check::{Checker, Invariant};
 use crate::lock;
-use crate::plan::{FIRST_NAMED_GROUP, Groups};
+use crate::plan::{FIRST_NAMED_GROUP, Fault, Groups, UnsyncedData};
 use crate::service::{self, Build, Subject, Wrapper};
 
 /// The name of the further groups.
@@ -38,11 +41,38 @@ const ARRANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// this number.
 const REPLICAS_PER_RUN: u64 = 1000;
 
+/// A new cluster without faults founds all its groups within this time.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A fault that waits for its moment.
+pub(super) type Trap = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
+
 /// The files of a node's further groups.
 #[derive(Clone)]
 pub(super) struct Files {
     pub(super) log: Log,
     pub(super) stores: Arc<GroupFiles>,
+    pub(super) before_erase: Trap,
+}
+
+impl GroupStores for Files {
+    fn open(&self, group: GroupId) -> io::Result<(Arc<dyn LogStore>, Arc<dyn SnapshotStore>)> {
+        self.stores.open(group)
+    }
+
+    fn stored(&self) -> io::Result<Vec<GroupId>> {
+        self.stores.stored()
+    }
+
+    fn erase_log(&self, group: GroupId, done: Completion) {
+        self.stores.erase_log(group, done);
+    }
+
+    fn erase_snapshots(&self, group: GroupId) -> io::Result<()> {
+        let fault = lock(&self.before_erase).take();
+        fault.into_iter().for_each(|fault| fault());
+        self.stores.erase_snapshots(group)
+    }
 }
 
 /// Describes the further groups for one run of a node.
@@ -59,7 +89,7 @@ pub(super) fn hosting<S: Subject>(
         S::service(Wrapper::new(checker.of_group(FIRST_NAMED_GROUP + group.number), replica), build)
     });
     definition.replicas = groups.replicas;
-    Hosting { definitions: vec![definition], stores: files.stores.clone(), rebalances: groups.rebalances }
+    Hosting { definitions: vec![definition], stores: Arc::new(files.clone()), rebalances: groups.rebalances }
 }
 
 /// Returns a client that follows the directory to the group in `options`. Waits until the cluster has created its groups.
@@ -239,7 +269,28 @@ impl<S: Subject> Cluster<S> {
     pub(super) fn groups_survive_a_loss(&self) -> bool {
         let has_lost =
             |machine: &super::Machine<S>| machine.state.previous_incarnation.load(Ordering::Relaxed) != 0;
-        self.env.groups.is_none() || !self.machines.values().any(has_lost) || self.settled_directory().is_ok()
+        self.env.groups.is_none_or(|groups| {
+            groups.survive_a_loss()
+                && (!self.machines.values().any(has_lost) || self.settled_directory().is_ok())
+        })
+    }
+
+    /// See [`Fault::FounderFails`]. Does nothing if the group is not founded soon.
+    pub(crate) async fn fail_founder(&self, group: GroupId, after: Duration, loses_disk: bool) {
+        let founded = async {
+            loop {
+                match self.statuses_of(group).iter().find(|status| !status.members.is_empty()) {
+                    Some(status) => return status.id,
+                    None => runtime::sleep(Duration::from_millis(1)).await,
+                }
+            }
+        };
+        let Ok(node) = runtime::timeout(FOUNDING_TIMEOUT, founded).await else { return };
+        runtime::sleep(after).await;
+        if loses_disk {
+            self.inject(&Fault::ReplaceDisk { node });
+        }
+        self.inject(&Fault::PowerLoss { nodes: vec![node], unsynced: UnsyncedData::Nothing });
     }
 
     /// An operator changes the directory.

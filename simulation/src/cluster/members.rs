@@ -140,6 +140,17 @@ impl<S: Subject> Cluster<S> {
         }
     }
 
+    /// Gives each node with damaged data an empty disk, if the cluster has many groups. Otherwise its groups could not reach their
+    /// placements.
+    pub(crate) fn replace_damaged_disks(&self) {
+        for (id, machine) in self.machines.iter().filter(|_| self.env.groups.is_some()) {
+            if machine.state.data_lost.swap(false, Ordering::Relaxed) {
+                self.kill(*id, Crash::Process);
+                machine.state.take_new_disk(IfEmpty::Replace);
+            }
+        }
+    }
+
     /// An operator sends a request, with a timeout.
     pub(super) fn send_request(&self, request: Request, timeout_ms: u64) {
         if let Some(action) = self.action(request) {

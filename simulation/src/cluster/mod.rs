@@ -105,6 +105,8 @@ struct NodeState<S: Subject> {
     /// If this value is set, the machine loses power during the node's next start. The number selects the disk operation in which the power
     /// fails.
     crash_at_start: Mutex<Option<(u64, UnsyncedData)>>,
+    /// Runs when the node next begins to erase a group.
+    before_erase: groups::Trap,
     /// Whether the disk is full. A full disk may make the node stop by itself or refuse to start.
     full: AtomicBool,
     /// Whether the node's data is damaged or lost. Such a node may stop by itself or refuse to start, now and after every restart.
@@ -188,6 +190,7 @@ impl<S: Subject> NodeState<S> {
             sync_latency: SyncLatency::default(),
             has_disk_fault: AtomicBool::new(false),
             crash_at_start: Mutex::default(),
+            before_erase: Arc::default(),
             full: AtomicBool::new(false),
             data_lost: AtomicBool::new(false),
             ended: AtomicBool::new(false),

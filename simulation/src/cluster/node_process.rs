@@ -238,7 +238,7 @@ async fn open<S: Subject>(
     };
     let files = env.groups.map(|_| {
         let stores = GroupFiles::new(log.clone(), disk, &snapshots_path, SnapshotOptions::default());
-        Files { log, stores: Arc::new(stores) }
+        Files { log, stores: Arc::new(stores), before_erase: state.before_erase.clone() }
     });
     start(env, state, run, parts, files).await
 }

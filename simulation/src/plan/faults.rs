@@ -256,6 +256,24 @@ pub enum Fault {
         /// The node.
         node: u64,
     },
+    /// Waits until a node has written the first entry of a new group. A moment later, this node loses power. Later faults wait, too.
+    FounderFails {
+        /// The id of the group.
+        group: u32,
+        /// The time between the first entry and the failure, in milliseconds.
+        after_ms: u64,
+        /// Whether the node also loses its disk, as with [`Fault::ReplaceDisk`].
+        loses_disk: bool,
+    },
+    /// The machine loses power when the node next erases a group.
+    CrashInErase {
+        /// The node.
+        node: u64,
+        /// Selects the disk operation during which the power fails; 1 is the first operation of the erasure.
+        operation: u64,
+        /// The unsynced data that the disk keeps.
+        unsynced: UnsyncedData,
+    },
     /// An operator sends a request.
     #[serde(rename = "Ask")]
     OperatorRequest {
@@ -304,6 +322,8 @@ impl Fault {
             Fault::OlderCopy { .. } => "older copy",
             Fault::RestartedVoters { .. } => "restarted voters",
             Fault::AbsurdTerm { .. } => "absurd term",
+            Fault::FounderFails { .. } => "failing founder",
+            Fault::CrashInErase { .. } => "crash in an erasure",
             Fault::Rebalance { .. } => "rebalance",
             Fault::Lead { .. } => "choose a leader",
             Fault::OperatorRequest { request, .. } => request.kind(),
@@ -312,7 +332,19 @@ impl Fault {
 
     /// Whether the fault changes the members.
     pub fn is_change(&self) -> bool {
-        matches!(self, Fault::Join { .. } | Fault::ReplaceDisk { .. } | Fault::OperatorRequest { .. })
+        matches!(
+            self,
+            Fault::Join { .. }
+                | Fault::ReplaceDisk { .. }
+                | Fault::FounderFails { loses_disk: true, .. }
+                | Fault::OperatorRequest { .. }
+        )
+    }
+
+    /// Returns the node whose data the fault damages, if it does that.
+    pub fn damaged_node(&self) -> Option<u64> {
+        self.node()
+            .filter(|_| matches!(self, Fault::FlipBit { .. } | Fault::Wipe { .. } | Fault::OlderCopy { .. }))
     }
 
     /// Returns the affected node, if the fault names a node.
@@ -328,6 +360,7 @@ impl Fault {
             | Fault::SnapshotsPanic { node, .. }
             | Fault::Deploy { node, .. }
             | Fault::OlderCopy { node }
+            | Fault::CrashInErase { node, .. }
             | Fault::AbsurdTerm { node, .. }
             | Fault::Restart { node }
             | Fault::Drift { node, .. }

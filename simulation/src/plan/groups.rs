@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::generate::Class;
-use super::{Client, Fault, Plan, Request, Rng, Subscriber, Target};
+use super::generate::{Class, fault_duration, unsynced};
+use super::{Client, Fault, Plan, Request, Rng, Step, Subscriber, Target};
 
 /// The id of the first group of the name. Group 0 is the node's first group, and group 1 is the directory.
 pub const FIRST_NAMED_GROUP: u32 = 2;
@@ -20,6 +20,11 @@ pub struct Groups {
 }
 
 impl Groups {
+    /// Whether each group has a majority without any one node.
+    pub fn survive_a_loss(&self) -> bool {
+        self.replicas.is_none_or(|replicas| replicas >= 3)
+    }
+
     /// The ids of the groups.
     pub fn ids(&self) -> std::ops::Range<u32> {
         FIRST_NAMED_GROUP..FIRST_NAMED_GROUP + self.count
@@ -31,14 +36,29 @@ impl Plan {
     pub fn with_groups(seed: u64, scenario: &str) -> Plan {
         let mut rng = Rng::new(seed, 11);
         let nodes = *rng.one_of(&[3, 4, 4, 5]);
-        let replicas = (!rng.once_in(4)).then_some(3);
+        let replicas = *rng.one_of(&[None, None, Some(1), Some(2), Some(3), Some(3), Some(3), Some(3)]);
         let groups = Groups { count: rng.between(3, 7) as u32, replicas, rebalances: rng.once_in(3) };
-        // A damaged node never serves again, so its groups could not reach their placement. Restarted voters test only group 0.
-        let omitted = [Class::Damage, Class::OlderCopy, Class::RestartedVoters];
-        let mut plan = Plan { groups: Some(groups), ..Plan::generate(seed, scenario, Some(nodes), &omitted) };
+        // Restarted voters test only group 0.
+        let omitted: &[Class] = match groups.survive_a_loss() && rng.coin_flip() {
+            true => &[Class::RestartedVoters],
+            false => &[Class::RestartedVoters, Class::Damage, Class::OlderCopy],
+        };
+        let mut plan = Plan { groups: Some(groups), ..Plan::generate(seed, scenario, Some(nodes), omitted) };
+        // Two damaged nodes could be the majority of a group.
+        let damaged = plan.steps.iter().find_map(|step| step.fault.damaged_node());
+        plan.steps.retain(|step| step.fault.damaged_node().is_none_or(|node| Some(node) == damaged));
+        if rng.once_in(3) {
+            let group = rng.between(1, groups.ids().end.into()) as u32;
+            let loses_disk = damaged.is_none() && rng.coin_flip();
+            plan.steps.insert(
+                0,
+                Step { at_ms: 0, fault: Fault::FounderFails { group, after_ms: rng.below(12), loses_disk } },
+            );
+            plan.push(1000 + fault_duration(&mut rng), Fault::RestartAll);
+        }
         plan.spread_clients(groups, &mut rng);
         plan.spread_leader_faults(groups, &mut rng);
-        if nodes > 3 && !rng.once_in(3) {
+        if nodes > 3 && damaged.is_none() && !rng.once_in(3) {
             plan.move_groups_away_and_back(&mut rng);
         }
         if rng.coin_flip() {
@@ -87,6 +107,13 @@ impl Plan {
             self.push(at, Fault::OperatorRequest { request, timeout_ms: *rng.one_of(&[30, 60, 100, 3000]) });
             if rng.once_in(3) {
                 self.add_leader_fault(at + rng.between(1, 250), rng);
+            }
+            if rng.coin_flip() {
+                self.push(
+                    at,
+                    Fault::CrashInErase { node, operation: 1 + rng.below(12), unsynced: unsynced(rng) },
+                );
+                self.push(at + 500 + fault_duration(rng), Fault::RestartAll);
             }
             at += rng.between(50, 2000);
             self.push(at, Fault::Join { node });

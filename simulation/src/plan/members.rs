@@ -64,9 +64,11 @@ impl Request {
 }
 
 impl Plan {
-    /// Whether the members change in this plan.
+    /// Whether the members change in this plan. In a cluster with many groups, a damaged node gets a new disk at the end.
     pub fn has_changes(&self) -> bool {
-        self.steps.iter().any(|step| step.fault.is_change())
+        self.steps.iter().any(|step| {
+            step.fault.is_change() || (self.groups.is_some() && step.fault.damaged_node().is_some())
+        })
     }
 
     /// The ids of all nodes that ever exist in this plan.

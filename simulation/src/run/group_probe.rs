@@ -33,6 +33,7 @@ pub(super) struct GroupProbe<S: Subject> {
     checker: Checker,
     /// One probe for each group with a name. Empty after a wait has failed, because all later checks would fail for the same reason.
     probes: Vec<Probe<S>>,
+    survive_a_loss: bool,
     rng: Rng,
 }
 
@@ -40,7 +41,13 @@ impl<S: Subject> GroupProbe<S> {
     pub(super) fn new(plan: &Plan, cluster: Arc<Cluster<S>>, checker: Checker) -> Self {
         let groups = plan.groups.iter().flat_map(|groups| groups.ids());
         let probes = groups.map(|group| Probe::new(plan, cluster.clone(), checker.of_group(group))).collect();
-        GroupProbe { cluster, checker, probes, rng: Rng::new(plan.seed, 12) }
+        GroupProbe {
+            cluster,
+            checker,
+            probes,
+            survive_a_loss: plan.groups.is_some_and(|groups| groups.survive_a_loss()),
+            rng: Rng::new(plan.seed, 12),
+        }
     }
 
     /// Checks that each group comes to rest without any request, and that each of its replicas then serves a command.
@@ -85,9 +92,13 @@ impl<S: Subject> GroupProbe<S> {
         self.wait_for_rest(&format!("node {node} could hear again")).await;
     }
 
-    /// Waits until all groups sleep. Returns the position of some group's probe, and the leader of this group.
+    /// Waits until all groups sleep. Returns the position of some group's probe, and the leader of this group. Returns `None` if
+    /// the groups cannot do without their leaders.
     async fn sleeping_leader(&mut self) -> Option<(usize, u64)> {
         self.wait(SLEEP_TIMEOUT, "the last command", Cluster::all_asleep).await?;
+        if !self.survive_a_loss {
+            return None;
+        }
         let position = self.rng.below(self.probes.len() as u64) as usize;
         Some((position, self.cluster.leader_of(self.probes[position].group())?.id))
     }

@@ -164,12 +164,16 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
         match step.fault {
             Fault::OlderCopy { node } => cluster.restore_older_copy(node).await,
             Fault::RestartedVoters { times } => cluster.restart_voters(times).await,
+            Fault::FounderFails { group, after_ms, loses_disk } => {
+                cluster.fail_founder(group, Duration::from_millis(after_ms), loses_disk).await
+            }
             _ => {}
         }
     }
     sleep_until(start, length).await;
     let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
     let mut groups = GroupProbe::new(&plan, cluster.clone(), checker.clone());
+    cluster.replace_damaged_disks();
     cluster.heal();
     probe.check_serving("the faults were healed").await;
     clients.stop().await;
