@@ -51,6 +51,7 @@ mod leadership;
 mod reconcile;
 mod consensus;
 mod on_demand;
+mod first_entry;
 mod members;
 mod log;
 mod terms;
@@ -61,6 +62,7 @@ pub(crate) mod log_time;
 pub(crate) mod snapshots;
 
 pub(crate) use consensus::{Consensus, ConsensusConfig, ProposeFailure, STOPPED};
+pub(crate) use first_entry::write_first_entry;
 pub(crate) use leadership::followers::COMMITS_AWAITED_FOR;
 pub(crate) use leadership::{Leadership, LeadershipWatch};
 pub(crate) use members::{MembershipFailure, Refusal, Replication};

@@ -1,6 +1,7 @@
 //! One replica of a further group. It has the same parts as the replica of the first group, except for the monitor.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +9,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::directory::DirectoryMachine;
 use super::sleep::{Founding, Sleeper};
-use super::stores::OpenStores;
+use super::stores::{OpenStores, Stores};
 use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, mix};
@@ -23,6 +24,7 @@ use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::runtime::{self, Instant, Signal, WorkerPool, lock};
 use crate::ports::transport::Role;
+use crate::raft::write_first_entry;
 use crate::replica::Surroundings;
 use crate::replica::stop::Stop;
 use crate::service::{Erased, Service};
@@ -83,6 +85,8 @@ pub(super) struct NewReplica {
     pub(super) id: RaftId,
     pub(super) label: String,
     pub(super) door: Option<Arc<Door>>,
+    /// The voters of the first entry, if the replica should write it before it starts.
+    pub(super) first_voters: Option<BTreeSet<RaftId>>,
 }
 
 impl SharedParts {
@@ -102,8 +106,12 @@ impl SharedParts {
             ..self.options
         };
         let parts = SharedParts { options, ..self.clone() };
-        let hosted =
-            parts.open(NewReplica { group: DIRECTORY_GROUP, id, label, door: None }, machine.erase()).await?;
+        let hosted = parts
+            .open(
+                NewReplica { group: DIRECTORY_GROUP, id, label, door: None, first_voters: None },
+                machine.erase(),
+            )
+            .await?;
         let client = local_client(&hosted.handler, &options);
         Ok((hosted, client))
     }
@@ -111,11 +119,11 @@ impl SharedParts {
     /// Opens a replica. Returns when it has applied all records that it knows to be committed.
     pub(super) async fn open(
         &self,
-        NewReplica { group, id, label, door }: NewReplica,
+        NewReplica { group, id, label, door, first_voters }: NewReplica,
         Erased(machine): Erased,
     ) -> Result<Arc<Hosted>, StartError> {
         let SharedParts { first, options, metadata, .. } = self;
-        let (log, snapshots) = self.stores.open(group).await.map_err(StartError::Storage)?;
+        let (log, snapshots) = self.open_stores(group, first_voters).await.map_err(StartError::Storage)?;
         let identity = Identity { id, model: machine.model(), ..first.identity.clone() };
         let stop = Arc::new(Stop::of_group(label.clone()));
         let surroundings = Surroundings {
@@ -153,6 +161,18 @@ impl SharedParts {
             is_measuring: AtomicBool::new(false),
             next_return: Mutex::new(Instant::now()),
         }))
+    }
+
+    async fn open_stores(
+        &self,
+        group: GroupId,
+        first_voters: Option<BTreeSet<RaftId>>,
+    ) -> io::Result<Stores> {
+        let (log, snapshots) = self.stores.open(group).await?;
+        if let Some(voters) = first_voters {
+            write_first_entry(&*log, group, voters).await?;
+        }
+        Ok((log, snapshots))
     }
 
     /// Called when a group has stopped or could not start. Only a failure of the state machine or of consensus leaves the others running.

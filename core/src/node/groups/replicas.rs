@@ -176,7 +176,9 @@ impl Groups {
             let Some((text, name)) = directory.name_of(group) else { continue };
             let quota = state.quotas.entry(text.clone()).or_insert_with(|| self.new_quota(text, name));
             let (id, door) = (RaftId::new(self.disk().node, incarnation), Arc::new(Door::new(quota.clone())));
-            let new = NewReplica { group, id, label: directory.label(group), door: Some(door) };
+            let founding = directory.placements.get(&group).and_then(|placement| Founding::of(placement, id));
+            let first_voters = founding.and_then(Founding::early_entry);
+            let new = NewReplica { group, id, label: directory.label(group), door: Some(door), first_voters };
             let (groups, directory, turns) = (self.clone(), directory.clone(), turns.clone());
             let opening = runtime::spawn(async move {
                 let _turn = turns.acquire().await;

@@ -49,6 +49,12 @@ impl Founding {
         let rank = founders.iter().position(|founder| *founder == own)? as u32;
         Some(Founding { founders: placement.founders.clone(), rank })
     }
+
+    /// The voters of the first entry, if this founder must write it before it can vote. A replica that has voted can no longer write this
+    /// entry. So if only the first candidate had it and lost its disk, the others would wait forever.
+    pub(super) fn early_entry(self) -> Option<BTreeSet<RaftId>> {
+        (self.rank > 0).then_some(self.founders)
+    }
 }
 
 /// The task of one replica.
@@ -107,9 +113,14 @@ impl Sleeper {
         match leader {
             _ if now.role == Role::Leader => self.lead(now.term).await,
             Some(leader) => self.follow(leader, now.term).await,
-            None if self.handler.formation.is_formed() => loop {
-                self.campaign().await;
-            },
+            None if self.handler.formation.is_formed() => {
+                if now.term == 0 {
+                    self.wait_for_earlier_founders().await;
+                }
+                loop {
+                    self.campaign().await;
+                }
+            }
             None => self.found().await,
         }
     }
@@ -138,15 +149,20 @@ impl Sleeper {
         self.handler.consensus.membership().is_majority(|id| self.up_since(id).is_some())
     }
 
-    /// Writes the first entry of a new group, unless another founder is faster.
+    async fn wait_for_earlier_founders(&self) {
+        if let Some(founding) = self.founding.as_ref().filter(|founding| founding.rank > 0) {
+            runtime::sleep(self.election * 4 * founding.rank).await;
+            crate::sometimes!("a new group is founded without its intended leader");
+        }
+    }
+
+    /// Writes the first entry of a new group and stands for election, unless another founder is faster.
     async fn found(&self) {
         let Handler { consensus, formation, stop, .. } = &*self.handler;
         self.end_turn();
-        if let Some(Founding { founders, rank }) = &self.founding {
-            runtime::sleep(self.election * 4 * *rank).await;
+        if let Some(Founding { founders, .. }) = &self.founding {
             // The first entry begins an election.
             let end = self.take_turn().await;
-            crate::sometimes!(*rank > 0, "a new group is founded without its intended leader");
             let members = founders.iter().map(|id| (*id, String::new())).collect();
             // Consensus refuses this if the replica has voted already. That candidate will send the first entry.
             if let Err(error) = consensus.initialize(members).await

@@ -106,12 +106,17 @@ impl Groups {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }
         self.is_founding.store(true, Ordering::SeqCst);
-        let founded = match first.consensus.leadership() == leadership {
-            true => {
-                let founders = membership.voters[0].iter().map(|disk| (*disk, String::new())).collect();
-                self.directory_replica.handler.consensus.initialize(founders).await
+        let (directory, founders) = (&self.directory_replica.handler, &membership.voters[0]);
+        let founded = match (first.consensus.leadership() == leadership, directory.log.state().vote) {
+            // An earlier founder has lost its disk before it could send its first entry.
+            (true, Some(vote)) => directory.consensus.initialize_after(vote, founders.clone()).await,
+            (true, None) => {
+                directory
+                    .consensus
+                    .initialize(founders.iter().map(|disk| (*disk, String::new())).collect())
+                    .await
             }
-            false => Err("the leader has changed".to_owned()),
+            (false, _) => Err("the leader has changed".to_owned()),
         };
         self.is_founding.store(false, Ordering::SeqCst);
         founded.map_err(Refusal::temporary)

@@ -13,7 +13,7 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, lock};
 use crate::ports::snapshot_store::SnapshotStore;
 
-type Stores = (Arc<dyn LogStore>, Arc<dyn SnapshotStore>);
+pub(super) type Stores = (Arc<dyn LogStore>, Arc<dyn SnapshotStore>);
 
 /// Knows all open stores, so that nothing writes to the data directory after the node has ended.
 pub(crate) struct OpenStores {
