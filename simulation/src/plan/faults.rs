@@ -21,6 +21,8 @@ pub enum Target {
     /// The node that leads when the fault happens. If several nodes claim to lead, this is the node with the highest term. If no node
     /// leads, nothing happens.
     Leader,
+    /// Like [`Target::Leader`], for the group with this id.
+    LeaderOf(u32),
 }
 
 /// Selects which messages of a node are lost.
@@ -242,6 +244,36 @@ pub enum Fault {
         /// The term.
         term: u64,
     },
+    /// An operator begins to spread the groups evenly over the nodes.
+    Rebalance {
+        /// The number of groups that move at the same time. 0 ends the rebalance.
+        at_once: u32,
+    },
+    /// An operator chooses the node that should lead a group.
+    Lead {
+        /// The id of the group.
+        group: u32,
+        /// The node.
+        node: u64,
+    },
+    /// Waits until a node has written the first entry of a new group. A moment later, this node loses power. Later faults wait, too.
+    FounderFails {
+        /// The id of the group.
+        group: u32,
+        /// The time between the first entry and the failure, in milliseconds.
+        after_ms: u64,
+        /// Whether the node also loses its disk, as with [`Fault::ReplaceDisk`].
+        loses_disk: bool,
+    },
+    /// The machine loses power when the node next erases a group.
+    CrashInErase {
+        /// The node.
+        node: u64,
+        /// Selects the disk operation during which the power fails; 1 is the first operation of the erasure.
+        operation: u64,
+        /// The unsynced data that the disk keeps.
+        unsynced: UnsyncedData,
+    },
     /// An operator sends a request.
     #[serde(rename = "Ask")]
     OperatorRequest {
@@ -257,7 +289,7 @@ impl Fault {
     /// The name of this kind of fault.
     pub fn kind(&self) -> &'static str {
         match self {
-            Fault::Kill { target: Target::Leader } => "kill of the leader",
+            Fault::Kill { target: Target::Leader | Target::LeaderOf(_) } => "kill of the leader",
             Fault::Kill { .. } => "kill",
             Fault::PowerLoss { nodes, .. } if nodes.len() == 1 => "power loss of one",
             Fault::PowerLoss { .. } => "power loss of all",
@@ -290,13 +322,29 @@ impl Fault {
             Fault::OlderCopy { .. } => "older copy",
             Fault::RestartedVoters { .. } => "restarted voters",
             Fault::AbsurdTerm { .. } => "absurd term",
+            Fault::FounderFails { .. } => "failing founder",
+            Fault::CrashInErase { .. } => "crash in an erasure",
+            Fault::Rebalance { .. } => "rebalance",
+            Fault::Lead { .. } => "choose a leader",
             Fault::OperatorRequest { request, .. } => request.kind(),
         }
     }
 
     /// Whether the fault changes the members.
     pub fn is_change(&self) -> bool {
-        matches!(self, Fault::Join { .. } | Fault::ReplaceDisk { .. } | Fault::OperatorRequest { .. })
+        matches!(
+            self,
+            Fault::Join { .. }
+                | Fault::ReplaceDisk { .. }
+                | Fault::FounderFails { loses_disk: true, .. }
+                | Fault::OperatorRequest { .. }
+        )
+    }
+
+    /// Returns the node whose data the fault damages, if it does that.
+    pub fn damaged_node(&self) -> Option<u64> {
+        self.node()
+            .filter(|_| matches!(self, Fault::FlipBit { .. } | Fault::Wipe { .. } | Fault::OlderCopy { .. }))
     }
 
     /// Returns the affected node, if the fault names a node.
@@ -312,6 +360,7 @@ impl Fault {
             | Fault::SnapshotsPanic { node, .. }
             | Fault::Deploy { node, .. }
             | Fault::OlderCopy { node }
+            | Fault::CrashInErase { node, .. }
             | Fault::AbsurdTerm { node, .. }
             | Fault::Restart { node }
             | Fault::Drift { node, .. }
