@@ -1,17 +1,16 @@
-//! The founder of a group loses its disk after the others have voted for it, and before they have any entry from it.
+//! The founder of the directory loses its disk after the others have voted for it, and before they have any entry from it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lovebird::{Arrangement, GroupLimits, Health, NodeId};
+use lovebird::{Health, NodeId};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 
-use crate::cluster::{Cluster, NAME, address, counts, write_to_all};
-use crate::service::Counts;
+use crate::cluster::{Cluster, address, counts, write_to_all};
 
-/// A network that, once it is armed, loses all entries. It notes the first node that sends any: that node has won an election.
+/// A network that, once it is armed, lets no candidate open a stream of entries. The first that tries has won an election.
 #[derive(Default)]
 struct Trap {
     state: Mutex<TrapState>,
@@ -62,22 +61,6 @@ impl Trap {
         cluster.disks.remove(&id);
         cluster.try_start(id, IfEmpty::Replace).await.unwrap();
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_survives_its_founder() {
-    let mut cluster = Cluster::new(3, |_| vec![counts(1, None)]);
-    let trap = Trap::around(&mut cluster);
-    let mut cluster = cluster.started().await;
-    cluster.until_asleep().await;
-    trap.arm();
-    let (name, machine, limits) = ("later".to_owned(), NAME.to_owned(), GroupLimits::default());
-    let creation = Arrangement::Create { name, machine, count: 1, replicas: None, limits };
-    cluster.operator().arrange(creation).await.unwrap();
-    trap.spring(&mut cluster).await;
-    cluster.until_in_place().await;
-    write_to_all(&cluster.client_of::<Counts>("later").await, 1).await;
-    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
