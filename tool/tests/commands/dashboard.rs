@@ -109,7 +109,10 @@ fn the_page_shows_a_map_of_groups_and_leaders() {
     nodes.add("orders", (0..24).find(on_node_2).unwrap(), PANIC_ON_NODE_2);
     browser.wait_for(&format!("{} == 1 && byId('state').innerText == 'degraded'", cells("stopped")));
     nodes.stop(4);
-    browser.wait_for(&format!("{} == 2 && {} > 0", cells("no_leader"), cells("awake")));
+    browser.wait_for(&format!(
+        "{} == 2 && byId('legend').innerText.includes('node 4 leads 0')",
+        cells("no_leader")
+    ));
     if let Some(file) = std::env::var_os("LOVEBIRD_GROUPS_SCREENSHOT") {
         browser.screenshot(file.as_ref());
     }

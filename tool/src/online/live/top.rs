@@ -55,7 +55,11 @@ fn answer(view: &View) -> Answer {
         format!("latency    {:>10}  {}\n", millis(replies.last().copied().flatten()), curve(&replies)),
         render::table(&HEADING, &rows) + "\n",
     ];
-    lines.extend(view.groups.iter().map(|grid| format!("{}\n", grid.overview.summary)));
+    lines.extend(
+        view.groups
+            .iter()
+            .map(|grid| format!("The figures above describe group 0. {}\n", grid.overview.summary)),
+    );
     for lane in &view.nodes {
         lines.extend(lane.troubles.iter().map(|trouble| format!("! node {}: {trouble}", or_dash(lane.node))));
     }
