@@ -4,8 +4,11 @@
 //! its own leader and its own state. The leaders spread over the nodes. With more nodes, the cluster holds more state and takes more
 //! writes.
 //!
-//! **Begin with one group.** On the same machines, one group usually takes more small writes than many, because it puts more commands into
-//! each entry. Use groups if `apply` is the bottleneck, if the state outgrows one node, or if tenants must not disturb each other.
+//! **Begin with one group.** On the same few cores, many groups take *fewer* writes a second than one group. Each group sends its own
+//! messages, and puts fewer commands into each entry. Groups pay off with more nodes or cores, or if `apply` is the bottleneck. They also
+//! help if the state outgrows one node, or if each tenant needs its own limits.
+//!
+//! A service that is split into groups has a *name*, such as `points` below. Clients and operators find its groups by this name.
 //!
 //! # An example
 //!
@@ -96,8 +99,9 @@
 //!
 //! So choose a key that keeps together what must change together: the customer, not the single order.
 //!
-//! If `apply` panics in one group, only that group stops on that node. It starts again with the node. If the group then fails again
-//! although it runs on other nodes, the node does not become ready. So a bad build stops a rolling restart at the first node.
+//! If `apply` panics, only that group's replica stops. The node and its other groups continue. The replica starts again when you restart
+//! the node. If it fails again while the group runs on other nodes, the node does not become ready. So a bad build stops a rolling restart
+//! at the first node.
 //!
 //! # How many groups
 //!
@@ -105,26 +109,29 @@
 //! a few groups for each node that you may ever have. A cluster has at most 4,096 groups and 256 names.
 //!
 //! A quiet group sends no messages and has no timers. It still takes memory on each of its nodes: see `BENCHMARKS.md`. The first command
-//! after a pause takes one more round trip. The settings for snapshots and kept records apply to each group, so lower them if you have many
-//! groups.
+//! after a pause takes one more round trip. The settings for snapshots and kept records apply to each group separately. So lower them if
+//! you have many groups.
 //!
 //! # Nodes come and go
 //!
-//! The *directory* says which nodes hold each group, and which node should lead it. It is a group of the library's own, on all nodes. If it
-//! is unavailable, groups do not move, but they keep serving.
+//! The *directory* says which nodes hold each group, and which node should lead it. Lovebird keeps it in an internal group on all nodes.
+//! It is not the data directory on disk. If it is unavailable, groups do not move, but they keep serving.
 //!
 //! | event | what the groups do |
 //! |---|---|
 //! | a node fails | its groups elect other leaders at once. No group moves |
 //! | the node is back | the leaders return to it, one after the other |
-//! | `lovebird add` | without [`replicas`](crate::NodeBuilder::replicas), the node gets all groups. Otherwise it gets only missing replicas |
-//! | `lovebird rebalance` | groups and leaders move until the spread is even. [A setting](crate::NodeBuilder::rebalance_automatically) does this without you |
+//! | `lovebird add` | the node gets all groups. With [`replicas`](crate::NodeBuilder::replicas), only those that lack a replica |
+//! | `lovebird rebalance` | groups and leaders spread evenly. This can be [automatic](crate::NodeBuilder::rebalance_automatically) |
 //! | `lovebird remove`, `replace` | the node's groups move first, eight at a time. Then the node leaves |
-//! | a lost disk is replaced | the node gets its groups again. It is not [ready](crate::Node::health) before that |
+//! | a lost disk is replaced | the node gets its groups again. Wait until it is [ready](crate::Node::health) before you stop another node |
 //!
 //! With `replicas(3)`, each group survives the loss of **one** of its three nodes, however large the cluster is. So replace a dead node
 //! soon. `lovebird groups` shows the state of all groups. A group that has lost its majority for good cannot continue from its last replica
 //! alone. You can restore the whole cluster from a backup, or start that group again with an empty state.
+//!
+//! A backup needs all groups: one group without a leader keeps it incomplete. A rescue continues from one surviving node, and keeps only
+//! the groups that this node holds. `docs/groups.md` has the steps.
 //!
 //! # Limits for a name
 //!
@@ -133,6 +140,9 @@
 //! command beyond a limit before it enters the log. The caller gets a retryable [`ProposeError`](crate::ProposeError) that names the limit.
 //! Queries have no such limit.
 //!
+//! Each group gets an equal part of the limit for the state. A group that outgrows its part refuses **all** commands, even those that
+//! delete data, until an operator raises the limit.
+//!
 //! To give each tenant a name and limits of its own, define the state machine with 0 groups. An operator then creates names on the running
 //! cluster with `lovebird groups create`, or your program does with [`Operator::arrange`](crate::Operator::arrange). Names do not separate
 //! permissions: a client that may use one name may use all of them.
@@ -140,7 +150,9 @@
 //! # Upgrades
 //!
 //! Each group has its own [version](super::upgrades), which rises when all of *its* nodes support a newer one. A hold applies to one group.
-//! Once a cluster has groups, its nodes cannot go back to a program without them. So a hold on the first group also delays the first
-//! groups. A node refuses to start if its program lacks a state machine whose groups it holds.
+//! A node refuses to start if its program lacks a state machine whose groups it holds.
+//!
+//! Once a cluster has groups, its nodes cannot go back to a program without them. So a cluster that has no groups yet creates none while
+//! its first state machine has a hold.
 //!
 //! Next: [the limits](super::limits).

@@ -10,6 +10,7 @@
 //! | a reply | 32 MiB | the command is carried out, but the caller does not get the reply |
 //! | a query, and an answer | 16 MiB | the caller gets [`QueryError::Codec`](crate::QueryError::Codec) |
 //! | the state | the memory of the node with the least memory | the operating system kills the process |
+//! | [groups](super::groups) | 4,096, under at most 256 names | the cluster does not create the name |
 //!
 //! Lovebird keeps the state in memory. If the method `snapshot` clones the state, the clone needs the same amount of memory again.
 //! [Page 9](super::large_states) shows how to make this clone cheap.

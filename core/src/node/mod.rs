@@ -324,8 +324,8 @@ impl<S: Service> Node<S> {
     ///
     /// After this function has returned, the node cannot write any more. You may start another node on the same directory, even in the same
     /// process. All remaining handles return errors. Normally this function also drops the state machine. But if the state machine is busy
-    /// with a command or a query, this function waits for at most three seconds, and as long again for further groups. The state machine is then dropped later, when it has
-    /// finished.
+    /// with a command or a query, this function waits for at most three seconds, and as long again for further groups. The state machine
+    /// is then dropped later, when it has finished.
     ///
     /// Several tasks may call this. All of them wait for the same shutdown. If you drop this future, call the function again, because the
     /// shutdown may be incomplete.

@@ -3,9 +3,8 @@
 //! A replica applies committed entries in order. For each entry, it computes the log indexes with [`count`](crate::format::fence::count).
 //! The log engine used the same function when it appended the entry, so the replica must get the same log indexes as the log engine. Some
 //! committed entries are not valid, for example the entries of a replaced leader ([`crate::format::fence`]). If an entry is valid, the
-//! replica applies the records of the entry one by one. The replica of the first group has its own thread for this work, and all others share a
-//! pool. But small jobs may run in place
-//! ([`jobs`]).
+//! replica applies the records of the entry one by one. The replica of the first group has its own thread for this work, and all
+//! others share a pool. But small jobs may run in place ([`jobs`]).
 //!
 //! The replica also holds the sessions, and the replies that clients may still ask for ([`crate::session`]). A new leader proposes a
 //! barrier. When the leader's replica applies this barrier, it copies the sessions for the leader ([`LeaderStart`]). If the leader is a

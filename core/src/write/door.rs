@@ -13,8 +13,8 @@ use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::Outcome;
 use crate::ports::transport::outcome::LIMIT_REACHED;
 
-/// After refusing a command, a leader waits this long before it takes the next commands. An empty entry confirms each batch of refusals. Without
-/// the pause, callers that retry at once would flood the disk with these entries.
+/// After refusing a command, a leader waits this long before it takes the next commands. An empty entry confirms each batch of
+/// refusals. Without the pause, callers that retry at once would flood the disk with these entries.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The rates of one name on one node. All of its groups share them.

@@ -79,8 +79,8 @@ impl Groups {
         Ok(Some(Move { group, version: placement.version, to }))
     }
 
-    /// Whether the `remaining` replicas may be a majority. During a move, only the replicas know the real members. If the remaining replicas
-    /// are a majority of a committed membership, one of them knows that membership.
+    /// Whether the `remaining` replicas may be a majority. During a move, only the replicas know the real members. If the remaining
+    /// replicas are a majority of a committed membership, one of them knows that membership.
     async fn may_have_majority(
         &self,
         group: GroupId,

@@ -113,7 +113,7 @@ impl LocalDirectory {
     }
 }
 
-/// See the module.
+/// The state machine of the directory. It checks and records the nodes' decisions.
 pub(super) struct DirectoryMachine(Arc<LocalDirectory>);
 
 impl DirectoryMachine {

@@ -195,7 +195,7 @@ impl SharedParts {
     }
 }
 
-/// See the module.
+/// One replica of a further group on this node.
 pub(super) struct Hosted {
     pub(super) handler: Arc<Handler>,
     pub(super) door: Option<Arc<Door>>,

@@ -16,6 +16,7 @@
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
 //! | `operating` | the node that an operator asks | moves the groups before a node leaves |
 //! | `arranging` | the node that an operator asks | changes the directory |
+//! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits, the health and the metrics |
 //!
 //! # How a group moves
 //!

@@ -9,7 +9,8 @@ use super::Status;
 pub enum Health {
     /// The node has a leader, and has applied everything that the leader held two seconds ago.
     Ready,
-    /// The node has a leader, but its state is older than that of a ready node, or it is still replacing its lost disk.
+    /// The node has a leader, but its state is older than that of a ready node, or it is still replacing its lost disk. With many
+    /// groups, a node that has started also has this health until its groups have caught up.
     CatchingUp,
     /// The node knows no leader, or has not heard from it for two election timeouts. A leader has this health if no majority answers it.
     NoLeader,

@@ -1,7 +1,8 @@
 //! Threads that many [`Worker`]s share.
 //!
 //! The pool starts one thread for each core. A job may block its thread for long. So if a worker has waited for [`WAIT_MAX`], the pool
-//! starts another thread. If all threads are blocked, it starts half as many again. At worst, each busy worker has a thread of its own. Idle threads end.
+//! starts another thread. If all threads are blocked, the pool grows by half. At worst, each busy worker has a thread of its own. Idle
+//! threads end.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
