@@ -271,3 +271,16 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
     assert_eq!(gate.arrivals(), 1);
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_clients_of_a_node_outlive_the_runtime_of_their_first_caller() {
+    let cluster = Cluster::with_counts(1, 2, None).await;
+    let node = cluster.nodes[&1].clone();
+    let elsewhere = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async move { write_to_all(&node.groups::<Counts>(NAME).await.unwrap(), 1).await });
+    };
+    tokio::task::spawn_blocking(elsewhere).await.unwrap();
+    write_to_all(&cluster.nodes[&1].groups::<Counts>(NAME).await.unwrap(), 2).await;
+    cluster.end().await;
+}

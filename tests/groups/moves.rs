@@ -8,9 +8,11 @@ use futures_util::StreamExt;
 use lovebird::{
     Arrangement, Change, MembershipVersion, NodeId, OperatorError, Read, Standing, SubscribeError,
 };
+use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::transport::{ChangeReply, ChangeRequest};
 use lovebird_tests::in_memory::Gate;
+use lovebird_tests::network::{Fault, Firewall};
 
 use crate::cluster::{Cluster, FIRST, Load, NAME, address, counts, keys, until_stopped, write_to_all};
 use crate::service::{Count, Counts, Get, count};
@@ -296,5 +298,29 @@ async fn the_disk_of_a_running_node_is_not_replaced_while_a_group_needs_it() {
         refusal.to_string().contains("still runs on its old disk, and the group counts/2 needs it"),
         "{refusal}"
     );
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_can_be_removed_after_its_new_disk_has_died_while_it_caught_up() {
+    let (firewall, network) = Firewall::closed(Fault::Loss, |envelope| {
+        envelope.to == "node-3" && envelope.kind.starts_with("append")
+    });
+    firewall.open();
+    let mut cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(2, None)]) }.started().await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    cluster.kill(3).await;
+    cluster.disks.remove(&3);
+    firewall.close();
+    let node = cluster.open(3, IfEmpty::Replace).await.unwrap();
+    tokio::select! {
+        biased;
+        () = cluster.until("the new disk is a learner", || cluster.nodes[&1].status().members.len() == 4) => {}
+        joined = node.join() => panic!("the new disk cannot have caught up: {joined:?}"),
+    }
+    cluster.kill(3).await;
+    cluster.change(Change::Remove { node: 3 }).await;
+    write_to_all(&client, 2).await;
     cluster.end().await;
 }

@@ -75,10 +75,7 @@ impl<S: Subject> Cluster<S> {
             Fault::Deploy { node, newer } => {
                 self.deploy(*node, if *newer { Build::Newer } else { Build::Older });
             }
-            Fault::Hold { ahead } => {
-                let version = Self::older_version().saturating_add(*ahead);
-                self.send_hold(fault.kind(), Change::Hold { version });
-            }
+            Fault::Hold { ahead } => self.hold(fault.kind(), *ahead),
             Fault::Release => self.send_hold(fault.kind(), Change::Release),
             Fault::Rebalance { at_once } => {
                 self.arrange(fault.kind(), Arrangement::Rebalance { at_once: *at_once })
@@ -93,6 +90,11 @@ impl<S: Subject> Cluster<S> {
             Fault::FounderFails { .. } | Fault::OlderCopy { .. } | Fault::RestartedVoters { .. } => {}
             Fault::AbsurdTerm { node, term } => self.forge_vote(*node, *term),
         }
+    }
+
+    /// Holds the cluster `ahead` versions above the older build.
+    fn hold(&self, kind: &'static str, ahead: u32) {
+        self.send_hold(kind, Change::Hold { version: Self::older_version().saturating_add(ahead) });
     }
 
     /// The nodes that a fault affects.

@@ -89,6 +89,9 @@ impl Groups {
     ) -> bool {
         let is_majority =
             |voters: &BTreeSet<RaftId>| 2 * voters.intersection(remaining).count() > voters.len();
+        if placement.is_settled {
+            return is_majority(&placement.voters);
+        }
         let statuses = join_all(remaining.iter().map(|id| self.status_of(*id, group))).await;
         let is_enough = |status: &Status| {
             let without = |other: Standing| {

@@ -63,7 +63,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::Options;
 use super::handler::Handler;
@@ -76,7 +76,7 @@ use crate::format::identity::{GroupId, RaftId};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::group_stores::GroupStores;
-use crate::ports::runtime::{self, Signal, WorkerPool, lock};
+use crate::ports::runtime::{self, Signal, Spawner, WorkerPool, lock};
 use crate::ports::transport::{Endpoint, Transport};
 use crate::service::{Erased, Model, Service};
 use directory::{DirectoryMachine, LocalDirectory, Settled};
@@ -212,6 +212,8 @@ pub(super) struct Groups {
     /// The groups that this node does not want to lead now.
     declined: Mutex<Vec<GroupId>>,
     clients: Mutex<BTreeMap<String, Arc<NameClients>>>,
+    /// The node's runtime.
+    spawner: Spawner,
     tasks: Tasks,
 }
 
@@ -262,6 +264,7 @@ impl Groups {
             is_leaving: AtomicBool::new(false),
             declined: Mutex::default(),
             clients: Mutex::default(),
+            spawner: Spawner::current(),
             tasks: Tasks::default(),
         });
         if let Some(contradiction) = groups.contradiction(&groups.local.get()) {
@@ -352,10 +355,26 @@ impl Groups {
                 name: name.to_owned(),
                 reason: reason.summary().to_owned(),
             };
+            let connecting = NameClients::connect(transport, vec![address], name.to_owned(), options, node);
+            // The node keeps these clients. So their tasks must run in its runtime, not in the caller's.
+            let (mut done, connected) = oneshot::channel();
+            self.spawner.within(|| {
+                runtime::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = done.closed() => {}
+                        // An error means that the caller no longer waits.
+                        connected = connecting => drop(done.send(connected)),
+                    }
+                })
+            });
             let connected = tokio::select! {
                 biased;
                 reason = first.stop.wait() => return Err(stopped(reason)),
-                connected = NameClients::connect(transport, vec![address], name.to_owned(), options, node) => connected?,
+                connected = connected => connected.map_err(|_| GroupsError::Unavailable {
+                    name: name.to_owned(),
+                    reason: "the node's runtime has ended".to_owned(),
+                })??,
             };
             let mut clients = lock(&self.clients);
             match first.stop.get() {

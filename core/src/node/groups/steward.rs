@@ -18,7 +18,8 @@ use super::leading::{catch_up, wanted};
 use super::planner::{Availability, Planner};
 use crate::error::ProposeError;
 use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
-use crate::format::identity::{ClusterId, NodeId};
+use crate::format::identity::{ClusterId, NodeId, RaftId};
+use crate::members::replace_lost_disk::is_replacing;
 use crate::ports::runtime;
 use crate::ports::transport::Role;
 use crate::raft::Refusal;
@@ -194,11 +195,11 @@ impl Groups {
         let applied = self.first().replica.position();
         let version = applied.membership_at.map(|at| (at.term, at.raft_index))?;
         let membership = applied.membership;
-        let nodes: BTreeSet<NodeId> = membership.members.keys().map(|disk| disk.node).collect();
-        if Some(version) <= directory.members_version
-            || membership.is_joint()
-            || nodes.len() < membership.members.len()
-        {
+        // A new disk may die while it catches up, and stay a learner forever. Until it votes, the old disk stands for its node.
+        let counts = |disk: RaftId| membership.is_voter(disk) || !is_replacing(disk, &membership);
+        let disks: Vec<_> = membership.members.iter().filter(|(disk, _)| counts(**disk)).collect();
+        let nodes: BTreeSet<NodeId> = disks.iter().map(|(disk, _)| disk.node).collect();
+        if Some(version) <= directory.members_version || membership.is_joint() || nodes.len() < disks.len() {
             return None;
         }
         let node = |(disk, address): (&_, &String)| ClusterNode {
@@ -207,7 +208,7 @@ impl Groups {
             votes: membership.is_voter(*disk),
             intent: None,
         };
-        Some(Command::Members { version, nodes: membership.members.iter().map(node).collect() })
+        Some(Command::Members { version, nodes: disks.into_iter().map(node).collect() })
     }
 
     /// Creates a name, if all nodes have its state machine.

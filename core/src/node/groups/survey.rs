@@ -108,17 +108,18 @@ impl Groups {
                 .not_running
                 .list()
                 .into_iter()
-                .all(|group| self.has_stopped_everywhere(directory, group))
+                .all(|group| self.has_stopped_elsewhere(directory, group))
             && replicas.len() + unopened.len() > self.parts.metadata.get().replicas.len()
             && replicas.iter().all(|hosted| is_up_to_date(&hosted.handler))
     }
 
-    /// Whether a group has other voters, and runs on none of them. Otherwise this node's build or disk is the likely cause, and a rolling
-    /// restart must not go on.
-    fn has_stopped_everywhere(&self, directory: &Directory, group: GroupId) -> bool {
+    /// Whether a group has stopped on so many other voters that it has no majority. Otherwise this node's build or disk is the likely
+    /// cause, and a rolling restart must not go on.
+    fn has_stopped_elsewhere(&self, directory: &Directory, group: GroupId) -> bool {
         let voters = directory.placements.get(&group).into_iter().flat_map(|placement| &placement.voters);
         let others: Vec<&RaftId> = voters.filter(|voter| voter.node != self.disk().node).collect();
-        !others.is_empty() && others.into_iter().all(|voter| !self.parts.liveness.is_up(*voter, group))
+        let running = others.iter().filter(|voter| self.parts.liveness.is_up(***voter, group)).count();
+        running < others.len() && 2 * running <= others.len() + 1
     }
 
     /// This node's view of the groups.
