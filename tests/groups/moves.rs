@@ -313,12 +313,8 @@ async fn a_node_can_be_removed_after_its_new_disk_has_died_while_it_caught_up() 
     cluster.kill(3).await;
     cluster.disks.remove(&3);
     firewall.close();
-    let node = cluster.open(3, IfEmpty::Replace).await.unwrap();
-    tokio::select! {
-        biased;
-        () = cluster.until("the new disk is a learner", || cluster.nodes[&1].status().members.len() == 4) => {}
-        joined = node.join() => panic!("the new disk cannot have caught up: {joined:?}"),
-    }
+    cluster.try_start(3, IfEmpty::Replace).await.unwrap();
+    cluster.until("the new disk is a learner", || cluster.nodes[&1].status().members.len() == 4).await;
     cluster.kill(3).await;
     cluster.change(Change::Remove { node: 3 }).await;
     write_to_all(&client, 2).await;

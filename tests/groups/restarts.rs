@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use lovebird::{Change, Health, ReplicaActivity, ReplicaStatus, StartError};
+use lovebird::{Change, Health, ReplicaActivity, ReplicaStatus, Role, StartError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_storage::Disk;
+use lovebird_tests::network::{Fault, Firewall};
 
 use crate::cluster::{Cluster, Load, NAME, counts, until_stopped, write_to_all};
 use crate::service::Counts;
@@ -113,6 +114,32 @@ async fn lost_disks_are_replaced_one_after_the_other_as_soon_as_each_node_is_rea
     }
     load.finish().await;
     cluster.until_in_place().await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_disk_that_has_not_heard_of_its_groups_is_not_ready() {
+    let (firewall, network) = Firewall::closed(Fault::Loss, |envelope| {
+        envelope.kind.starts_with("pulse") && [envelope.from, envelope.to].contains(&"node-3")
+    });
+    firewall.open();
+    let mut cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(2, None)]) }.started().await;
+    cluster.kill(3).await;
+    cluster.disks.remove(&3);
+    firewall.close();
+    cluster.try_start(3, IfEmpty::Replace).await.unwrap();
+    let votes_in_group_0 = || {
+        assert_ne!(cluster.nodes[&3].health(), Health::Ready);
+        let status = cluster.nodes[&3].status();
+        status.role != Role::Learner && status.members.len() == 3
+    };
+    cluster.until("the new disk votes", votes_in_group_0).await;
+    // A node without groups is ready well within this time.
+    tokio::time::sleep(cluster.options.election * 4).await;
+    assert_ne!(cluster.nodes[&3].health(), Health::Ready);
+    firewall.open();
+    cluster.until("the node is ready", || cluster.nodes[&3].health() == Health::Ready).await;
+    assert_eq!(cluster.directory().placements.len(), 2);
     cluster.end().await;
 }
 

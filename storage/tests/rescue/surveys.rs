@@ -165,7 +165,7 @@ fn node_that_was_never_in_a_cluster_has_an_empty_log() {
 }
 
 #[test]
-fn group_that_the_metadata_does_not_list_is_ignored() {
+fn stored_group_without_any_list_in_the_metadata_is_reported_as_a_problem() {
     let (_, disk, path) = disk();
     create_directory(&disk, &path, 2, history(60), None);
     let vote = Vote { term: 1, node: raft_id(1), committed: true };
@@ -176,7 +176,7 @@ fn group_that_the_metadata_does_not_list_is_ignored() {
     );
     log.unwrap().group(4).save_vote(vote, durable()).unwrap();
     let found = survey_of(&disk, &path);
-    assert!(found.is_usable() && found.groups.is_empty(), "{found:?}");
+    assert!(found.problems[0].contains("the metadata file is damaged or lost"), "{found:?}");
 }
 
 #[test]

@@ -211,6 +211,8 @@ pub(super) struct Groups {
     is_leaving: AtomicBool,
     /// The groups that this node does not want to lead now.
     declined: Mutex<Vec<GroupId>>,
+    /// The members that have failed to send pulses, and whether they refused to. A node without groups refuses.
+    silent: Mutex<BTreeMap<RaftId, bool>>,
     clients: Mutex<BTreeMap<String, Arc<NameClients>>>,
     /// The node's runtime.
     spawner: Spawner,
@@ -263,6 +265,7 @@ impl Groups {
             is_founding: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             declined: Mutex::default(),
+            silent: Mutex::default(),
             clients: Mutex::default(),
             spawner: Spawner::current(),
             tasks: Tasks::default(),

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::Groups;
 use crate::format::identity::RaftId;
 use crate::ports::runtime::{self, Task, lock};
-use crate::ports::transport::{Pulse, Replies};
+use crate::ports::transport::{Pulse, Replies, TransportError};
 
 /// Number of pulses in one election timeout.
 const PULSES_PER_ELECTION: u32 = 3;
@@ -96,6 +96,7 @@ impl Groups {
         for (disk, watcher) in watchers.extract_if(.., |disk, _| !members.contains_key(disk)) {
             drop(watcher);
             self.parts.liveness.forget(disk);
+            lock(&self.silent).remove(&disk);
         }
         let mut tried = Vec::new();
         for disk in members.into_keys().filter(|disk| *disk != self.disk()) {
@@ -119,6 +120,7 @@ impl Groups {
                 crate::sometimes!("a node misses the pulses of another node");
                 tracing::debug!(peer = disk.node, "a node sends no pulses: its groups elect new leaders");
             }
+            lock(&self.silent).entry(disk).or_insert(false);
             first_attempt = None;
             self.first().peers.report_failure(disk);
             runtime::sleep(self.parts.options.election / PULSES_PER_ELECTION).await;
@@ -130,7 +132,23 @@ impl Groups {
         let (first, election) = (self.first(), self.parts.options.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let opening = runtime::timeout(election * 3 / 2, endpoint.pulses(first.peers.route(disk)));
-        let Ok(Ok(mut pulses)) = opening.await else { return false };
+        let mut pulses = match opening.await {
+            Ok(Ok(pulses)) => pulses,
+            failure => {
+                let has_refused = match failure {
+                    Ok(Err(TransportError::Refused(_))) => true,
+                    // An older build of the library does not know this call, but it tells its status.
+                    Ok(Err(TransportError::Broken { .. }))
+                        if self.parts.liveness.with_pulse(disk, |_| ()).is_none() =>
+                    {
+                        first.peers.status(disk, &first.consensus.membership(), election).await.is_some()
+                    }
+                    _ => false,
+                };
+                lock(&self.silent).insert(disk, has_refused);
+                return false;
+            }
+        };
         let mut has_heard = false;
         loop {
             let next = match runtime::timeout(election * 5 / 4, pulses.next()).await {

@@ -58,7 +58,7 @@ impl Groups {
             // In a rolling restart that adds the first groups, no directory can exist before the last node has the new program.
             self.first()
                 .groups_are_ready
-                .store(is_ready_for_good || !self.has_directory_anywhere(), Ordering::Relaxed);
+                .store(is_ready_for_good || self.knows_of_no_directory(), Ordering::Relaxed);
             tokio::select! {
                 biased;
                 () = self.local.changes.after(changes) => {}
@@ -75,6 +75,24 @@ impl Groups {
             |disk: &_| self.parts.liveness.with_pulse(*disk, |pulse| pulse.has_directory) == Some(true);
         self.directory_replica.handler.formation.is_formed()
             || self.first().consensus.membership().members.keys().any(has_one)
+    }
+
+    /// Whether the cluster has no directory yet. A node with a new disk must not conclude that from silence: it would report ready without
+    /// its groups, and an operator would replace the next disk. So it needs an attempt with each member, and answers from a majority.
+    fn knows_of_no_directory(&self) -> bool {
+        let (own, membership) = (self.disk(), self.first().consensus.membership());
+        let has_answered = |disk: RaftId| match disk.node == own.node {
+            true => Some(disk == own),
+            false => self
+                .parts
+                .liveness
+                .with_pulse(disk, |_| true)
+                .or_else(|| lock(&self.silent).get(&disk).copied()),
+        };
+        membership.members.contains_key(&own)
+            && membership.members.keys().all(|disk| has_answered(*disk).is_some())
+            && membership.is_majority(|disk| has_answered(disk) == Some(true))
+            && !self.has_directory_anywhere()
     }
 
     /// Gives each name its share of its rates, and closes the doors of groups that are too large.
