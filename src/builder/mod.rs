@@ -334,6 +334,9 @@ impl<S: Service> NodeBuilder<S> {
     }
 }
 
+/// What a node needs to start, and its socket.
+type Opened = (Parts, Option<Hosting>, TcpListener);
+
 impl Settings {
     fn security(&self) -> Security {
         match (self.tls.clone(), self.is_insecure) {
@@ -344,10 +347,7 @@ impl Settings {
     }
 
     /// Opens the socket and the data directory. The future is boxed, so that the user's crate need not compile it.
-    fn open(
-        self,
-        model: Model,
-    ) -> BoxFuture<'static, Result<(Parts, Option<Hosting>, TcpListener), StartError>> {
+    fn open(self, model: Model) -> BoxFuture<'static, Result<Opened, StartError>> {
         Box::pin(async move {
             let transport = Arc::new(GrpcTransport::with_security(self.security()));
             let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;

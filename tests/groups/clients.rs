@@ -142,9 +142,13 @@ fn hooked(groups: u32, hook: impl Fn(u64, u32, &Count) + Clone + Send + Sync + '
 async fn blocked_groups_delay_no_other() {
     let gate = Gate::default();
     let blocking = gate.clone();
-    let cluster = hooked(12, move |_, number, _| (number > 0).then(|| blocking.pass()).unwrap_or_default())
-        .started()
-        .await;
+    let cluster = hooked(12, move |_, number, _| {
+        if number > 0 {
+            blocking.pass();
+        }
+    })
+    .started()
+    .await;
     let (client, closed) = (cluster.client().await, gate.close());
     let write = |key| {
         let client = client.clone();
