@@ -73,6 +73,15 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Limits the rate at which this node sends the snapshots of its named groups, all together. By default 64 MiB a second; at least 1 MiB.
+    ///
+    /// A group sends a snapshot when it moves to another node, and when a replica has fallen far behind. A low rate leaves more of the
+    /// network and the disks to the commands. But after a lost disk, the groups then lack a replica for longer.
+    pub fn move_bytes_per_second(mut self, bytes: u64) -> Self {
+        self.settings.options.move_bytes_per_second = bytes;
+        self
+    }
+
     /// Moves groups and leaders to a new node without waiting for `lovebird rebalance`. Give all nodes the same setting.
     pub fn rebalance_automatically(mut self) -> Self {
         self.settings.groups.rebalances = true;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use lovebird::{
@@ -10,6 +10,7 @@ use lovebird::{
 };
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
+use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ChangeReply, ChangeRequest};
 use lovebird_tests::in_memory::Gate;
 use lovebird_tests::network::{Fault, Firewall};
@@ -71,12 +72,15 @@ async fn groups_move_to_a_new_node_and_back_a_few_at_a_time_under_load() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_replica_of_a_group_leaves_before_its_node() {
     let mut cluster = Cluster::with_counts(3, 6, Some(1)).await;
-    let load = Load::start(&cluster.client().await).await;
+    let client = cluster.client().await;
+    let load = Load::start(&client).await;
     cluster.start(4).await;
     let change = Change::Replace { old: 1, node: 4, address: address(4) };
     let expected = cluster.nodes[&1].status().version;
     cluster.operator().change(change, expected, |_| {}).await.unwrap();
     cluster.kill(1).await;
+    // A client asks for the members once a second. It is lost if all nodes that it knows leave sooner.
+    cluster.until("the client knows node 4", || client.group(0).addresses().contains(&address(4))).await;
     cluster.change(Change::Voters { nodes: [4].into() }).await;
     cluster.kill(2).await;
     cluster.kill(3).await;
@@ -318,5 +322,27 @@ async fn a_node_can_be_removed_after_its_new_disk_has_died_while_it_caught_up() 
     cluster.kill(3).await;
     cluster.change(Change::Remove { node: 3 }).await;
     write_to_all(&client, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_groups_of_a_node_share_the_rate_at_which_they_move() {
+    let mut cluster = Cluster::new(1, |_| vec![counts(8, None)]);
+    cluster.options.move_bytes_per_second = 1 << 20;
+    let mut cluster = cluster.started().await;
+    let client = cluster.client().await;
+    // Random text does not compress. Each snapshot has a mebibyte, and the log no longer has this key.
+    let large: String = (0..1 << 16).map(|_| format!("{:016x}", runtime::random_u64())).collect();
+    for number in 0..client.count() {
+        client.group(number).propose(count(&large)).await.unwrap();
+    }
+    for nth in 1..=45 {
+        write_to_all(&client, nth).await;
+    }
+    let begun = Instant::now();
+    cluster.add(2).await;
+    assert!(begun.elapsed() > Duration::from_secs(6), "{:?}", begun.elapsed());
+    cluster.until_in_place().await;
+    write_to_all(&client, 46).await;
     cluster.end().await;
 }

@@ -176,7 +176,8 @@ impl<S: Service> Client<S> {
     }
 
     /// Like [`Client::over_with`], but the client also finds the other members, including those that are added later. It asks a node for
-    /// the members at once, and then once a second. `lovebird::connect` creates such a client.
+    /// the members at once, and then once a second. If all nodes that it knows leave within that second, it cannot find the new ones.
+    /// `lovebird::connect` creates such a client.
     ///
     /// # Panics
     /// Panics if `addresses` is empty.

@@ -15,6 +15,7 @@ use super::queue::{Queue, Queued};
 use crate::error::Cause;
 use crate::ports::runtime::{self, Task};
 use crate::ports::transport::ProposalKind;
+use crate::write::pipeline::BusyGroups;
 
 /// The part of a client that does not depend on the service's types.
 #[derive(Clone)]
@@ -95,8 +96,15 @@ impl<T: Queued> Drop for CloseOnDrop<T> {
 impl Core {
     /// Creates a client that uses these nodes. Must be called within a runtime.
     pub(crate) fn new(nodes: Vec<KnownNode>, options: ClientOptions) -> Self {
+        Core::among(BusyGroups::default(), nodes, options)
+    }
+
+    /// Like [`Core::new`], for one of several groups that the same handle uses.
+    pub(super) fn among(groups: BusyGroups, nodes: Vec<KnownNode>, options: ClientOptions) -> Self {
         let nodes = Arc::new(Nodes::new(nodes, &options));
-        let send = |waiting| CommandSender::new(waiting, nodes.clone(), options.session_expiry).run();
+        let send = |waiting| {
+            CommandSender::new(waiting, nodes.clone(), groups.clone(), options.session_expiry).run()
+        };
         let (commands, plain_commands) = (Channel::open(&nodes, send), Channel::open(&nodes, send));
         let queries = Channel::open(&nodes, |waiting| QuerySender::new(waiting, nodes.clone()).run());
         let (names, calling) = (Mutex::default(), AtomicUsize::new(0));

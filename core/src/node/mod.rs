@@ -81,6 +81,8 @@ pub struct Options {
     /// A leader keeps the entries that a follower still needs, if this follower is slow or has just received a snapshot. If these entries
     /// have more than this many bytes, the leader purges them, and sends the follower a snapshot.
     pub catch_up_bytes: u64,
+    /// The rate at which this node sends the snapshots of its further groups, all together. Values below 1 MiB count as 1 MiB.
+    pub move_bytes_per_second: u64,
     /// Interval of the leader's heartbeats. Must be longer than two round trips between any two nodes. Otherwise an answer may arrive after
     /// the next heartbeat, and the leader ignores such an answer.
     pub heartbeat: Duration,
@@ -118,6 +120,7 @@ impl Default for Options {
             keep_records: 10_000,
             keep_bytes: 256 << 20,
             catch_up_bytes: 4 << 30,
+            move_bytes_per_second: 64 << 20,
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(500),
             wall_clock: runtime::unix_time,

@@ -10,13 +10,14 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
-//! [`liveness`] says which nodes run.
+//! [`liveness`] says which nodes run. [`shares`] holds the limits that the groups of this node have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
 
 pub(crate) mod cluster;
 pub(crate) mod liveness;
 pub(crate) mod metadata;
+pub(crate) mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,6 +28,7 @@ use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::shares::Shares;
 use crate::ports::metadata_store::Run;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
@@ -49,6 +51,7 @@ pub(crate) struct Peers {
     endpoints: Mutex<Endpoints>,
     /// `None` in the node's first group.
     shared: Option<Shared>,
+    shares: Arc<Shares>,
 }
 
 /// The things that a further group shares with the rest of its node.
@@ -100,6 +103,7 @@ impl Peers {
             book,
             endpoints,
             shared: None,
+            shares: Arc::new(Shares::new(u64::MAX)),
         }
     }
 
@@ -109,11 +113,16 @@ impl Peers {
         group: GroupId,
         identity: &Identity,
         liveness: Arc<Liveness>,
+        shares: Arc<Shares>,
     ) -> Self {
         let (transport, cluster, metadata) =
             (self.transport.clone(), self.cluster.clone(), self.metadata.clone());
         let peers = Peers::new(transport, group, identity, cluster, metadata, BTreeMap::new(), Vec::new());
-        Peers { shared: Some(Shared { first: self.clone(), liveness }), ..peers }
+        Peers { shared: Some(Shared { first: self.clone(), liveness }), shares, ..peers }
+    }
+
+    pub(crate) fn shares(&self) -> &Shares {
+        &self.shares
     }
 
     /// Waits while the pulses say that a member does not run, but at most for `timeout`. In the first group, returns at once.

@@ -1,7 +1,7 @@
 //! Sends a client's commands: numbers them, sends them in order, and retries commands that got no answer.
 //!
 //! Each client has one task for commands with a session or a key, and one for all other commands. Each task has one stream to one node at a
-//! time. The task puts the queued commands into one message. Up to [`MESSAGES_MAX`] messages can be in flight. If a command must be retried
+//! time. The task puts the queued commands into one message. A few messages can be in flight ([`Pipeline`]). If a command must be retried
 //! or its outcome is unknown, the task stops sending new commands. The task then waits until all messages in flight have an answer, or
 //! until the stream breaks. Then the task opens a new stream, perhaps to the next node. Some commands still have no outcome. The task
 //! handles them by these rules:
@@ -42,6 +42,7 @@ use crate::ports::transport::{
     Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, TransportResult,
 };
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
+use crate::write::pipeline::{BusyGroups, Pipeline};
 use in_flight::InFlight;
 use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
 
@@ -54,9 +55,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 /// Interval between two checks for callers whose deadline has passed.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Maximum number of messages in flight. When this limit is reached, new commands stay in the queue. The next message is then larger.
-const MESSAGES_MAX: usize = 4;
-
 /// Maximum size of the records in a message, in bytes. A larger command is sent in a message of its own.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -67,6 +65,7 @@ const MESSAGE_COMMANDS_MAX: usize = 8 << 10;
 pub(super) struct CommandSender {
     waiting: Arc<Queue<Command>>,
     nodes: Arc<Nodes>,
+    busy_groups: BusyGroups,
     denials: Denials,
     expiry: Duration,
     session: Option<u64>,
@@ -132,10 +131,16 @@ struct Stream {
 }
 
 impl CommandSender {
-    pub(super) fn new(waiting: Arc<Queue<Command>>, nodes: Arc<Nodes>, expiry: Duration) -> Self {
+    pub(super) fn new(
+        waiting: Arc<Queue<Command>>,
+        nodes: Arc<Nodes>,
+        busy_groups: BusyGroups,
+        expiry: Duration,
+    ) -> Self {
         CommandSender {
             waiting,
             nodes,
+            busy_groups,
             denials: Denials::default(),
             expiry,
             session: None,
@@ -224,6 +229,7 @@ impl CommandSender {
 
     async fn exchange(&mut self, stream: &mut Stream) -> Result<(), ()> {
         let (waiting, redirects) = (self.waiting.clone(), self.nodes.redirects());
+        let mut pipeline = Pipeline::new(&self.busy_groups);
         loop {
             stream.failed |= self.nodes.redirects() != redirects;
             let now = Instant::now();
@@ -233,8 +239,8 @@ impl CommandSender {
             if stream.messages.in_flight.is_empty() && (stream.failed || waiting.is_closed()) {
                 return if stream.failed { Err(()) } else { Ok(()) };
             }
-            let free = !stream.failed
-                && stream.messages.in_flight.len() < MESSAGES_MAX
+            let free = pipeline.has_room(stream.messages.in_flight.len())
+                && !stream.failed
                 && !stream.messages.in_flight.values().any(|message| message.opens)
                 && self.window_has_room()
                 && !waiting.is_closed();

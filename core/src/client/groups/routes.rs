@@ -21,6 +21,7 @@ use crate::ports::transport::{
     Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
     TransportResult,
 };
+use crate::write::pipeline::BusyGroups;
 
 /// Time within which a cluster must have created a name that its program declares.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,6 +45,7 @@ pub(crate) struct NameClients {
     routes: Arc<Routes>,
     /// The runtime in which this value was created. The client of a group starts its tasks there, whoever uses it first.
     spawner: Spawner,
+    busy_groups: BusyGroups,
     cores: Vec<OnceLock<Core>>,
 }
 
@@ -85,7 +87,15 @@ impl NameClients {
             let directory = Mutex::new(Arc::new(directory));
             let routes = Arc::new(Routes { nodes, local, directory, of_groups: Mutex::default() });
             runtime::spawn(follow(Arc::downgrade(&routes)));
-            Ok(Arc::new(NameClients { name, options, first, routes, spawner: Spawner::current(), cores }))
+            Ok(Arc::new(NameClients {
+                name,
+                options,
+                first,
+                routes,
+                spawner: Spawner::current(),
+                busy_groups: BusyGroups::default(),
+                cores,
+            }))
         })
     }
 
@@ -102,9 +112,13 @@ impl NameClients {
         assert!(number < count, "{} has the groups 0 to {}, but not {number}", self.name, count - 1);
         let group = self.first + number;
         let core = self.cores[number as usize].get_or_init(|| {
-            let core = self
-                .spawner
-                .within(|| Core::new(self.routes.route(group), ClientOptions { group, ..self.options }));
+            let core = self.spawner.within(|| {
+                Core::among(
+                    self.busy_groups.clone(),
+                    self.routes.route(group),
+                    ClientOptions { group, ..self.options },
+                )
+            });
             core.nodes().keep(self.routes.clone());
             lock(&self.routes.of_groups).insert(group, Arc::downgrade(core.nodes()));
             core

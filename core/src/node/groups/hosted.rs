@@ -23,6 +23,7 @@ use crate::node::shutdown::{Shutdown, Tasks};
 use crate::node::wiring::{Foundation, GroupKind, spawn_critical};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::shares::Shares;
 use crate::ports::runtime::{self, Signal, WorkerPool, lock};
 use crate::ports::transport::Role;
 use crate::raft::write_first_entry;
@@ -43,6 +44,7 @@ pub(super) struct SharedParts {
     pub(super) metadata: Arc<NodeMetadata>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) workers: WorkerPool,
+    pub(super) shares: Arc<Shares>,
     pub(super) not_running: Arc<NotRunning>,
     /// Raised when the leader or the members of any further group have changed.
     pub(super) leaderships: Arc<Signal>,
@@ -134,7 +136,8 @@ impl SharedParts {
             telemetry: first.replica.telemetry().for_group(label.clone()),
         };
         let replica = new_replica(&identity, group, machine, options, stop.clone(), surroundings);
-        let peers = Arc::new(first.peers.for_group(group, &identity, self.liveness.clone()));
+        let peers =
+            Arc::new(first.peers.for_group(group, &identity, self.liveness.clone(), self.shares.clone()));
         let (kind, tasks, metadata) =
             (GroupKind::Further(door.clone()), Arc::new(Tasks::default()), metadata.clone());
         let foundation = Foundation {

@@ -75,6 +75,7 @@ use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimi
 use crate::format::identity::{GroupId, RaftId};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::shares::Shares;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::runtime::{self, Signal, Spawner, WorkerPool, lock};
 use crate::ports::transport::{Endpoint, Transport};
@@ -87,6 +88,9 @@ pub(super) use stores::OpenStores;
 
 /// Number of groups that a node starts, stops or hands over at the same time.
 const GROUPS_AT_ONCE: usize = 32;
+
+/// Lowest value of [`Options::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
+const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// A node that shuts down waits this long for the state machines of its further groups.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
@@ -211,7 +215,7 @@ pub(super) struct Groups {
     is_leaving: AtomicBool,
     /// The groups that this node does not want to lead now.
     declined: Mutex<Vec<GroupId>>,
-    /// The members that have failed to send pulses, and whether they refused to. A node without groups refuses.
+    /// The members that have failed to send pulses, and whether they have said that their program has no groups.
     silent: Mutex<BTreeMap<RaftId, bool>>,
     clients: Mutex<BTreeMap<String, Arc<NameClients>>>,
     /// The node's runtime.
@@ -241,6 +245,7 @@ impl Groups {
             metadata,
             liveness,
             workers,
+            shares: Arc::new(Shares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
             not_running,
             leaderships: Arc::default(),
             election_turns: Arc::new(Semaphore::new(sleep::ELECTIONS_AT_ONCE)),

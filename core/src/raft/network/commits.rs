@@ -6,6 +6,8 @@
 //! The leader holds requests back only while entries follow each other closely. Otherwise no entry would come in time. There is a second
 //! reason: the request also says which entry the leader has on disk. Followers use this to detect an older copy of the leader's directory.
 //! So a held request can hide a copy only if the copy lacks nothing but the writes just before the leader failed.
+//!
+//! While many groups of a node are busy, each of them writes less often. So their leaders hold requests back for longer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,23 +21,34 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::raft::leadership::followers::Follower;
 use crate::raft::types::Types;
+use crate::write::pipeline::BusyGroups;
 
 pub(super) type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
-/// Entries follow each other closely if the last two were sent within `hold` times this factor.
+/// With the default heartbeat interval, a commit index waits at most 2 ms for the next entry, or 50 ms among many busy groups.
+const HOLDS_PER_HEARTBEAT: u32 = 50;
+const HOLDS_PER_HEARTBEAT_AMONG_MANY: u32 = 2;
+
+/// Entries follow each other closely if the last two were sent within the longest delay times this factor.
 const BUSY_HOLDS: u32 = 10;
 
-/// Delays requests without entries by at most `hold`. If the next request comes within this time, it replaces the delayed one. The next
+/// Delays requests without entries for a short time. If the next request comes within this time, it replaces the delayed one. The next
 /// request begins at the same entry, and has the same commit index or a later one.
-pub(super) fn hold_back(requests: Requests, follower: Arc<Follower>, hold: Duration) -> Requests {
-    let holder = Holder { requests: requests.fuse(), follower, hold, entries_sent: [None; 2] };
+pub(super) fn hold_back(
+    requests: Requests,
+    follower: Arc<Follower>,
+    groups: BusyGroups,
+    heartbeat: Duration,
+) -> Requests {
+    let holder = Holder { requests: requests.fuse(), follower, groups, heartbeat, entries_sent: [None; 2] };
     stream::unfold(holder, async |mut holder| Some((holder.next().await?, holder))).boxed()
 }
 
 struct Holder {
     requests: stream::Fuse<Requests>,
     follower: Arc<Follower>,
-    hold: Duration,
+    groups: BusyGroups,
+    heartbeat: Duration,
     /// The times of the last two requests with entries, the older one first.
     entries_sent: [Option<Instant>; 2],
 }
@@ -43,7 +56,9 @@ struct Holder {
 impl Holder {
     async fn next(&mut self) -> Option<AppendEntriesRequest<Types>> {
         let mut request = self.requests.next().await?;
-        let is_recent = |sent: Instant| sent.until(Instant::now()) < self.hold * BUSY_HOLDS;
+        let holds = if self.groups.are_many() { HOLDS_PER_HEARTBEAT_AMONG_MANY } else { HOLDS_PER_HEARTBEAT };
+        let hold = self.heartbeat / holds;
+        let is_recent = |sent: Instant| sent.until(Instant::now()) < hold * BUSY_HOLDS;
         if request.entries.is_empty() && self.entries_sent[0].is_some_and(is_recent) {
             let replace = async {
                 while request.entries.is_empty()
@@ -58,7 +73,7 @@ impl Holder {
                 biased;
                 () = self.follower.until_commits_are_awaited() => {}
                 () = replace => {}
-                () = runtime::sleep(self.hold) => {}
+                () = runtime::sleep(hold) => {}
             }
         }
         if !request.entries.is_empty() {

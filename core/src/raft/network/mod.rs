@@ -76,9 +76,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(320);
 /// In a node's further groups, the leader pauses this long while the pulses say that the peer is down.
 const DOWN_PAUSE: Duration = Duration::from_secs(5);
 
-/// With the default heartbeat interval, a commit index waits at most 2 ms for the next entry.
-const COMMIT_HOLDS_PER_HEARTBEAT: u32 = 50;
-
 /// Creates connections to peers.
 pub(crate) struct Network {
     peers: Arc<Peers>,
@@ -112,8 +109,7 @@ pub(crate) struct Connection {
     /// The peer's address in the membership at the time when this connection was created.
     recorded: String,
     stall: Duration,
-    /// Longest delay of a request that carries only a commit index.
-    commit_hold: Duration,
+    heartbeat: Duration,
     follower: Arc<Follower>,
     /// How many times in a row this connection could not open a stream. `None` for a connection that only sends heartbeats. Such a
     /// connection never pauses before a retry. openraft already waits between heartbeats, and a pause could be longer than the timeout of a
@@ -138,7 +134,7 @@ impl RaftNetworkFactory<Types> for Network {
             target,
             recorded: recorded.address.clone(),
             stall: self.config.stall(),
-            commit_hold: self.config.heartbeat / COMMIT_HOLDS_PER_HEARTBEAT,
+            heartbeat: self.config.heartbeat,
             follower: self.followers.get(target),
             unopened: Some(0),
             idle: Mutex::default(),
@@ -327,7 +323,8 @@ impl RaftNetworkV2<Types> for Connection {
                 return Ok(input.then(move |heartbeat| connection.exchange(heartbeat)).boxed());
             }
             connection.wait_to_reopen().await;
-            let input = hold_back(input.boxed(), connection.follower.clone(), connection.commit_hold);
+            let groups = connection.peers.shares().busy_groups.clone();
+            let input = hold_back(input.boxed(), connection.follower.clone(), groups, connection.heartbeat);
             let opened = connection.stream(input).await;
             let failed = opened.is_err();
             connection.unopened = connection.unopened.map(|n| if failed { n.saturating_add(1) } else { 0 });

@@ -105,6 +105,7 @@ impl Connection {
                 && sent.saturating_sub(received) < (CHUNKS_AHEAD * CHUNK_BYTES) as u64
             {
                 let chunk = self.read_chunk(&file, sent).await?;
+                self.peers.shares().wait_to_send(chunk.bytes.len()).await;
                 let next = sent + chunk.bytes.len() as u64;
                 if let Some(chunks) = &chunks
                     && chunks.send(chunk).await.is_err()

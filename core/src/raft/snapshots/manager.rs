@@ -185,7 +185,7 @@ impl SnapshotManager {
         {
             return Ok(file);
         }
-        self.consensus.write_snapshot().await
+        self.peers.shares().in_turn(self.consensus.write_snapshot()).await
     }
 
     /// Takes or fetches a snapshot of the current state, and then purges the log.

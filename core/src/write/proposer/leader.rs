@@ -18,15 +18,13 @@ use crate::ports::transport::outcome::not_committed;
 use crate::raft::{LeadershipWatch, ProposeFailure, STOPPED};
 use crate::replica::AppliedEntry;
 use crate::write::leader_state::{LeaderState, Plan};
+use crate::write::pipeline::Pipeline;
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
 
 /// The first commands of a new log wait for the log's version entry, but at most for this time. The commands wait this long only if a
 /// member does not answer.
 const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum number of entries in flight. When the maximum is reached, new proposals are collected into a larger entry.
-const IN_FLIGHT_MAX: usize = 4;
 
 /// A plan, and the result of its entry. The result is `None` if the plan has no entry.
 type Finished = (Plan, Option<Result<AppliedEntry, ProposeFailure>>);
@@ -80,9 +78,10 @@ impl Leader<'_> {
     /// Until the time `first_version`, only a version entry may enter the log.
     async fn run(&mut self, mut first_version: Option<Instant>) -> Result<Infallible, Ended> {
         let proposer = self.proposer;
+        let mut pipeline = Pipeline::new(&proposer.peers.shares().busy_groups);
         loop {
             let held = proposer.pause.is_paused();
-            let may_propose = self.in_flight.len() < IN_FLIGHT_MAX && !held;
+            let may_propose = pipeline.has_room(self.in_flight.len()) && !held;
             first_version = first_version.filter(|until| *until > Instant::now());
             if !self.working()?.has_no_version() {
                 first_version = None;
