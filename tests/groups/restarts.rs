@@ -7,6 +7,7 @@ use lovebird::{Change, Health, ReplicaActivity, ReplicaStatus, Role, StartError}
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_storage::Disk;
+use lovebird_tests::in_memory::LONG;
 use lovebird_tests::network::{Fault, Firewall};
 
 use crate::cluster::{Cluster, Load, NAME, counts, until_stopped, write_to_all};
@@ -124,22 +125,17 @@ async fn a_new_disk_that_has_not_heard_of_its_groups_is_not_ready() {
     });
     firewall.open();
     let mut cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(2, None)]) }.started().await;
+    write_to_all(&cluster.client().await, 1).await;
     cluster.kill(3).await;
     cluster.disks.remove(&3);
     firewall.close();
     cluster.try_start(3, IfEmpty::Replace).await.unwrap();
-    let votes_in_group_0 = || {
-        assert_ne!(cluster.nodes[&3].health(), Health::Ready);
-        let status = cluster.nodes[&3].status();
-        status.role != Role::Learner && status.members.len() == 3
-    };
-    cluster.until("the new disk votes", votes_in_group_0).await;
-    // A node without groups is ready well within this time.
-    tokio::time::sleep(cluster.options.election * 4).await;
-    assert_ne!(cluster.nodes[&3].health(), Health::Ready);
-    firewall.open();
-    cluster.until("the node is ready", || cluster.nodes[&3].health() == Health::Ready).await;
-    assert_eq!(cluster.directory().placements.len(), 2);
+    // The node can get its groups without pulses. But it must not take the silence as proof that the cluster has none.
+    let mut states = cluster.nodes[&3].watch();
+    let is_ready = async { while states.next().await.unwrap().health != Health::Ready {} };
+    tokio::time::timeout(LONG, is_ready).await.unwrap();
+    let is_back = |replica: &&ReplicaStatus| replica.role != Role::Learner && replica.applied > 0;
+    assert_eq!(cluster.replicas(3).iter().filter(is_back).count(), 2, "{:?}", cluster.replicas(3));
     cluster.end().await;
 }
 

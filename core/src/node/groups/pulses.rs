@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::Groups;
 use crate::format::identity::RaftId;
 use crate::ports::runtime::{self, Task, lock};
-use crate::ports::transport::{Pulse, Replies, TransportError};
+use crate::ports::transport::{Endpoint, GroupsRequest, Pulse, Replies, TransportError};
 
 /// Number of pulses in one election timeout.
 const PULSES_PER_ELECTION: u32 = 3;
@@ -135,17 +135,11 @@ impl Groups {
         let mut pulses = match opening.await {
             Ok(Ok(pulses)) => pulses,
             failure => {
-                let has_refused = match failure {
-                    Ok(Err(TransportError::Refused(_))) => true,
-                    // An older build of the library does not know this call, but it tells its status.
-                    Ok(Err(TransportError::Broken { .. }))
-                        if self.parts.liveness.with_pulse(disk, |_| ()).is_none() =>
-                    {
-                        first.peers.status(disk, &first.consensus.membership(), election).await.is_some()
-                    }
-                    _ => false,
-                };
-                lock(&self.silent).insert(disk, has_refused);
+                let is_new = self.parts.liveness.with_pulse(disk, |_| ()).is_none();
+                let may_answer =
+                    matches!(failure, Ok(Err(TransportError::Refused(_) | TransportError::Broken { .. })));
+                let has_no_groups = is_new && may_answer && self.has_no_groups(disk, &*endpoint).await;
+                lock(&self.silent).insert(disk, has_no_groups);
                 return false;
             }
         };
@@ -163,5 +157,18 @@ impl Groups {
             }
             (has_heard, *first_attempt) = (true, None);
         }
+    }
+
+    /// Whether a node says that its program has no groups. A refusal of pulses does not prove this: a node that has stopped refuses, too.
+    async fn has_no_groups(&self, disk: RaftId, endpoint: &dyn Endpoint) -> bool {
+        let (first, election) = (self.first(), self.parts.options.election);
+        let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
+        let lacks_groups = match runtime::timeout(election, endpoint.groups(request)).await {
+            Ok(Ok(report)) => report.machines.is_empty(),
+            // An older build of the library does not know this call.
+            Ok(Err(TransportError::Broken { .. })) => true,
+            _ => false,
+        };
+        lacks_groups && first.peers.status(disk, &first.consensus.membership(), election).await.is_some()
     }
 }

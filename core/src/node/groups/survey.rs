@@ -69,12 +69,17 @@ impl Groups {
         }
     }
 
-    /// Whether this node or any other has a replica of the directory with an entry.
+    /// Whether this node or any other running node has a replica of the directory with an entry. A node that is down does not count. It
+    /// may have founded the directory and lost its disk at once. The cluster must then be able to remove it without a directory.
     pub(super) fn has_directory_anywhere(&self) -> bool {
-        let has_one =
-            |disk: &_| self.parts.liveness.with_pulse(*disk, |pulse| pulse.has_directory) == Some(true);
+        let has_one = |disk: &_| self.parts.liveness.is_node_up(*disk) && self.had_directory(*disk);
         self.directory_replica.handler.formation.is_formed()
             || self.first().consensus.membership().members.keys().any(has_one)
+    }
+
+    /// Whether the last pulse of a node showed a directory.
+    fn had_directory(&self, disk: RaftId) -> bool {
+        self.parts.liveness.with_pulse(disk, |pulse| pulse.has_directory) == Some(true)
     }
 
     /// Whether the cluster has no directory yet. A node with a new disk must not conclude that from silence: it would report ready without
@@ -92,7 +97,8 @@ impl Groups {
         membership.members.contains_key(&own)
             && membership.members.keys().all(|disk| has_answered(*disk).is_some())
             && membership.is_majority(|disk| has_answered(disk) == Some(true))
-            && !self.has_directory_anywhere()
+            && !self.directory_replica.handler.formation.is_formed()
+            && !membership.members.keys().any(|disk| self.had_directory(*disk))
     }
 
     /// Gives each name its share of its rates, and closes the doors of groups that are too large.
