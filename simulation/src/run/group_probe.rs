@@ -15,7 +15,8 @@ use crate::cluster::Cluster;
 use crate::plan::{Direction, Fault, Plan, Rng, Target};
 use crate::service::Subject;
 
-/// Time limit for all groups to reach their placements, and to return to their intended leaders.
+/// Time limit for all groups to reach their placements. They may take longer to return to their intended leaders: the pause between
+/// two attempts doubles, so it can be as long as all earlier pauses together.
 const REST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time limit for groups without work to fall asleep.
@@ -34,6 +35,8 @@ pub(super) struct GroupProbe<S: Subject> {
     /// One probe for each group with a name. Empty after a wait has failed, because all later checks would fail for the same reason.
     probes: Vec<Probe<S>>,
     survive_a_loss: bool,
+    /// The duration of the faults.
+    faults: Duration,
     rng: Rng,
 }
 
@@ -46,6 +49,7 @@ impl<S: Subject> GroupProbe<S> {
             checker,
             probes,
             survive_a_loss: plan.groups.is_some_and(|groups| groups.survive_a_loss()),
+            faults: Duration::from_millis(plan.length_ms),
             rng: Rng::new(plan.seed, 12),
         }
     }
@@ -105,7 +109,10 @@ impl<S: Subject> GroupProbe<S> {
 
     /// Waits until no group moves, each has its intended leader, and all former replicas are erased.
     async fn wait_for_rest(&mut self, since: &str) {
-        let Some(directory) = self.wait(REST_TIMEOUT, since, directory_at_rest).await else { return };
+        self.wait(REST_TIMEOUT, since, Cluster::settled_directory).await;
+        let Some(directory) = self.wait(REST_TIMEOUT + self.faults, since, directory_at_rest).await else {
+            return;
+        };
         for probe in &mut self.probes {
             probe.required =
                 directory.placements[&probe.group()].replicas().map(|replica| replica.node).collect();
