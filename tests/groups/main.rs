@@ -9,5 +9,6 @@ mod clients;
 mod founding;
 mod limits;
 mod moves;
+mod readiness;
 mod restarts;
 mod sleep;

@@ -1289,6 +1289,12 @@ pub struct Pulse {
     /// Groups that the node does not want to lead now, because their service has been stuck here.
     #[prost(uint32, repeated, tag = "8")]
     pub declined: ::prost::alloc::vec::Vec<u32>,
+    /// The stopped groups that have failed on this node.
+    #[prost(uint32, repeated, tag = "9")]
+    pub failed: ::prost::alloc::vec::Vec<u32>,
+    /// True if the node knows that the cluster's directory has committed a record.
+    #[prost(bool, tag = "10")]
+    pub knows_directory: bool,
 }
 /// Asks a node about its groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -59,7 +59,7 @@ pub struct Metadata {
     /// group here before it writes to the group's log, and removes it here before it erases the group.
     pub replicas: BTreeMap<GroupId, u64>,
     /// The [index](crate::format::directory::Directory::index) of the directory from which the node has taken `replicas`. The node
-    /// ignores older states of the directory.
+    /// ignores older states of the directory. It is 1 if the node has only heard that the cluster has a directory.
     pub directory_index: u64,
 }
 

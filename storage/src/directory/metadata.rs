@@ -202,6 +202,17 @@ mod tests {
     }
 
     #[test]
+    fn a_node_with_the_most_groups_can_read_its_file() {
+        let (disk, dir) = (MemoryDisk::new(), Path::new("data"));
+        disk.create_dir(dir).unwrap();
+        let replicas =
+            (2..2 + lovebird_core::format::directory::GROUPS_MAX).map(|group| (group, 7)).collect();
+        let (file, metadata) = (MetadataFile::new(Arc::new(disk), dir), Metadata { replicas, ..metadata() });
+        file.save(&metadata).unwrap();
+        assert!(file.load().unwrap() == metadata);
+    }
+
+    #[test]
     fn format_stays_as_it_is() {
         let fixture = include_str!("../../tests/fixtures/metadata/v1");
         assert_eq!(encode(&metadata()), fixture);

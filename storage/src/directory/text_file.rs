@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::disk::{Disk, read_exact_at};
 
-/// Maximum size of a file in bytes. Valid files have only a few lines.
-const BYTES_MAX: u64 = 64 << 10;
+/// Maximum size of a file in bytes. The metadata of a node with the most groups has about 140 KiB.
+const BYTES_MAX: u64 = 4 << 20;
 
 /// Replaces the file `name` in `dir`. The change is atomic, and it is durable when this function returns. Writes the new content to
 /// `name.new` first.

@@ -153,6 +153,8 @@ fn plan(DirectoryState { survey, groups }: &DirectoryState, cluster: ClusterId) 
 fn metadata(survey: &Survey) -> Metadata {
     let Metadata { mut replicas, directory_index, .. } = survey.metadata.clone().unwrap_or_default();
     replicas.retain(|group, _| survey.groups.contains_key(group));
+    // A survivor may have only heard of the directory. The new cluster must then found its own.
+    let directory_index = if survey.groups.contains_key(&DIRECTORY_GROUP) { directory_index } else { 0 };
     Metadata { replicas, directory_index, ..Metadata::default() }
 }
 

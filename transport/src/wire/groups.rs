@@ -25,14 +25,57 @@ impl Wire for Pulse {
     type Proto = proto::Pulse;
 
     fn into_proto(self) -> proto::Pulse {
-        let Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined } = self;
-        proto::Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined }
+        let Pulse {
+            run,
+            term,
+            members_at,
+            has_directory,
+            takes_leaders,
+            machines,
+            stopped,
+            declined,
+            failed,
+            knows_directory,
+        } = self;
+        proto::Pulse {
+            run,
+            term,
+            members_at,
+            has_directory,
+            takes_leaders,
+            machines,
+            stopped,
+            declined,
+            failed,
+            knows_directory,
+        }
     }
 
     fn from_proto(proto: proto::Pulse) -> TransportResult<Self> {
-        let proto::Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined } =
-            proto;
-        Ok(Pulse { run, term, members_at, has_directory, takes_leaders, machines, stopped, declined })
+        let proto::Pulse {
+            run,
+            term,
+            members_at,
+            has_directory,
+            takes_leaders,
+            machines,
+            stopped,
+            declined,
+            failed,
+            knows_directory,
+        } = proto;
+        Ok(Pulse {
+            run,
+            term,
+            members_at,
+            has_directory,
+            takes_leaders,
+            machines,
+            stopped,
+            declined,
+            failed,
+            knows_directory,
+        })
     }
 }
 

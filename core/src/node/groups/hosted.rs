@@ -1,6 +1,6 @@
 //! One replica of a further group. It has the same parts as the replica of the first group, except for the monitor.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -54,31 +54,39 @@ pub(super) struct SharedParts {
 
 /// The groups that have stopped on this node, or have not started since the node's own start. The node's pulses list them.
 pub(super) struct NotRunning {
-    groups: Mutex<BTreeSet<GroupId>>,
+    /// Each with whether it has failed.
+    groups: Mutex<BTreeMap<GroupId, bool>>,
     /// Raised when the node should send a pulse at once.
     pub(super) changes: Signal,
 }
 
 impl NotRunning {
     pub(super) fn new(groups: BTreeSet<GroupId>) -> Self {
-        NotRunning { groups: Mutex::new(groups), changes: Signal::default() }
+        NotRunning {
+            groups: Mutex::new(groups.into_iter().map(|group| (group, false)).collect()),
+            changes: Signal::default(),
+        }
     }
 
-    pub(super) fn insert(&self, group: GroupId) {
-        lock(&self.groups).insert(group);
+    pub(super) fn fail(&self, group: GroupId) {
+        lock(&self.groups).insert(group, true);
         self.changes.raise();
     }
 
     /// The next regular pulse announces this change, unless it is the last one. Each announcement wakes all groups of the other nodes.
     pub(super) fn remove(&self, group: GroupId) {
         let mut groups = lock(&self.groups);
-        if groups.remove(&group) && groups.is_empty() {
+        if groups.remove(&group).is_some() && groups.is_empty() {
             self.changes.raise();
         }
     }
 
     pub(super) fn list(&self) -> Vec<GroupId> {
-        lock(&self.groups).iter().copied().collect()
+        lock(&self.groups).keys().copied().collect()
+    }
+
+    pub(super) fn failed(&self) -> Vec<GroupId> {
+        lock(&self.groups).iter().filter(|(_, has_failed)| **has_failed).map(|(group, _)| *group).collect()
     }
 }
 
@@ -190,7 +198,7 @@ impl SharedParts {
             _ if group == DIRECTORY_GROUP => self.first.stop.set(reason),
             _ => {
                 crate::sometimes!("one group stops, and its node goes on");
-                self.not_running.insert(group);
+                self.not_running.fail(group);
                 let text = format!("the group {label} has stopped on this node; the node's log says why");
                 self.first.replica.telemetry().keep(Severity::Warning, text);
             }
@@ -223,7 +231,7 @@ impl Hosted {
             Err(error) => return stop.set(Stopped::Internal(error.to_string())),
         }
         if stop.get().is_some() {
-            return parts.not_running.insert(*group);
+            return parts.not_running.fail(*group);
         }
         self.tasks.add(spawn_critical(stop, Sleeper::new(self.handler.clone(), parts, founding).run()));
     }

@@ -16,7 +16,8 @@
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
 //! | `operating` | the node that an operator asks | moves the groups before a node leaves |
 //! | `arranging` | the node that an operator asks | changes the directory |
-//! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits, the health and the metrics |
+//! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits and the metrics |
+//! | `readiness` | each node | decides when the node's groups have caught up after its start |
 //!
 //! # How a group moves
 //!
@@ -55,6 +56,7 @@ mod steward;
 mod operating;
 mod arranging;
 mod survey;
+mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

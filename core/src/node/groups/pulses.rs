@@ -13,15 +13,26 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
 use super::Groups;
+use crate::error::Stopped;
 use crate::format::identity::RaftId;
 use crate::ports::runtime::{self, Task, lock};
-use crate::ports::transport::{Endpoint, GroupsRequest, Pulse, Replies, TransportError};
+use crate::ports::transport::{GroupsRequest, Pulse, Replies, TransportError};
 
 /// Number of pulses in one election timeout.
 const PULSES_PER_ELECTION: u32 = 3;
 
 /// Shortest time between two pulses, and between two attempts to open a stream.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// The way in which a stream of pulses has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    /// The node has sent pulses until the stream broke. It may still run.
+    Interrupted,
+    /// Something has answered, but not with pulses.
+    Refused,
+    Silent,
+}
 
 /// The task that watches one node. Dropping this value ends the task.
 struct Watcher(Task);
@@ -57,8 +68,10 @@ impl Groups {
             first.leadership().term,
             first.membership_and_version().0.map_or(0, |version| version.raft_index),
         );
-        let has_directory =
-            self.is_founding.load(Ordering::SeqCst) || self.directory_replica.handler.formation.is_formed();
+        let knows_directory = self.knows_directory();
+        let has_directory = self.is_founding.load(Ordering::SeqCst)
+            || self.directory_replica.handler.formation.is_formed()
+            || knows_directory;
         Pulse {
             run: self.parts.metadata.get().runs.last().map_or(0, |run| run.token),
             term,
@@ -69,6 +82,8 @@ impl Groups {
             machines: self.definitions.keys().cloned().collect(),
             stopped: self.parts.not_running.list(),
             declined: lock(&self.declined).clone(),
+            failed: self.parts.not_running.failed(),
+            knows_directory,
         }
     }
 
@@ -112,7 +127,8 @@ impl Groups {
     async fn watch_node(self: Arc<Self>, disk: RaftId, first_attempt: oneshot::Sender<()>) {
         let mut first_attempt = Some(first_attempt);
         loop {
-            if self.read_pulses(disk, &mut first_attempt).await {
+            let end = self.read_pulses(disk, &mut first_attempt).await;
+            if end == End::Interrupted {
                 runtime::sleep(PAUSE_MIN).await;
                 continue;
             }
@@ -120,30 +136,29 @@ impl Groups {
                 crate::sometimes!("a node misses the pulses of another node");
                 tracing::debug!(peer = disk.node, "a node sends no pulses: its groups elect new leaders");
             }
-            lock(&self.silent).entry(disk).or_insert(false);
+            let has_no_groups = end == End::Refused && self.has_no_groups(disk).await;
+            // The node may have gone back to an older program. Its last pulse is then no longer true.
+            if has_no_groups && self.parts.liveness.with_pulse(disk, |_| ()).is_some() {
+                self.parts.liveness.forget(disk);
+            }
+            lock(&self.silent).insert(disk, has_no_groups);
             first_attempt = None;
             self.first().peers.report_failure(disk);
             runtime::sleep(self.parts.options.election / PULSES_PER_ELECTION).await;
         }
     }
 
-    /// Opens a stream and reads it to its end. Returns whether the node may still run: it has sent pulses until the stream broke.
-    async fn read_pulses(&self, disk: RaftId, first_attempt: &mut Option<oneshot::Sender<()>>) -> bool {
+    /// Opens a stream and reads it to its end.
+    async fn read_pulses(&self, disk: RaftId, first_attempt: &mut Option<oneshot::Sender<()>>) -> End {
         let (first, election) = (self.first(), self.parts.options.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
-        let opening = runtime::timeout(election * 3 / 2, endpoint.pulses(first.peers.route(disk)));
-        let mut pulses = match opening.await {
-            Ok(Ok(pulses)) => pulses,
-            failure => {
-                let is_new = self.parts.liveness.with_pulse(disk, |_| ()).is_none();
-                let may_answer =
-                    matches!(failure, Ok(Err(TransportError::Refused(_) | TransportError::Broken { .. })));
-                let has_no_groups = is_new && may_answer && self.has_no_groups(disk, &*endpoint).await;
-                lock(&self.silent).insert(disk, has_no_groups);
-                return false;
-            }
-        };
-        let mut has_heard = false;
+        let mut pulses =
+            match runtime::timeout(election * 3 / 2, endpoint.pulses(first.peers.route(disk))).await {
+                Ok(Ok(pulses)) => pulses,
+                Ok(Err(TransportError::Refused(_) | TransportError::Broken { .. })) => return End::Refused,
+                _ => return End::Silent,
+            };
+        let mut end = End::Silent;
         loop {
             let next = match runtime::timeout(election * 5 / 4, pulses.next()).await {
                 // Perhaps this process was paused, and the pulses wait in its socket.
@@ -151,17 +166,37 @@ impl Groups {
                 next => next,
             };
             match next {
-                Ok(Some(Ok(pulse))) => self.parts.liveness.hear(disk, pulse),
-                Ok(_) => return has_heard,
-                Err(_) => return false,
+                Ok(Some(Ok(pulse))) => self.hear(disk, pulse).await,
+                Ok(_) => return end,
+                Err(_) => return End::Silent,
             }
-            (has_heard, *first_attempt) = (true, None);
+            (end, *first_attempt) = (End::Interrupted, None);
         }
     }
 
+    async fn hear(&self, disk: RaftId, pulse: Pulse) {
+        let is_news = pulse.knows_directory && !self.knows_directory();
+        self.parts.liveness.hear(disk, pulse);
+        if is_news {
+            let noted = self
+                .parts
+                .metadata
+                .change(|metadata| metadata.directory_index = metadata.directory_index.max(1));
+            if let Err(error) = noted.await {
+                self.first().stop.set(Stopped::Storage(error.to_string()));
+            }
+        }
+    }
+
+    /// Whether this node knows that the cluster's directory has committed a record. The node need not have a copy of it.
+    pub(super) fn knows_directory(&self) -> bool {
+        self.parts.metadata.get().directory_index > 0
+    }
+
     /// Whether a node says that its program has no groups. A refusal of pulses does not prove this: a node that has stopped refuses, too.
-    async fn has_no_groups(&self, disk: RaftId, endpoint: &dyn Endpoint) -> bool {
+    async fn has_no_groups(&self, disk: RaftId) -> bool {
         let (first, election) = (self.first(), self.parts.options.election);
+        let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let lacks_groups = match runtime::timeout(election, endpoint.groups(request)).await {
             Ok(Ok(report)) => report.machines.is_empty(),

@@ -6,6 +6,9 @@
 //! directory. A member in term *t* will never found a directory as the leader of an earlier term. If it has done so already, its pulse
 //! says so. That leaves a former leader that has been removed. All members know of the removal, and an empty replica of the directory
 //! listens only to members.
+//!
+//! If all copies of the directory are lost, a new one would start all names again with empty states. So each node stores that the
+//! directory has committed a record, as soon as any pulse says so. Such a node keeps the cluster from founding another one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,7 +107,7 @@ impl Groups {
             let is_empty = self.parts.liveness.with_pulse(disk, |pulse| {
                 (pulse.term, pulse.members_at, pulse.has_directory) == (leadership.term, members_at, false)
             });
-            disk == self.disk() || is_empty == Some(true)
+            disk == self.disk() || (is_empty == Some(true) && self.parts.liveness.is_node_up(disk))
         };
         let is_applied = first.replica.position().membership_at.map(|at| at.raft_index) == Some(members_at);
         let is_steady = is_applied
@@ -112,7 +115,7 @@ impl Groups {
             && membership.is_voter(self.disk())
             && first.peers.cluster().key() != 0;
         // A hold promises that the old program can still start. It could not, if the cluster had a directory.
-        let is_steady = is_steady && first.replica.version_entry().hold.is_none();
+        let is_steady = is_steady && first.replica.version_entry().hold.is_none() && !self.knows_directory();
         if leadership.role != Role::Leader || !is_steady || !membership.members.keys().copied().all(agrees) {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }

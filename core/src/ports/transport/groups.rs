@@ -23,6 +23,10 @@ pub struct Pulse {
     pub stopped: Vec<GroupId>,
     /// The groups that the node does not want to lead now, because their service has been stuck here.
     pub declined: Vec<GroupId>,
+    /// The stopped groups that have failed on this node.
+    pub failed: Vec<GroupId>,
+    /// Whether the node knows that the cluster's directory has committed a record. A node that hears this never forgets it.
+    pub knows_directory: bool,
 }
 
 /// Asks a node about its groups.
