@@ -115,7 +115,11 @@ impl Groups {
             && membership.is_voter(self.disk())
             && first.peers.cluster().key() != 0;
         // A hold promises that the old program can still start. It could not, if the cluster had a directory.
-        let is_steady = is_steady && first.replica.version_entry().hold.is_none() && !self.knows_directory();
+        let is_held = first.replica.version_entry().hold.is_some();
+        if is_held && leadership.role == Role::Leader {
+            crate::throttled!(info, "a hold delays the first groups: see `lovebird versions`");
+        }
+        let is_steady = is_steady && !is_held && !self.knows_directory();
         if leadership.role != Role::Leader || !is_steady || !membership.members.keys().copied().all(agrees) {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }
