@@ -9,6 +9,7 @@ mod clients;
 mod founding;
 mod limits;
 mod moves;
+mod neighbours;
 mod readiness;
 mod restarts;
 mod sleep;

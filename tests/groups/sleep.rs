@@ -181,3 +181,23 @@ async fn a_subscriber_leaves_a_sleeping_leader_that_was_deposed_behind_its_back(
     tokio::time::timeout(Duration::from_secs(25), subscription.next()).await.unwrap().unwrap();
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_has_slept_fetches_its_snapshot() {
+    let fetched = Arc::new(Mutex::new(0));
+    let counter = fetched.clone();
+    let mut cluster = Cluster::new(3, |_| vec![counts(1, None)]);
+    cluster.options.snapshot_fetch_timeout = Some(Duration::from_secs(60));
+    cluster.network = faulty_network(move |envelope| {
+        *counter.lock().unwrap() += u32::from(envelope.kind == "snapshot piece");
+        None
+    });
+    let cluster = cluster.started().await;
+    write_to_all(&cluster.client().await, 1).await;
+    // A leader gives up on a follower that is silent for ten election timeouts.
+    tokio::time::sleep(cluster.options.election * 14).await;
+    let leader = Operator::over(&cluster.network.transport("operator"), [address(cluster.leaders()[&FIRST])]);
+    leader.for_group(FIRST).take_snapshot().await.unwrap();
+    assert!(*fetched.lock().unwrap() > 0);
+    cluster.end().await;
+}

@@ -13,9 +13,9 @@ use super::query::PendingQuery;
 use super::query::sender::QuerySender;
 use super::queue::{Queue, Queued};
 use crate::error::Cause;
+use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Task};
 use crate::ports::transport::ProposalKind;
-use crate::write::pipeline::BusyGroups;
 
 /// The part of a client that does not depend on the service's types.
 #[derive(Clone)]

@@ -10,13 +10,14 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
-//! [`liveness`] says which nodes run. [`shares`] holds the limits that the groups of this node have in common.
+//! [`liveness`] says which nodes run. [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
 
 pub(crate) mod cluster;
 pub(crate) mod liveness;
 pub(crate) mod metadata;
+pub(crate) mod pipeline;
 pub(crate) mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,7 @@ use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
-use crate::peers::shares::Shares;
+use crate::peers::shares::{SendRate, Shares};
 use crate::ports::metadata_store::Run;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
@@ -103,7 +104,7 @@ impl Peers {
             book,
             endpoints,
             shared: None,
-            shares: Arc::new(Shares::new(u64::MAX)),
+            shares: Arc::new(Shares::new(Arc::new(SendRate::new(u64::MAX)))),
         }
     }
 

@@ -2,40 +2,61 @@
 //!
 //! Keys spread evenly, so all groups of a name are due for a snapshot at about the same time. And a new node needs the snapshots of many
 //! groups. Without limits, this work would take the memory, the disk and the network from the commands.
+//!
+//! Each name has queues of its own. So a name with many slow groups does not hold up another name, or the directory.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, lock};
-use crate::write::pipeline::BusyGroups;
 
-/// Number of groups that begin a snapshot at the same time.
+/// Number of groups of one name that begin a snapshot at the same time.
 const SNAPSHOTS_AT_ONCE: usize = 4;
 
 /// A snapshot gives up its turn after this time, and continues beside the others. So a stuck group cannot stop the snapshots of the rest.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
-/// The limits that some groups of one node share. The first group has a value of its own.
+/// The [`Shares`] of all names on one node.
+#[derive(Debug)]
+pub(crate) struct NodeShares {
+    rate: Arc<SendRate>,
+    names: Mutex<BTreeMap<String, Arc<Shares>>>,
+}
+
+impl NodeShares {
+    pub(crate) fn new(sent_bytes_per_second: u64) -> Self {
+        NodeShares { rate: Arc::new(SendRate::new(sent_bytes_per_second)), names: Mutex::default() }
+    }
+
+    pub(crate) fn of_name(&self, name: &str) -> Arc<Shares> {
+        lock(&self.names).entry(name.to_owned()).or_insert_with(|| self.of_lone_group()).clone()
+    }
+
+    /// For a group that has no name. It shares only the node's rate.
+    pub(crate) fn of_lone_group(&self) -> Arc<Shares> {
+        Arc::new(Shares::new(self.rate.clone()))
+    }
+}
+
+/// The limits that the groups of one name share on one node. The first group and the directory have values of their own.
 #[derive(Debug)]
 pub(crate) struct Shares {
     pub(crate) busy_groups: BusyGroups,
     snapshot_turns: Semaphore,
-    sent_bytes_per_second: u64,
-    /// The time at which the next piece of a snapshot may leave.
-    next_send: Mutex<Instant>,
+    /// Only one piece of a name waits for the node's rate. So the names take turns, however many transfers each has.
+    send_turn: Semaphore,
+    rate: Arc<SendRate>,
 }
 
 impl Shares {
-    pub(crate) fn new(sent_bytes_per_second: u64) -> Self {
-        Shares {
-            busy_groups: BusyGroups::default(),
-            snapshot_turns: Semaphore::new(SNAPSHOTS_AT_ONCE),
-            sent_bytes_per_second,
-            next_send: Mutex::new(Instant::now()),
-        }
+    pub(crate) fn new(rate: Arc<SendRate>) -> Self {
+        let (snapshot_turns, send_turn) = (Semaphore::new(SNAPSHOTS_AT_ONCE), Semaphore::new(1));
+        Shares { busy_groups: BusyGroups::default(), snapshot_turns, send_turn, rate }
     }
 
     /// Waits for a turn, and then runs `snapshot`.
@@ -51,17 +72,32 @@ impl Shares {
 
     /// Waits until this node may send a piece of a snapshot to another node.
     pub(crate) async fn wait_to_send(&self, bytes: usize) {
-        let wait = self.book_send(Instant::now(), bytes);
+        let _turn = self.send_turn.acquire().await.expect("nobody closes the semaphore");
+        let wait = self.rate.book(Instant::now(), bytes);
         if !wait.is_zero() {
             runtime::sleep(wait).await;
         }
     }
+}
+
+/// Limits the bytes of snapshots that a node sends.
+#[derive(Debug)]
+pub(crate) struct SendRate {
+    bytes_per_second: u64,
+    /// The time at which the next piece may leave.
+    next: Mutex<Instant>,
+}
+
+impl SendRate {
+    pub(crate) fn new(bytes_per_second: u64) -> Self {
+        SendRate { bytes_per_second, next: Mutex::new(Instant::now()) }
+    }
 
     /// Returns how long the piece must wait. A pause saves up nothing.
-    fn book_send(&self, now: Instant, bytes: usize) -> Duration {
-        let mut next = lock(&self.next_send);
+    fn book(&self, now: Instant, bytes: usize) -> Duration {
+        let mut next = lock(&self.next);
         let begins = now.max(*next);
-        *next = begins + Duration::from_secs_f64(bytes as f64 / self.sent_bytes_per_second as f64);
+        *next = begins + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         now.until(begins)
     }
 }
@@ -76,19 +112,29 @@ mod tests {
 
     #[test]
     fn pieces_leave_at_the_given_rate() {
-        let (shares, start) = (Shares::new(1000), Instant::now());
-        let wait_ms =
-            |at_ms, bytes| shares.book_send(start + Duration::from_millis(at_ms), bytes).as_millis();
+        let (rate, start) = (SendRate::new(1000), Instant::now());
+        let wait_ms = |at_ms, bytes| rate.book(start + Duration::from_millis(at_ms), bytes).as_millis();
         assert_eq!([wait_ms(0, 500), wait_ms(0, 250), wait_ms(100, 250)], [0, 500, 650]);
         assert_eq!([wait_ms(9000, 500), wait_ms(9000, 500)], [0, 500]);
     }
 
     #[tokio::test]
+    async fn a_name_with_many_transfers_books_one_piece_at_a_time() {
+        let node = NodeShares::new(1000);
+        let shares = node.of_name("large");
+        let mut pieces: Vec<_> = (0..50).map(|_| shares.wait_to_send(60_000).boxed()).collect();
+        assert_eq!(pieces.iter_mut().filter_map(|piece| piece.now_or_never()).count(), 1);
+        assert!(node.rate.book(Instant::now(), 1) <= Duration::from_secs(120));
+    }
+
+    #[tokio::test]
     async fn a_snapshot_waits_for_its_turn_but_not_for_stuck_ones() {
-        let shares = Shares::new(u64::MAX);
+        let node = NodeShares::new(u64::MAX);
+        let shares = node.of_name("slow");
         let mut stuck: Vec<_> =
             (0..SNAPSHOTS_AT_ONCE).map(|_| shares.in_turn(pending::<()>()).boxed()).collect();
         assert!(stuck.iter_mut().all(|snapshot| snapshot.now_or_never().is_none()));
+        assert_eq!(node.of_name("other").in_turn(ready(())).now_or_never(), Some(()));
         let mut next = shares.in_turn(ready(())).boxed();
         assert_eq!((&mut next).now_or_never(), None);
         tokio::select! {

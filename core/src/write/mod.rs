@@ -5,7 +5,7 @@
 //! 2. On a follower, the [`forwarder`] sends the queued proposals to the leader.
 //! 3. On the leader, the [`proposer`] combines all queued proposals into one entry. The [`leader_state`] decides which commands may enter
 //!    the log. In the primary-backup model, the leader also executes the clients' requests, and the log gets the results. The [`planner`]
-//!    runs this work on the right thread. The [`pipeline`] limits the entries in flight.
+//!    runs this work on the right thread. The [`pipeline`](crate::peers::pipeline) limits the entries in flight.
 //!
 //! The leader's proposer also writes the wakes for the service's timers.
 
@@ -13,7 +13,6 @@ pub(crate) mod propose_server;
 pub(crate) mod proposal;
 pub(crate) mod forwarder;
 pub(crate) mod proposer;
-pub(crate) mod pipeline;
 pub(crate) mod leader_state;
 pub(crate) mod door;
 pub(crate) mod planner;

@@ -34,6 +34,7 @@ use super::{Denials, Nodes, millis, read_opened};
 use crate::client::queue::{Queue, Queued};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
+use crate::peers::pipeline::{BusyGroups, Pipeline};
 use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{Pieces, not_committed, unknown};
@@ -42,7 +43,6 @@ use crate::ports::transport::{
     Endpoint, Outcome, ProposalKind, ProposeOpen, ProposeReply, ProposeRequest, TransportResult,
 };
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
-use crate::write::pipeline::{BusyGroups, Pipeline};
 use in_flight::InFlight;
 use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
 

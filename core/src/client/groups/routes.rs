@@ -15,13 +15,13 @@ use crate::client::{ClientOptions, Core};
 use crate::error::GroupsError;
 use crate::format::directory::Directory;
 use crate::format::identity::{GroupId, NodeId};
+use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, lock};
 use crate::ports::transport::request_stream::no_answer;
 use crate::ports::transport::{
     Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
     TransportResult,
 };
-use crate::write::pipeline::BusyGroups;
 
 /// Time within which a cluster must have created a name that its program declares.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

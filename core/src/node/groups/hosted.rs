@@ -23,7 +23,7 @@ use crate::node::shutdown::{Shutdown, Tasks};
 use crate::node::wiring::{Foundation, GroupKind, spawn_critical};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
-use crate::peers::shares::Shares;
+use crate::peers::shares::{NodeShares, Shares};
 use crate::ports::runtime::{self, Signal, WorkerPool, lock};
 use crate::ports::transport::Role;
 use crate::raft::write_first_entry;
@@ -44,7 +44,7 @@ pub(super) struct SharedParts {
     pub(super) metadata: Arc<NodeMetadata>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) workers: WorkerPool,
-    pub(super) shares: Arc<Shares>,
+    pub(super) shares: Arc<NodeShares>,
     pub(super) not_running: Arc<NotRunning>,
     /// Raised when the leader or the members of any further group have changed.
     pub(super) leaderships: Arc<Signal>,
@@ -96,6 +96,7 @@ pub(super) struct NewReplica {
     pub(super) id: RaftId,
     pub(super) label: String,
     pub(super) door: Option<Arc<Door>>,
+    pub(super) shares: Arc<Shares>,
     /// The voters of the first entry, if the replica should write it before it starts.
     pub(super) first_voters: Option<BTreeSet<RaftId>>,
 }
@@ -116,10 +117,11 @@ impl SharedParts {
             client: ClientOptions::default(),
             ..self.options
         };
+        let shares = self.shares.of_lone_group();
         let parts = SharedParts { options, ..self.clone() };
         let hosted = parts
             .open(
-                NewReplica { group: DIRECTORY_GROUP, id, label, door: None, first_voters: None },
+                NewReplica { group: DIRECTORY_GROUP, id, label, door: None, shares, first_voters: None },
                 machine.erase(),
             )
             .await?;
@@ -130,7 +132,7 @@ impl SharedParts {
     /// Opens a replica. Returns when it has applied all records that it knows to be committed.
     pub(super) async fn open(
         &self,
-        NewReplica { group, id, label, door, first_voters }: NewReplica,
+        NewReplica { group, id, label, door, shares, first_voters }: NewReplica,
         Erased(machine): Erased,
     ) -> Result<Arc<Hosted>, StartError> {
         let SharedParts { first, options, metadata, .. } = self;
@@ -144,8 +146,7 @@ impl SharedParts {
             telemetry: first.replica.telemetry().for_group(label.clone()),
         };
         let replica = new_replica(&identity, group, machine, options, stop.clone(), surroundings);
-        let peers =
-            Arc::new(first.peers.for_group(group, &identity, self.liveness.clone(), self.shares.clone()));
+        let peers = Arc::new(first.peers.for_group(group, &identity, self.liveness.clone(), shares));
         let (kind, tasks, metadata) =
             (GroupKind::Further(door.clone()), Arc::new(Tasks::default()), metadata.clone());
         let foundation = Foundation {

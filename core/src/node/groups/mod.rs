@@ -77,7 +77,7 @@ use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimi
 use crate::format::identity::{GroupId, RaftId};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
-use crate::peers::shares::Shares;
+use crate::peers::shares::NodeShares;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::runtime::{self, Signal, Spawner, WorkerPool, lock};
 use crate::ports::transport::{Endpoint, Transport};
@@ -247,7 +247,7 @@ impl Groups {
             metadata,
             liveness,
             workers,
-            shares: Arc::new(Shares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
+            shares: Arc::new(NodeShares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
             not_running,
             leaderships: Arc::default(),
             election_turns: Arc::new(Semaphore::new(sleep::ELECTIONS_AT_ONCE)),

@@ -182,7 +182,8 @@ impl Groups {
             let (id, door) = (RaftId::new(self.disk().node, incarnation), Arc::new(Door::new(quota.clone())));
             let founding = directory.placements.get(&group).and_then(|placement| Founding::of(placement, id));
             let first_voters = founding.and_then(Founding::early_entry);
-            let new = NewReplica { group, id, label: directory.label(group), door: Some(door), first_voters };
+            let (label, shares) = (directory.label(group), self.parts.shares.of_name(text));
+            let new = NewReplica { group, id, label, door: Some(door), shares, first_voters };
             let (groups, directory, turns) = (self.clone(), directory.clone(), turns.clone());
             let opening = spawn_critical(&self.first().stop, async move {
                 let turn = turns.acquire().await;

@@ -17,11 +17,11 @@ use futures_util::stream::{self, BoxStream};
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 
+use crate::peers::pipeline::BusyGroups;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::raft::leadership::followers::Follower;
 use crate::raft::types::Types;
-use crate::write::pipeline::BusyGroups;
 
 pub(super) type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 

@@ -104,8 +104,9 @@ impl Connection {
             while sent < offer.id.length
                 && sent.saturating_sub(received) < (CHUNKS_AHEAD * CHUNK_BYTES) as u64
             {
+                let bytes = (offer.id.length - sent).min(CHUNK_BYTES as u64);
+                self.peers.shares().wait_to_send(bytes as usize).await;
                 let chunk = self.read_chunk(&file, sent).await?;
-                self.peers.shares().wait_to_send(chunk.bytes.len()).await;
                 let next = sent + chunk.bytes.len() as u64;
                 if let Some(chunks) = &chunks
                     && chunks.send(chunk).await.is_err()

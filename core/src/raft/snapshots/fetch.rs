@@ -101,6 +101,8 @@ impl SnapshotFetcher {
 
     /// Returns when the leader should stop waiting for this follower, with the reason.
     async fn until_hopeless(&self, follower: RaftId) -> String {
+        // A group that sleeps is silent, although its members run.
+        let _heartbeats = self.consensus.keep_heartbeats().await;
         let (began, election) = (Instant::now(), self.consensus.lease);
         loop {
             let waited = began.until(Instant::now());
@@ -108,7 +110,9 @@ impl SnapshotFetcher {
             if !self.leads() {
                 return "this node no longer leads".to_owned();
             }
-            if silent_ms.map_or(waited, Duration::from_millis) > election * SILENT_ELECTIONS_MAX {
+            let silent = silent_ms.map_or(waited, Duration::from_millis);
+            let silent = if self.consensus.on_demand().is_some() { silent.min(waited) } else { silent };
+            if silent > election * SILENT_ELECTIONS_MAX {
                 return "it does not answer".to_owned();
             }
             if waited >= self.timeout {

@@ -11,6 +11,7 @@ use super::wakes::WakePace;
 use super::{Proposer, TICK, finish, leads};
 use crate::format::versions::VersionEntry;
 use crate::members::version_upgrade::{VersionChange, VersionRequest};
+use crate::peers::pipeline::Pipeline;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
@@ -18,7 +19,6 @@ use crate::ports::transport::outcome::not_committed;
 use crate::raft::{LeadershipWatch, ProposeFailure, STOPPED};
 use crate::replica::AppliedEntry;
 use crate::write::leader_state::{LeaderState, Plan};
-use crate::write::pipeline::Pipeline;
 use crate::write::planner::ExecutionTimer;
 use crate::write::proposal::Batch;
 

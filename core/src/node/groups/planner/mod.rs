@@ -144,23 +144,27 @@ impl<'a> Planner<'a> {
 
     /// The moves that should begin now. `rebalance` is the number of groups that may move at the same time in a rebalance.
     pub(super) fn next_moves(mut self, rebalance: Option<u32>) -> Vec<Move> {
-        let moving =
-            groups(self.directory).filter(|(_, group, placement)| self.is_moving(*group, placement)).count();
-        let mut room = (rebalance.unwrap_or(MOVES_AT_ONCE) as usize).saturating_sub(moving);
+        let is_moving = |(_, group, placement): &(_, _, &Placement)| self.is_moving(*group, placement);
+        // Each move is listed by the first group of its name.
+        let mut moving: Vec<GroupId> =
+            groups(self.directory).filter(is_moving).map(|(name, ..)| name.first).collect();
+        let repairs_max = rebalance.unwrap_or(0).max(MOVES_AT_ONCE) as usize;
         let mut moves = Vec::new();
         for (name, group, placement) in groups(self.directory) {
             let Some(to) = self.repair_of(name, placement) else { continue };
             let is_ready = self.can_move(group, placement)
                 && to.voters.difference(&placement.voting_nodes()).all(|node| self.up.nodes.contains(node));
+            // The moves of one name may be stuck in its state machines. So each name can always repair one group.
+            let has_room = moving.len() < repairs_max || !moving.contains(&name.first);
             // An unsettled group may wait for a node that is gone. So it gets its new nodes at once.
-            if !placement.is_settled || (is_ready && room > 0) {
-                room = room.saturating_sub(1);
+            if !placement.is_settled || (is_ready && has_room) {
+                moving.push(name.first);
                 moves.push(self.take(name, group, to));
             }
         }
-        if moves.is_empty() && rebalance.is_some() {
-            moves = self.spread(room, Planner::better_voters);
-            if moves.is_empty() && moving == 0 {
+        if let Some(at_once) = rebalance.filter(|_| moves.is_empty()) {
+            moves = self.spread((at_once as usize).saturating_sub(moving.len()), Planner::better_voters);
+            if moves.is_empty() && moving.is_empty() {
                 moves = self.spread(usize::MAX, Planner::better_leader);
             }
         }

@@ -77,11 +77,17 @@ impl World {
 
     fn run(&mut self, rebalance: Option<u32>) {
         for _ in 0..10_000 {
+            let needs_repair = !Planner::new(&self.directory, &self.up()).next_moves(None).is_empty();
             if !self.step(rebalance) {
                 return;
             }
             let moving = self.directory.unsettled().count();
-            assert!(moving <= rebalance.unwrap_or(MOVES_AT_ONCE) as usize, "{moving} groups move at once");
+            let moving_max = if needs_repair {
+                MOVES_AT_ONCE as usize + self.directory.names.len() - 1
+            } else {
+                rebalance.unwrap() as usize
+            };
+            assert!(moving <= moving_max, "{moving} groups move at once");
             self.moved += moving;
             self.settle();
         }
@@ -242,4 +248,16 @@ fn groups_that_have_stopped_do_not_hold_up_the_repair_of_others() {
     world.stopped = first.iter().flat_map(|group| [(1, *group), (2, *group)]).collect();
     world.step(None);
     assert_eq!(world.directory.unsettled().count(), 2 * MOVES_AT_ONCE as usize);
+}
+
+#[test]
+fn stuck_moves_of_one_name_do_not_hold_up_the_repair_of_another() {
+    let mut world = World::with_nodes(3);
+    world.create(20, None);
+    world.create(4, None);
+    world.set_disks([RaftId::new(1, 1), RaftId::new(2, 2), RaftId::new(3, 33)]);
+    world.step(Some(1));
+    let moving =
+        |name: &Name| world.directory.unsettled().filter(|group| name.groups().contains(group)).count();
+    assert_eq!(world.directory.names.values().map(moving).collect::<Vec<_>>(), [MOVES_AT_ONCE as usize, 1]);
 }

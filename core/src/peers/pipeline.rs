@@ -1,11 +1,12 @@
-//! Decides how many batches a group may have in flight, while other groups share its node or its client.
+//! Decides how many batches a group may have in flight, while other groups of its name share its node or its client.
 //!
 //! A round of consensus costs about the same for one command as for a hundred. A group alone sends its next batch before the last one has
 //! ended, so that network, disk and processor work at the same time. But if many groups are busy, they already fill those gaps for each
 //! other. More batches in flight would then only be smaller, and need more rounds. So each group waits for its batch, and collects the
 //! next one meanwhile.
 //!
-//! No group ever waits for another one: a group with nothing in flight may always send.
+//! No group ever waits for another one: a group with nothing in flight may always send. Each name has its own count, so the load of
+//! one name does not change the latency of another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,0 +1,59 @@
+//! A name whose state machines are stuck holds up no other name.
+
+use std::sync::Arc;
+
+use lovebird::Role;
+use lovebird::directory::MOVES_AT_ONCE;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::node::groups::GroupDefinition;
+use lovebird_tests::in_memory::Gate;
+
+use crate::cluster::{Cluster, NAME, counts, keys, write_to_all};
+use crate::service::{Count, Counts, count};
+
+/// This name comes first in the directory.
+const STUCK: &str = "blocked";
+
+async fn beside_gate(nodes: u64, groups: u32, gate: &Gate) -> Cluster {
+    let gate = gate.clone();
+    let hook = Arc::new(move |_: &Count| gate.pass());
+    let define = move |_| {
+        let hook = hook.clone();
+        let stuck = GroupDefinition::new(STUCK, groups, move |group| Counts::hooked(group, hook.clone()));
+        vec![stuck, counts(4, None)]
+    };
+    let cluster = Cluster::new(nodes, define).started().await;
+    write_to_all(&cluster.client_of::<Counts>(STUCK).await, 1).await;
+    write_to_all(&cluster.client().await, 1).await;
+    cluster
+}
+
+/// Sends each group of the stuck name a command. Returns when so many replicas wait at the closed gate.
+async fn block(cluster: &Cluster, gate: &Gate, replicas: u32) {
+    let client = cluster.client_of::<Counts>(STUCK).await;
+    for key in keys(&client) {
+        let client = client.clone();
+        tokio::spawn(async move { client.propose(count(key)).await });
+    }
+    cluster.until("the groups are stuck", || gate.waiting() >= replicas as usize).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stuck_groups_do_not_stop_the_repair_of_another_name() {
+    let gate = Gate::default();
+    let mut cluster = beside_gate(3, MOVES_AT_ONCE, &gate).await;
+    cluster.kill(3).await;
+    cluster.disks.remove(&3);
+    write_to_all(&cluster.client_of::<Counts>(STUCK).await, 2).await;
+    let closed = gate.close();
+    block(&cluster, &gate, 2 * MOVES_AT_ONCE).await;
+    cluster.try_start(3, IfEmpty::Replace).await.unwrap();
+    let groups = cluster.directory().names[NAME].groups();
+    let repaired = || {
+        let replicas = cluster.replicas(3).into_iter().filter(|replica| groups.contains(&replica.group));
+        replicas.filter(|replica| replica.applied > 0 && replica.role != Role::Learner).count()
+    };
+    cluster.until("the healthy groups are repaired", || repaired() == 4).await;
+    drop(closed);
+    cluster.end().await;
+}
