@@ -72,7 +72,8 @@
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
-//! | follow the log | [`Client::subscribe`] |
+//! | follow the log, the replies or the events | [`Client::subscribe`], [`Client::outputs`] |
+//! | look at a past state; find out why replicas differ | [`guide::history`], [`Read::AsOf`], [`history`] |
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
 //! | test | [`testing`] |
 //! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
@@ -96,6 +97,8 @@ mod contacts;
 #[cfg(not(madsim))]
 mod connect;
 #[cfg(not(madsim))]
+pub mod history;
+#[cfg(not(madsim))]
 pub mod security;
 #[cfg(not(madsim))]
 pub mod testing;
@@ -108,7 +111,7 @@ pub use builder::{NodeBuilder, remove_data};
 pub use connect::{connect, connect_groups, connect_groups_tls, connect_tls, operate, operate_tls};
 pub use limits::Limits;
 pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
-pub use lovebird_core::client::subscription::{Event, Logged, Subscription};
+pub use lovebird_core::client::subscription::{Event, Logged, Output, Outputs, Subscription};
 pub use lovebird_core::client::{
     Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed,
 };
@@ -119,13 +122,14 @@ pub use lovebird_core::format::codec::Data;
 pub use lovebird_core::format::directory::{self, Arrangement, Directory, GroupLimits, group_of};
 pub use lovebird_core::format::identity::{GroupId, NodeId};
 pub use lovebird_core::format::versions::Versions;
+pub use lovebird_core::history::{Keep, ReplayLimits};
 pub use lovebird_core::monitoring::{NodeState, NodeWatch};
 pub use lovebird_core::node::groups::Group;
-pub use lovebird_core::node::{Node, Options};
+pub use lovebird_core::node::{Audit, Node, Options};
 pub use lovebird_core::ports::transport::{
-    Change, ClockReading, ClusterInfo, FollowerProgress, GroupsReport, Health, Measurements, Member,
-    MembershipVersion, NodeEvent, Read, ReplicaActivity, ReplicaStatus, Report, Role, SnapshotProgress,
-    Standing, Status, Timings, TransportError,
+    Change, ClockReading, ClusterInfo, Divergence, FollowerProgress, GroupsReport, Health, HistoryStatus,
+    Measurements, Member, MembershipVersion, NodeEvent, Read, ReplicaActivity, ReplicaStatus, Report, Role,
+    SnapshotProgress, Standing, Status, Timings, TransportError,
 };
 pub use lovebird_core::service::context::{Context, Random};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};

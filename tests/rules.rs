@@ -155,7 +155,7 @@ fn only_drivers_use_clocks_threads_files_and_random_numbers() {
 }
 
 /// The folders of core, in order. Each folder may import only from earlier folders.
-const FOLDERS: [&str; 14] = [
+const FOLDERS: [&str; 15] = [
     "format",
     "session",
     "ports",
@@ -164,6 +164,7 @@ const FOLDERS: [&str; 14] = [
     "service",
     "replica",
     "peers",
+    "history",
     "raft",
     "members",
     "client",

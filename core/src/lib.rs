@@ -10,12 +10,13 @@
 //! | [`ports`] | interfaces to runtime, log, snapshots, metadata and network. A simulator replaces their implementations |
 //! | [`client`] | handles to propose commands, ask queries, subscribe to the log and operate a cluster |
 //! | `write` | the path of a command through a node: stream, queue, leader, log. The leader also writes wakes |
-//! | `read` | the path of a query through a node, and subscriptions |
+//! | `read` | the path of a query through a node, subscriptions, and questions about the history |
 //! | `replica` | the state machine, and how far it has applied the log |
 //! | `peers` | the other nodes: their addresses, their cluster, their pulses, and the check for older copies of data directories |
+//! | [`history`] | replays of past states, and how much history a node keeps |
 //! | `raft` | the adapters for openraft; log time; taking, fetching and receiving snapshots |
 //! | `members` | changes of the members and of the versions, and handing over leadership |
-//! | [`node`] | builds, starts and stops a node; forms a cluster; hosts [many groups](node::groups) |
+//! | [`node`] | builds, starts and stops a node; forms a cluster; hosts [many groups](node::groups); audits the replicas |
 //! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
 //! | [`mod@error`] | the errors that users see, with their HTTP statuses and gRPC codes |
 //!
@@ -82,6 +83,7 @@ mod write;
 mod read;
 mod replica;
 mod peers;
+pub mod history;
 mod raft;
 mod members;
 pub mod node;

@@ -234,6 +234,13 @@ bugs! {
     SleepThroughDemand = "sleep-through-demand",
     /// A follower sleeps on after its leader's node has failed or restarted. A quiet group stays without a leader.
     SleepThroughFailure = "sleep-through-failure",
+
+    /// A warm replay answers for an earlier log index from its own, later state.
+    ReplayStaysAhead = "replay-stays-ahead",
+    /// A subscriber's outputs skip the replay, and continue with the latest ones (breaks promise 11).
+    OutputsSkipReplay = "outputs-skip-replay",
+    /// The audit counts the records that a snapshot has skipped as records without replies. So it accuses a sound replica.
+    AuditAcrossSnapshot = "audit-across-snapshot",
 }
 
 #[cfg(not(feature = "planted"))]

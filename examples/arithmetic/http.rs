@@ -6,7 +6,7 @@
 //! | 400 | `error`; if a statement or a name is wrong, also `position` and `expected` | invalid request, or a command that the leader refuses for good |
 //! | 404, 405, 413 | `error` | unknown path, wrong method, body larger than [`BODY_BYTES_MAX`] |
 //! | 410 | `error`; `outcome`: `expired` or `settled` | the `Idempotency-Key` is too old: the reply is gone, and nothing is executed |
-//! | 410 | `error`, `first` | the log no longer holds the record (`log.rs`) |
+//! | 410 | `error`, `first` | the log no longer holds the record (`log.rs`), or no node keeps the state for `at` |
 //! | 422 | `index`, `error` | the command is in the log, but the service refused it |
 //! | 500 | `error`, sometimes `index` | the client and the nodes use different types, the service panicked during the query, or a retry under a key was refused |
 //! | 503 | `error`; `outcome`: `not-committed`; if the request was a read, also `index` | no majority answered in time. The command never takes effect |
@@ -68,6 +68,7 @@ struct Parameters {
     read: Option<Freshness>,
     #[serde(rename = "at-least")]
     at_least: Option<u64>,
+    at: Option<u64>,
 }
 
 pub fn default_timeout_ms() -> u64 {
@@ -85,6 +86,12 @@ enum Freshness {
 impl Parameters {
     /// Required freshness of a read.
     fn read(&self) -> Result<Read, &'static str> {
+        if let Some(index) = self.at {
+            let is_alone = self.at_least.is_none() && self.read.is_none();
+            return is_alone
+                .then_some(Read::AsOf(index))
+                .ok_or("at names one state: leave out at-least and read");
+        }
         match (self.at_least, self.read) {
             (Some(index), None | Some(Freshness::Stale)) => Ok(Read::AtLeast(index)),
             (Some(_), Some(_)) => Err("at-least and read contradict each other: give only one of them"),
@@ -143,6 +150,9 @@ async fn statement<S: Calculator>(
         Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
     };
     match parse::statement(&body) {
+        Ok(Statement::Command(_)) if matches!(read, Read::AsOf(_)) => {
+            failure(StatusCode::BAD_REQUEST, "a command cannot change the past: leave out at")
+        }
         Ok(Statement::Command(command)) => propose(&variables, timeout, key, command).await,
         Ok(Statement::Query(name)) => query(&variables, timeout, name, read).await,
         Err(error) => malformed(&error, "invalid statement"),
@@ -252,6 +262,9 @@ async fn query<S: Calculator>(
         Err(ref error @ QueryError::Unavailable { applied, .. }) => {
             let body = json!({ "error": error.to_string(), "outcome": "not-committed", "index": applied });
             reply(status_code(error.http_status()), body)
+        }
+        Err(ref error @ QueryError::NotKept { first, .. }) => {
+            reply(status_code(error.http_status()), json!({ "error": error.to_string(), "first": first }))
         }
         Err(error) => failure(status_code(error.http_status()), &error.to_string()),
     }

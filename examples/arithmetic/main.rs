@@ -11,7 +11,7 @@
 //! 4. `http.rs` sends the reply to the client.
 //!
 //! With `--mode primary-backup`, only one node executes the command (`primary.rs`), and the log holds the result.
-//! With `--groups N`, the variables are spread over N logs (`groups.rs`).
+//! With `--groups N`, the variables are spread over N logs (`groups.rs`). The command `history` shows past states.
 
 #![forbid(unsafe_code)]
 // The modules use `pub` as in a library, although no other crate imports them.
@@ -37,7 +37,10 @@ use clap::{Parser, Subcommand};
 
 /// A replicated arithmetic service. Without a command, starts three nodes on this machine.
 #[derive(Parser)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "`arithmetic history --help` explains the debugger for past states."
+)]
 struct Arguments {
     #[command(subcommand)]
     mode: Option<Mode>,
@@ -51,8 +54,13 @@ enum Mode {
     Node(Box<node::Options>),
 }
 
+fn main() -> ExitCode {
+    lovebird::history::command(service::Arithmetic::default);
+    run()
+}
+
 #[tokio::main]
-async fn main() -> ExitCode {
+async fn run() -> ExitCode {
     let arguments = Arguments::parse();
     monitoring::start_logging();
     let outcome = match arguments.mode {

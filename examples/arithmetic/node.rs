@@ -93,6 +93,15 @@ pub struct Options {
     /// Maximum size in bytes of the old records that the log keeps after a snapshot.
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 20)]
     pub keep_bytes: u64,
+    /// Keep the history of this many hours, for past states. Without this option, the history begins at the newest snapshot.
+    #[arg(long, value_name = "HOURS")]
+    pub history_hours: Option<u32>,
+    /// Maximum size in bytes of that history.
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, requires = "history_hours")]
+    pub history_bytes: u64,
+    /// Let the audit compare the whole state after this number of records, the same on all nodes.
+    #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
+    pub audit_states_every: Option<u64>,
     /// Interval of the leader's heartbeats in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 100)]
     pub heartbeat_ms: u64,
@@ -203,6 +212,12 @@ async fn start<S: Calculator>(
     builder = builder.join(&options.join);
     if let Some(timeout_ms) = options.fetch_snapshots_ms {
         builder = builder.leave_snapshots_to_followers(Duration::from_millis(timeout_ms));
+    }
+    if let Some(hours) = options.history_hours {
+        builder = builder.keep(Duration::from_hours(hours.into()), options.history_bytes, u64::MAX);
+    }
+    if let Some(records) = options.audit_states_every {
+        builder = builder.audit_states_every(records);
     }
     if options.replace {
         builder = builder.replace();

@@ -45,7 +45,7 @@ impl Facts {
     // ----- clients and operators -----
 
     fn client_request(&self, input: &mut Input, to: RaftId) -> Request {
-        let kind = input.byte() % 11;
+        let kind = input.byte() % 13;
         let (group, cluster) = (input.mostly(0, Input::u32), ClusterName(input.mostly(0, Input::u64)));
         let (incarnation, forwarded) = (input.mostly(to.incarnation, Input::u64), input.rarely());
         match kind {
@@ -57,7 +57,15 @@ impl Facts {
             5 => {
                 let from = input.near(self.last_index);
                 let if_purged = input.one_of(&[IfPurged::Tell, IfPurged::SendState]);
-                Request::Subscribe(SubscribeRequest { cluster, group, from, if_purged, incarnation })
+                let with_outputs = input.yes();
+                Request::Subscribe(SubscribeRequest {
+                    cluster,
+                    group,
+                    from,
+                    if_purged,
+                    incarnation,
+                    with_outputs,
+                })
             }
             6 => {
                 let (change, expected) = self.change(input);
@@ -69,7 +77,37 @@ impl Facts {
             }
             8 => Request::Status(group),
             9 => Request::TakeSnapshot(group),
-            _ => Request::Export(group),
+            10 => Request::Export(group),
+            _ => Request::History(HistoryRequest { cluster, group, question: self.question(input, to) }),
+        }
+    }
+
+    fn question(&self, input: &mut Input, to: RaftId) -> Question {
+        let (index, last) = (input.near(self.last_index), input.near(self.last_index));
+        match input.byte() % 9 {
+            0 => Question::Query { index, query: input.mostly(Default::default(), Input::bytes) },
+            1 => Question::State { index: input.yes().then_some(index) },
+            2 => Question::Record { index },
+            3 => Question::Digest { after: index, last },
+            4 => Question::Blame { last, query: input.mostly(Default::default(), Input::bytes) },
+            5 => Question::Divergences,
+            6 => Question::Subscribers,
+            7 => Question::Register {
+                name: input.mostly("fuzzer".to_owned(), Input::text),
+                next: input.yes().then_some(index),
+                incarnation: input.one_of(&[0, to.incarnation, last]),
+            },
+            _ => {
+                let (cluster, cluster_key, from) = (self.cluster, self.cluster_key, self.node(input));
+                let probes =
+                    [Probe::Outcomes { after: index, last }, Probe::State(index), Probe::Entry(index)];
+                let comparisons = input.few_or(100, |input| Comparison {
+                    group: input.mostly(0, Input::u32),
+                    to,
+                    probe: input.one_of(&probes),
+                });
+                Question::Compare { route: Route { cluster, cluster_key, group: 0, from, to }, comparisons }
+            }
         }
     }
 

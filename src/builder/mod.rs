@@ -2,6 +2,7 @@
 
 mod checks;
 mod groups;
+mod history;
 mod storage;
 
 use std::collections::BTreeMap;
@@ -96,7 +97,8 @@ struct Settings {
 
 impl<S: Service> NodeBuilder<S> {
     /// Creates a builder. The function `make` creates the service in its initial state, before any command. The initial state must be the
-    /// same on all nodes.
+    /// same on all nodes. The node calls `make` again for each replay of a [past state](crate::guide::history). So two services that it
+    /// creates must share no state.
     ///
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
@@ -304,10 +306,14 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     async fn start_here(self) -> Result<Node<S>, StartError> {
-        let Settings { listen, options, rules, data_dir, .. } = self.settings.clone();
+        let Settings { listen, mut options, rules, data_dir, .. } = self.settings.clone();
+        if options.build == 0 {
+            options.build = runtime::blocking(history::build_of_executable).await;
+        }
         let security = self.settings.security();
         let (parts, hosting, listener) = self.settings.open(S::MODEL).await?;
         let node = Node::open_with((self.make)(), parts, options, hosting).await?;
+        node.replay_with(move || (self.make)());
         let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
         let (served, measured) = (node.clone(), node.clone());
         node.attach(runtime::spawn(async move {

@@ -10,6 +10,8 @@
 //! | a reply | 32 MiB | the command is carried out, but the caller does not get the reply |
 //! | a query, and an answer | 16 MiB | the caller gets [`QueryError::Codec`](crate::QueryError::Codec) |
 //! | the state | the memory of the node with the least memory | the operating system kills the process |
+//! | the [events](crate::Context::emit) of one record | 8 MiB | the command is carried out, but subscribers of events get an error for it |
+//! | a state in a [replay](super::history) | by default 1 GiB | the node refuses the replay |
 //! | [groups](super::groups) | 4,096, under at most 256 names | the cluster does not create the name |
 //!
 //! Lovebird keeps the state in memory. If the method `snapshot` clones the state, the clone needs the same amount of memory again.
@@ -42,6 +44,7 @@
 //! A node takes a snapshot after 100,000 records, or after 64 MiB of records. Followers take theirs up to a third earlier. Then the node
 //! deletes all but the last 10,000 records from its log. You can change these numbers with
 //! [`snapshot_every`](crate::NodeBuilder::snapshot_every) and [`keep_records`](crate::NodeBuilder::keep_records).
+//! [`keep`](crate::NodeBuilder::keep) keeps older snapshots and records on purpose.
 //!
 //! - For a slow follower, the leader keeps up to 4 GiB of records. Beyond that, the follower receives a snapshot.
 //! - A node that was offline for a long time receives a snapshot instead of the missing commands.

@@ -18,6 +18,7 @@
 //! | 11. [Limits](limits) | what happens when a limit is exceeded |
 //! | 12. [Security](crate::security) | to encrypt connections, and to decide who may do what |
 //! | 13. [Monitoring](monitoring) | to get metrics, logs, health checks and traces |
+//! | 14. [What happened at 3 a.m.?](history) | to look at past states, to follow events, and to find replicas that differ |
 //!
 //! # The words
 //!
@@ -53,3 +54,4 @@ pub mod large_states;
 pub mod groups;
 pub mod limits;
 pub mod monitoring;
+pub mod history;

@@ -54,3 +54,5 @@
 //!
 //! All spans of a command have the same fields `session` and `sequence`, also after a retry. Search for these fields to join the spans
 //! of several processes: Lovebird does not pass on an OpenTelemetry context. Queries, and commands without a session, get no spans.
+//!
+//! Next: [what happened at 3 a.m.?](super::history)

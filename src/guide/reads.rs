@@ -8,6 +8,7 @@
 //! | [`Read::Lease`](crate::Read::Lease) | the same, if the clocks of all nodes run at nearly the same speed | a message from the node to the leader; nothing if the node is the leader |
 //! | [`Read::AtLeast(index)`](crate::Read::AtLeast) | the command with this log index, and all before it | nothing, but the read waits until the node has applied that command |
 //! | [`Read::Stale`](crate::Read::Stale) | what the node has at the moment, which may be old | nothing |
+//! | [`Read::AsOf(index)`](crate::Read::AsOf) | the [past state](super::history) just after this record | a replay from the last snapshot before it |
 //!
 //! Begin with `Linearizable`. Choose another kind of read only if you have measured that your reads are too slow.
 //!

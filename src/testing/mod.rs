@@ -96,7 +96,7 @@ pub struct Cluster<S> {
     options: Options,
     /// Wall clocks of the nodes that do not use the system clock.
     clocks: BTreeMap<NodeId, fn() -> u64>,
-    make: Box<dyn Fn(NodeId) -> S + Send + Sync>,
+    make: Arc<dyn Fn(NodeId) -> S + Send + Sync>,
     starts: u32,
     /// The log time after the last [`Cluster::advance_time`], or 0.
     advanced_time_ns: AtomicU64,
@@ -160,7 +160,7 @@ impl<S: Service> Cluster<S> {
             running: BTreeMap::new(),
             options: Options { listens_before_founding: false, ..options },
             clocks: BTreeMap::new(),
-            make: Box::new(make),
+            make: Arc::new(make),
             starts: 0,
             advanced_time_ns: AtomicU64::new(0),
         };
@@ -270,6 +270,8 @@ impl<S: Service> Cluster<S> {
         let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.options.wall_clock);
         let options = Options { wall_clock, ..self.options };
         let node = Node::open((self.make)(id), parts, options).await?;
+        let make = self.make.clone();
+        node.replay_with(move || make(id));
         if let time @ 1.. = self.advanced_time_ns.load(Ordering::Relaxed) {
             node.advance_log_time(time);
         }
@@ -311,6 +313,12 @@ impl<S: Service> Cluster<S> {
     #[doc(hidden)]
     pub fn set_clock(&mut self, id: NodeId, clock: fn() -> u64) {
         self.clocks.insert(id, clock);
+    }
+
+    /// Changes the options of all nodes that start from now on.
+    #[doc(hidden)]
+    pub fn set_options(&mut self, options: Options) {
+        self.options = options;
     }
 
     /// Gives a stopped node another address.

@@ -5,6 +5,7 @@
 
 mod clients;
 mod clocks;
+mod history;
 mod members;
 mod monitoring;
 mod replication;

@@ -43,6 +43,7 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
     let requests = stream::iter([one_command(1)]).chain(stream::pending()).boxed();
     let queries = stream::iter([one_query()]).chain(stream::pending()).boxed();
     let subscription = SubscribeRequest {
+        with_outputs: false,
         cluster: Default::default(),
         group: 0,
         from: 0,

@@ -22,6 +22,8 @@ pub(crate) enum Failure {
     Offline(String),
     /// Any other failure, for example of a file, a certificate or a socket. Holds the message.
     File(String),
+    /// An audit has found replicas that differ. Its answer has the details.
+    Diverged,
     /// The output could not be printed.
     Output(io::Error),
 }
@@ -39,6 +41,7 @@ impl Failure {
             }
             Failure::Offline(_) => json!({ "error": error, "kind": "offline" }),
             Failure::File(_) => json!({ "error": error, "kind": "file" }),
+            Failure::Diverged => json!({ "error": error, "kind": "diverged" }),
             Failure::Output(_) => json!({ "error": error, "kind": "output" }),
         }
     }
@@ -47,6 +50,7 @@ impl Failure {
         match self {
             Failure::Cluster { task, error, .. } => format!("cannot {task}: {error}"),
             Failure::Offline(message) | Failure::File(message) => message.clone(),
+            Failure::Diverged => "the replicas differ".to_owned(),
             Failure::Output(error) => format!("cannot print the answer: {error}"),
         }
     }
@@ -57,7 +61,7 @@ impl fmt::Display for Failure {
         write!(f, "error: {}", self.message())?;
         match self {
             Failure::Cluster { hint, .. } => write!(f, "\nLook: {hint}"),
-            Failure::Offline(_) | Failure::File(_) | Failure::Output(_) => Ok(()),
+            Failure::Offline(_) | Failure::File(_) | Failure::Diverged | Failure::Output(_) => Ok(()),
         }
     }
 }

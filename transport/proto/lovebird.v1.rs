@@ -762,11 +762,14 @@ pub struct SubscribeRequest {
     /// Incarnation of the intended receiver; 0 for any.
     #[prost(fixed64, tag = "21")]
     pub life: u64,
+    /// True if the node should send outputs instead of entries. Older nodes ignore this field.
+    #[prost(bool, tag = "30")]
+    pub with_outputs: bool,
 }
 /// One message to a subscriber.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeReply {
-    #[prost(oneof = "subscribe_reply::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "subscribe_reply::Kind", tags = "1, 2, 3, 4, 5")]
     pub kind: ::core::option::Option<subscribe_reply::Kind>,
 }
 /// Nested message and enum types in `SubscribeReply`.
@@ -786,6 +789,9 @@ pub mod subscribe_reply {
         /// There is nothing new, but the node is alive.
         #[prost(message, tag = "4")]
         Idle(super::Idle),
+        /// Consecutive records with their replies and events, in Lovebird's own format. They may begin before the requested record.
+        #[prost(bytes, tag = "5")]
+        Outputs(::prost::bytes::Bytes),
     }
 }
 /// A piece of the state, as the service writes it to a snapshot. Records follow, beginning with the next log index.
@@ -944,6 +950,42 @@ pub struct StatusReply {
     /// The node's clocks; absent from older nodes.
     #[prost(message, optional, tag = "40")]
     pub clock: ::core::option::Option<ClockReading>,
+    /// The history that the node keeps; absent from older nodes.
+    #[prost(message, optional, tag = "50")]
+    pub history: ::core::option::Option<HistoryStatus>,
+}
+/// The history that a node keeps of one group.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryStatus {
+    /// Lowest log index whose state the node can compute; 0 is the initial state.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// Number of snapshot files.
+    #[prost(uint64, tag = "2")]
+    pub snapshots: u64,
+    /// Size of these files and of the log's entries.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+/// A question about the history of a group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryRequest {
+    /// Hash of the name of the caller's cluster; 0 for any cluster.
+    #[prost(fixed64, tag = "1")]
+    pub cluster: u64,
+    /// Group id.
+    #[prost(uint32, tag = "2")]
+    pub group: u32,
+    /// The question, in Lovebird's own format.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub question: ::prost::bytes::Bytes,
+}
+/// An answer, or a report of progress.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryReply {
+    /// The reply, in Lovebird's own format.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub reply: ::prost::bytes::Bytes,
 }
 /// A reading of a node's clocks, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2790,6 +2832,32 @@ pub mod clients_client {
                 .insert(GrpcMethod::new("lovebird.v1.Clients", "Groups"));
             self.inner.unary(req, path, codec).await
         }
+        /// Answers a question about the history of a group. The last reply is the answer; the others report progress. Operators use this call,
+        /// too, and nodes use it to compare their replicas.
+        pub async fn history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::HistoryReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/lovebird.v1.Clients/History",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("lovebird.v1.Clients", "History"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2850,6 +2918,18 @@ pub mod clients_server {
             &self,
             request: tonic::Request<super::GroupsRequest>,
         ) -> std::result::Result<tonic::Response<super::GroupsReply>, tonic::Status>;
+        /// Server streaming response type for the History method.
+        type HistoryStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::HistoryReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Answers a question about the history of a group. The last reply is the answer; the others report progress. Operators use this call,
+        /// too, and nodes use it to compare their replicas.
+        async fn history(
+            &self,
+            request: tonic::Request<super::HistoryRequest>,
+        ) -> std::result::Result<tonic::Response<Self::HistoryStream>, tonic::Status>;
     }
     /// Calls from clients to nodes. Nodes also use them to forward commands.
     #[derive(Debug)]
@@ -3150,6 +3230,52 @@ pub mod clients_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/lovebird.v1.Clients/History" => {
+                    #[allow(non_camel_case_types)]
+                    struct HistorySvc<T: Clients>(pub Arc<T>);
+                    impl<
+                        T: Clients,
+                    > tonic::server::ServerStreamingService<super::HistoryRequest>
+                    for HistorySvc<T> {
+                        type Response = super::HistoryReply;
+                        type ResponseStream = T::HistoryStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Clients>::history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

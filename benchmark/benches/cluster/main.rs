@@ -121,6 +121,9 @@ async fn run(options: &Options) -> Outcome<()> {
     if options.wants(PartName::Memory) {
         report.add(parts::log::memory(&dir.path().join("memory"), &scale).await?)?;
     }
+    if options.wants(PartName::History) {
+        report.add(parts::history::measure(&dir.path().join("history"), &scale).await?)?;
+    }
     if options.wants(PartName::Groups) {
         report.add(parts::groups::measure(&dir.path().join("groups"), &scale, &options.rows).await?)?;
     }

@@ -39,6 +39,8 @@ pub(crate) enum PartName {
     Overload,
     /// Memory use after many commands.
     Memory,
+    /// Writes with and without the audit, and beside replays.
+    History,
     /// Many groups on one cluster.
     Groups,
 }

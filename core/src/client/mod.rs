@@ -6,7 +6,9 @@
 //! | continue to wait for a command after a timeout | [`Client::attempt`] |
 //! | pass on requests that may arrive twice, such as those of a web server | [`Client::propose_as`] |
 //! | read the state | [`Client::query`] |
+//! | read a past state | [`Client::query`] with [`Read::AsOf`](crate::ports::transport::Read::AsOf) |
 //! | follow the log | [`Client::subscribe`] |
+//! | follow the replies and events | [`Client::outputs`] |
 //! | use a service that is split into groups | [`GroupClient`] |
 //! | show or change the members | [`operator::Operator`] |
 //!
@@ -48,10 +50,13 @@ mod options;
 mod outcomes;
 mod query;
 mod groups;
+pub(crate) mod history;
 pub mod subscription;
 pub mod operator;
 pub(crate) mod queue;
 
+use crate::format::codec::Data;
+use operator::OperatorError;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -59,6 +64,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
+use subscription::Outputs;
 
 use bytes::Bytes;
 
@@ -353,6 +359,22 @@ impl<S: Service> Client<S> {
     /// memory for the whole encoded state.
     pub fn subscribe_with_state(&self) -> Subscription<S> {
         Subscription::new(self.core.nodes().clone(), 0).or_state()
+    }
+
+    /// Like [`Client::subscribe`], but each record comes with its reply, and with the events that the service has
+    /// [emitted](crate::service::context::Context::emit). `E` is the type of these events.
+    ///
+    /// A node computes older outputs with a replay. So it needs the [history](crate::history) from the state before `from` on.
+    pub fn outputs<E: Data>(&self, from: u64) -> Outputs<S, E> {
+        Outputs::new(Subscription::new(self.core.nodes().clone(), from.max(1)))
+    }
+
+    /// Removes a subscriber that [`Subscription::register`] has registered. Succeeds if there is none with this name.
+    ///
+    /// # Errors
+    /// [`OperatorError::Unavailable`] if a member has not confirmed this. That member may still warn of the subscriber.
+    pub async fn unregister(&self, name: &str) -> Result<(), OperatorError> {
+        history::all_confirmed(history::register(self.core.nodes(), name, None, self.timeout).await?)
     }
 }
 

@@ -118,6 +118,24 @@ pub enum QueryError {
         /// The log index of the state that the query read.
         index: u64,
     },
+    /// The nodes that this client reaches no longer have the history for [`Read::AsOf`](crate::ports::transport::Read::AsOf).
+    #[error("{}", not_kept(*.index, *.first, .elsewhere))]
+    NotKept {
+        /// The log index that the query asked for.
+        index: u64,
+        /// The lowest log index that these nodes can still show.
+        first: u64,
+        /// The other members that go back further, each with its own lowest log index.
+        elsewhere: Vec<(NodeId, u64)>,
+    },
+}
+
+fn not_kept(index: u64, first: u64, elsewhere: &[(NodeId, u64)]) -> String {
+    let more: Vec<String> =
+        elsewhere.iter().map(|(node, first)| format!("node {node} goes back to {first}")).collect();
+    let more =
+        if more.is_empty() { "no other node that answers has more".to_owned() } else { more.join(", ") };
+    format!("the state at log index {index} is no longer kept: the history begins at {first}; {more}")
 }
 
 /// A subscription has ended, or cannot deliver one of its records.
@@ -193,6 +211,16 @@ pub enum Stopped {
     /// The node was removed from the cluster.
     #[error("{0}")]
     Removed(StartErrorText),
+    /// A majority of the replicas has come to other results than this one, so its state is wrong. The node serves nothing any more. But
+    /// it still answers `lovebird audit`, until it is shut down.
+    #[error(
+        "this replica differs from a majority of the replicas at record {index}. The log is not affected. Run `lovebird audit` \
+         while this node still runs. Then start it on an empty directory with --replace (`NodeBuilder::replace`)"
+    )]
+    Diverged {
+        /// The log index of the first record that is known to differ.
+        index: u64,
+    },
     /// An internal error that should never happen.
     #[error("the node failed: {0}")]
     Internal(String),
@@ -210,6 +238,7 @@ impl Stopped {
             Stopped::Outdated(_) => "the node has stopped because it needs an upgrade",
             Stopped::Refused(_) => "the node has stopped because it may not take part in the cluster",
             Stopped::Removed(_) => "the node was removed from the cluster",
+            Stopped::Diverged { .. } => "the node has stopped because its state differs from the others",
             Stopped::Internal(_) => "the node has stopped because it failed",
         }
     }

@@ -93,6 +93,8 @@ impl QueryError {
     /// | `Unavailable`, [`Cause::Temporary`] | yes | 503 | `UNAVAILABLE` |
     /// | `Unavailable`, [`Cause::Closed`] | no, but another client may succeed | 503 | `UNAVAILABLE` |
     /// | `Unavailable`, [`Cause::Denied`] | no | 403 | `PERMISSION_DENIED` |
+    /// | `Unavailable`, [`Cause::Refused`] | no: the replay for a past state has failed | 500 | `INTERNAL` |
+    /// | `NotKept` | no | 410 | `OUT_OF_RANGE` |
     /// | `Codec`, `Panicked` | no | 500 | `INTERNAL` |
     pub fn is_retryable(&self) -> bool {
         matches!(self, QueryError::Unavailable { cause: Cause::Temporary, .. })
@@ -110,6 +112,8 @@ impl QueryError {
 
     fn codes(&self) -> Codes {
         match self {
+            QueryError::Unavailable { cause: Cause::Refused, .. } => Codes::INTERNAL,
+            QueryError::NotKept { .. } => Codes::OUT_OF_RANGE,
             QueryError::Unavailable { cause, .. } => Codes::without_effect(*cause),
             QueryError::Codec { .. } | QueryError::Panicked { .. } => Codes::INTERNAL,
         }

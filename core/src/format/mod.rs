@@ -11,4 +11,5 @@ pub mod fence;
 pub mod versions;
 pub mod directory;
 pub mod reply;
+pub mod output;
 pub mod query_batch;

@@ -63,6 +63,22 @@ pub(crate) const CERTIFICATE_EXPIRY: Metric = Metric(
     "lovebird_certificate_expiry_timestamp_seconds",
     "End of the certificate of the node, as Unix time; only with TLS",
 );
+pub(crate) const HISTORY_FIRST_INDEX: Metric =
+    Metric("lovebird_history_first_index", "Lowest log index whose state the node can compute");
+pub(crate) const HISTORY_BYTES: Metric =
+    Metric("lovebird_history_bytes", "Size of the snapshots and of the log's entries");
+pub(crate) const ENDANGERED_SUBSCRIBERS: Metric = Metric(
+    "lovebird_endangered_subscribers",
+    "Registered subscribers that need records which the node will soon delete, or has deleted",
+);
+pub(crate) const AUDITED_RECORDS: Metric = Metric(
+    "lovebird_audited_records_total",
+    "Records that came to the same on another node, counted for each such node",
+);
+pub(crate) const AUDIT_MISMATCHES: Metric =
+    Metric("lovebird_audit_mismatches_total", "Comparisons in which another replica differed from this one");
+pub(crate) const DIVERGED: Metric =
+    Metric("lovebird_diverged", "1 if a replica on this node has stopped because a majority outvoted it");
 pub(crate) const GROUPS: Metric = Metric(
     "lovebird_groups",
     "Groups of a name on this node, by state: leader, follower, no_leader or stopped",

@@ -50,9 +50,24 @@ pub(crate) struct Telemetry {
     slow_copy_warnings: Throttle,
     fetch_warnings: Throttle,
     events: Mutex<VecDeque<(Instant, NodeEvent)>>,
+    /// All groups of a node share their alarms.
+    alarms: Arc<Mutex<BTreeMap<AlarmKey, Alarm>>>,
     /// The monitor's latest results.
     pub(crate) summary: Mutex<Summary>,
 }
+
+/// The label of a group, and the subject of an alarm.
+type AlarmKey = (Option<String>, String);
+
+/// A trouble that another task than the monitor has found.
+#[derive(Debug)]
+struct Alarm {
+    text: String,
+    until: Instant,
+}
+
+/// A report lists at most this many alarms.
+const ALARMS_SHOWN_MAX: usize = 8;
 
 /// The part of a report that the monitor computes.
 #[derive(Clone, Debug, Default)]
@@ -93,13 +108,18 @@ impl Telemetry {
             slow_copy_warnings: Throttle::new(),
             fetch_warnings: Throttle::new(),
             events: Mutex::default(),
+            alarms: Arc::default(),
             summary: Mutex::default(),
         }
     }
 
     /// Creates the telemetry of one of this node's further groups.
     pub(crate) fn for_group(&self, label: String) -> Self {
-        Telemetry { group: Some(label), ..Telemetry::new(self.node, self.labels.clone()) }
+        Telemetry {
+            group: Some(label),
+            alarms: self.alarms.clone(),
+            ..Telemetry::new(self.node, self.labels.clone())
+        }
     }
 
     /// Called before entries or a vote are written to the log.
@@ -193,6 +213,33 @@ impl Telemetry {
         } else {
             tracing::debug!(target: "lovebird", node = self.node, "{text}");
         }
+    }
+
+    /// Shows a trouble in the node's reports for the time `lasts`. Announces it, unless the same text still shows for this subject.
+    pub(crate) fn raise_alarm(&self, subject: &str, text: String, lasts: Duration) {
+        let (key, now) = ((self.group.clone(), subject.to_owned()), Instant::now());
+        let before = lock(&self.alarms).insert(key, Alarm { text: text.clone(), until: now + lasts });
+        if before.is_none_or(|before| before.text != text || before.until < now) {
+            self.announce(Severity::Warning, text);
+        }
+    }
+
+    pub(crate) fn end_alarm(&self, subject: &str) {
+        lock(&self.alarms).remove(&(self.group.clone(), subject.to_owned()));
+    }
+
+    /// The alarms of all groups of this node.
+    pub(crate) fn alarms(&self) -> Vec<String> {
+        let (mut alarms, now) = (lock(&self.alarms), Instant::now());
+        alarms.retain(|_, alarm| alarm.until >= now);
+        let show = |((group, _), Alarm { text, .. }): (&AlarmKey, &Alarm)| {
+            group.as_ref().map_or_else(|| text.clone(), |group| format!("{group}: {text}"))
+        };
+        let mut texts: Vec<String> = alarms.iter().take(ALARMS_SHOWN_MAX).map(show).collect();
+        if alarms.len() > texts.len() {
+            texts.push(format!("{} more troubles are in this node's log", alarms.len() - texts.len()));
+        }
+        texts
     }
 
     /// Logs an event, and keeps it for dashboards.

@@ -8,10 +8,12 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
 
+use super::audit::AuditRecord;
 use crate::client::queue::Queue;
 use crate::format::entry::EntryId;
 use crate::format::identity::{ClusterName, GroupId, Identity};
 use crate::format::versions::VersionEntry;
+use crate::history::History;
 use crate::members::changer::Changer;
 use crate::monitoring::{NodeState, Summary};
 use crate::node::formation::Formation;
@@ -25,10 +27,10 @@ use crate::ports::runtime::lock;
 use crate::ports::transport::{
     AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm, Endpoint,
     ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply,
-    Measurements, Member, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply, QueryRequest,
-    ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece,
-    SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
-    TransportResult, VoteReply, VoteRequest,
+    HistoryReply, HistoryRequest, Measurements, Member, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen,
+    QueryReply, QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk,
+    SnapshotOffer, SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest,
+    TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use crate::raft::snapshots::{self, SnapshotInstaller};
 use crate::raft::{Consensus, check_candidate, check_leader};
@@ -56,6 +58,8 @@ pub(crate) struct Handler {
     pub(crate) rounds: Arc<RoundRunner>,
     pub(crate) receiving: Arc<SnapshotInstaller>,
     pub(crate) source: Arc<Source>,
+    pub(crate) history: Arc<History>,
+    pub(crate) audit: Arc<AuditRecord>,
     pub(crate) changer: Arc<Changer>,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stop: Arc<Stop>,
@@ -100,7 +104,7 @@ impl Handler {
         self.peers.check_runs(route.from, &request.runs).map_err(TransportError::Refused)
     }
 
-    fn check_group(&self, group: GroupId) -> TransportResult<()> {
+    pub(super) fn check_group(&self, group: GroupId) -> TransportResult<()> {
         if group != self.group {
             return Err(TransportError::Refused(format!("this node does not host group {group}")));
         }
@@ -117,7 +121,7 @@ impl Handler {
         Ok(())
     }
 
-    fn check_incarnation(&self, incarnation: u64) -> TransportResult<()> {
+    pub(super) fn check_incarnation(&self, incarnation: u64) -> TransportResult<()> {
         if incarnation != 0 && incarnation != self.identity.id.incarnation {
             crate::sometimes!("a forwarded request reaches the wrong node");
             return Err(TransportError::Refused(
@@ -172,6 +176,7 @@ impl Handler {
             supported: Some(self.replica.supported()),
             hold,
             clock: Some(self.consensus.clock().reading()),
+            history: Some(self.history.status()),
         }
     }
 
@@ -372,6 +377,10 @@ impl Endpoint for Handler {
         Ok(subscription_server::serve(self.source.clone(), self.account.clone(), self.stop.clone(), request))
     }
 
+    async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        self.serve_history(request)
+    }
+
     async fn status(&self, group: GroupId) -> TransportResult<Status> {
         self.check_group(group)?;
         Ok(self.status_now())
@@ -385,7 +394,8 @@ impl Endpoint for Handler {
     async fn report(&self, group: GroupId) -> TransportResult<Report> {
         self.check_group(group)?;
         let telemetry = self.replica.telemetry();
-        let Summary { measurements, troubles } = lock(&telemetry.summary).clone();
+        let Summary { measurements, mut troubles } = lock(&telemetry.summary).clone();
+        troubles.extend(telemetry.alarms());
         let measurements = Measurements { log_bytes: self.log.bytes(), ..measurements };
         Ok(Report {
             status: self.status_now(),

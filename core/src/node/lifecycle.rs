@@ -4,28 +4,33 @@
 //! the node and openraft again after each change to their service.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
+use super::audit::{Audit, Auditor, Replicas};
 use super::groups::{self, Groups, Hosting, OpenStores};
+use super::history::watch_subscribers;
 use super::wiring::{Foundation, GroupKind};
 use super::{Options, Parts};
 use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
+use crate::history::bookmarks::Bookmarks;
+use crate::history::{NodeHistory, ReplayPool};
 use crate::members::replace_lost_disk::replace_lost_disk;
 use crate::node::handler::Handler;
 use crate::node::shutdown::{OpenStorage, Shutdown, Tasks};
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Signal};
 use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role};
 use crate::raft::Consensus;
+use crate::replica::digests::Digests;
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, SnapshotPolicy, Surroundings};
 use crate::service::machine::Machine;
@@ -44,6 +49,8 @@ pub(super) struct UntypedNode {
     /// `None` if the node has only its first group.
     pub(super) groups: Option<Arc<Groups>>,
     pub(super) tasks: Arc<Tasks>,
+    /// Raised when the node is shut down.
+    closed: Signal,
     shutdown: Shutdown,
     /// Dropping this sender stops consensus.
     _alive: oneshot::Sender<()>,
@@ -136,8 +143,37 @@ impl UntypedNode {
         })
     }
 
+    /// Waits until the node has stopped. A node that has diverged counts only after its shutdown.
+    pub(super) async fn stopped(&self) -> Stopped {
+        let reason = self.handler.stop.wait().await;
+        if matches!(reason, Stopped::Diverged { .. }) {
+            self.closed.after(0).await;
+        }
+        reason
+    }
+
+    /// Returns a function that lists all replicas of this node.
+    pub(super) fn replicas(&self) -> Replicas {
+        let (first, groups) = (self.handler.clone(), self.groups.as_ref().map(Arc::downgrade));
+        Arc::new(move || {
+            let further = groups.as_ref().and_then(Weak::upgrade).map(|groups| groups.handlers());
+            [first.clone()].into_iter().chain(further.into_iter().flatten()).collect()
+        })
+    }
+
+    /// Starts the tasks that look at the history of all groups.
+    fn watch_history(&self, options: &Options) {
+        let first = &self.handler;
+        let auditor = Auditor::new(first.clone(), options.audit, options.election);
+        self.tasks.add(runtime::spawn(auditor.run(self.replicas())));
+        self.tasks.add(runtime::spawn(watch_subscribers(first.clone(), self.replicas())));
+        self.tasks.add(runtime::spawn(first.history.node.replays.clone().tidy()));
+    }
+
     fn close(&self) {
         let reason = close(&self.handler, Some(&self.client), Stopped::Shutdown);
+        self.handler.history.node.replays.close();
+        self.closed.raise();
         if let Some(groups) = &self.groups {
             groups.close(&reason);
         }
@@ -183,6 +219,8 @@ async fn open(
     let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
     let peers = Peers::new(transport.clone(), group, &identity, cluster, metadata.clone(), members, contacts);
     let peers = Arc::new(peers);
+    let (replays, bookmarks) =
+        (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
     let (kind, tasks) = (GroupKind::First(if_empty), Arc::new(Tasks::default()));
     let foundation = Foundation {
         identity,
@@ -192,6 +230,7 @@ async fn open(
         log,
         snapshots,
         metadata: metadata.clone(),
+        shared_history: Arc::new(NodeHistory { replays, bookmarks }),
         peers,
         replica,
         stop,
@@ -201,7 +240,8 @@ async fn open(
     tasks.add(runtime::spawn(watch(handler.clone(), Some(client.clone())).map(drop)));
     let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
     let _alive = stop_on_drop(handler.consensus.clone());
-    let mut node = UntypedNode { handler, client, groups: None, tasks, shutdown, _alive };
+    let mut node =
+        UntypedNode { handler, client, groups: None, tasks, closed: Signal::default(), shutdown, _alive };
     if let Some((hosting, stores)) = hosting.zip(stores) {
         match Groups::open(node.handler.clone(), hosting, stores, metadata, transport, options).await {
             Ok(groups) => node.groups = Some(groups),
@@ -211,6 +251,7 @@ async fn open(
             }
         }
     }
+    node.watch_history(&options);
     Ok(node)
 }
 
@@ -222,7 +263,9 @@ pub(super) fn new_replica(
     stop: Arc<Stop>,
     surroundings: Surroundings,
 ) -> Arc<Replica> {
-    let replica = Replica::new(identity, group, machine, snapshot_policy(options), stop, surroundings);
+    let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
+    let replica =
+        Replica::new(identity, group, machine, snapshot_policy(options), digests, stop, surroundings);
     if options.applies_in_place {
         replica.allow_in_place();
     }

@@ -12,6 +12,8 @@ mod permissions;
 pub mod formation;
 mod supervisor;
 mod monitor;
+mod history;
+mod audit;
 pub mod groups;
 mod shutdown;
 
@@ -24,6 +26,7 @@ use std::time::Duration;
 use crate::client::{Client, ClientOptions, GroupClient};
 use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
+use crate::history::{Keep, ReplayLimits};
 use crate::monitoring::NodeWatch;
 use crate::node::formation::IfEmpty;
 use crate::ports::access::Authorizer;
@@ -32,8 +35,9 @@ use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
 use crate::ports::runtime::{self, Task, lock};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
+use crate::ports::transport::{Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
 use crate::service::Service;
+pub use audit::Audit;
 use groups::Hosting;
 use lifecycle::UntypedNode;
 
@@ -83,6 +87,17 @@ pub struct Options {
     pub catch_up_bytes: u64,
     /// The rate at which this node sends the snapshots of its further groups, all together. Values below 1 MiB count as 1 MiB.
     pub move_bytes_per_second: u64,
+    /// The history that the node keeps of each group; see `lovebird::NodeBuilder::keep`. By default, the history begins at the newest
+    /// snapshot.
+    pub keep: Option<Keep>,
+    /// Limits on the replays that compute past states.
+    pub replays: ReplayLimits,
+    /// What the node does about replicas that differ.
+    pub audit: Audit,
+    /// If this is set, the audit also compares the whole state, after each so many records. All nodes need the same value.
+    pub audit_states_every: Option<u64>,
+    /// Identifies the program. Only nodes with the same value can outvote this one. `lovebird::NodeBuilder` takes it from the executable.
+    pub build: u64,
     /// Interval of the leader's heartbeats. Must be longer than two round trips between any two nodes. Otherwise an answer may arrive after
     /// the next heartbeat, and the leader ignores such an answer.
     pub heartbeat: Duration,
@@ -121,6 +136,11 @@ impl Default for Options {
             keep_bytes: 256 << 20,
             catch_up_bytes: 4 << 30,
             move_bytes_per_second: 64 << 20,
+            keep: None,
+            replays: ReplayLimits::default(),
+            audit: Audit::default(),
+            audit_states_every: None,
+            build: 0,
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(500),
             wall_clock: runtime::unix_time,
@@ -198,6 +218,20 @@ impl<S: Service> Node<S> {
     ) -> Result<Self, StartError> {
         let inner = UntypedNode::open(service.erase(), parts, options, hosting).await?;
         Ok(Node { inner: Arc::new(inner), types: PhantomData })
+    }
+
+    /// Lets the node compute past states. `make` creates the service in its initial state, once for each replay. Without this call, the
+    /// node refuses [`Read::AsOf`](crate::ports::transport::Read::AsOf). `lovebird::NodeBuilder` calls it for you.
+    pub fn replay_with(&self, make: impl Fn() -> S + Send + Sync + 'static) {
+        self.inner.handler.history.replay_with(Arc::new(move || make().erase()));
+    }
+
+    /// The differences between replicas that this node's audit has found, for all its groups. Works on a stopped node, too.
+    pub fn divergences(&self) -> Vec<(GroupId, Divergence)> {
+        let of = |handler: Arc<handler::Handler>| {
+            handler.audit.divergences().into_iter().map(move |found| (handler.group, found))
+        };
+        self.inner.replicas()().into_iter().flat_map(of).collect()
     }
 
     /// Introduces the node to the others. If the node's log is empty, [`IfEmpty`] decides what the node does next. Returns when every
@@ -306,8 +340,11 @@ impl<S: Service> Node<S> {
     /// drop the future at any time.
     ///
     /// A node that has stopped by itself still locks its directory. Shut the node down before you start another one on the same directory.
+    ///
+    /// There is one exception: after [`Stopped::Diverged`], this returns only when you shut the node down. Otherwise your program would
+    /// end, and take the evidence with it. Restarted, it might serve a wrong state again. [`Node::health`] shows such a stop at once.
     pub async fn stopped(&self) -> Stopped {
-        self.inner.handler.stop.wait().await
+        self.inner.stopped().await
     }
 
     /// Hands leadership over to the node `to`, or to the most suitable node if `to` is `None`. Returns the new leader. Clients notice only

@@ -238,6 +238,8 @@ impl Monitor {
             (metrics::QUEUED_COMMANDS, Some(measurements.queued_commands)),
             (metrics::IN_FLIGHT_COMMANDS, Some(measurements.in_flight_commands)),
             (metrics::LOG_BYTES, Some(measurements.log_bytes)),
+            (metrics::HISTORY_FIRST_INDEX, status.history.map(|history| history.first)),
+            (metrics::HISTORY_BYTES, status.history.map(|history| history.bytes)),
             (metrics::DISK_FREE_BYTES, measurements.free_disk_bytes),
             (metrics::SNAPSHOT_BYTES, Some(self.telemetry.snapshot_bytes.load(Ordering::Relaxed))),
             (metrics::SESSIONS, self.handler.replica.session_count()),

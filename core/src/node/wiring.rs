@@ -11,9 +11,11 @@ use futures_util::FutureExt;
 use tokio::sync::watch;
 
 use super::Options;
+use super::audit::AuditRecord;
 use crate::client::queue::Queue;
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity};
+use crate::history::{History, KeepSettings, LivePast, NodeHistory};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
@@ -57,6 +59,7 @@ pub(super) struct Foundation {
     pub(super) log: Arc<dyn LogStore>,
     pub(super) snapshots: Arc<dyn SnapshotStore>,
     pub(super) metadata: Arc<NodeMetadata>,
+    pub(super) shared_history: Arc<NodeHistory>,
     pub(super) peers: Arc<Peers>,
     pub(super) replica: Arc<Replica>,
     pub(super) stop: Arc<Stop>,
@@ -72,14 +75,28 @@ pub(super) enum GroupKind {
 impl Foundation {
     /// Starts consensus and the group's tasks. Returns when the replica has applied all records that it knows to be committed.
     pub(super) async fn start(self, tasks: &Tasks) -> Result<Arc<Handler>, StartError> {
-        let Foundation { identity, group, kind, options, log, snapshots, metadata, peers, replica, stop } =
-            self;
+        let Foundation {
+            identity,
+            group,
+            kind,
+            options,
+            log,
+            snapshots,
+            metadata,
+            shared_history,
+            peers,
+            replica,
+            stop,
+        } = self;
         let (if_empty, door, is_further) = match kind {
             GroupKind::First(if_empty) => (if_empty, None, false),
             GroupKind::Further(door) => (IfEmpty::Wait, door, true),
         };
         let Options { heartbeat, election, wall_clock, .. } = options;
         let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further };
+        let past = LivePast { log: log.clone(), snapshots: snapshots.clone(), replica: replica.clone() };
+        let keep = KeepSettings { group, keep: options.keep, keep_records: options.keep_records, wall_clock };
+        let history = Arc::new(History::new(shared_history, past, keep));
         let name = identity.cluster_name.clone();
         let consensus = Consensus::start(
             name,
@@ -109,6 +126,7 @@ impl Foundation {
             replica,
             stop,
             door,
+            history,
         };
         Ok(wiring.start(model, tasks))
     }
@@ -127,6 +145,7 @@ struct Wiring {
     replica: Arc<Replica>,
     stop: Arc<Stop>,
     door: Option<Arc<Door>>,
+    history: Arc<History>,
 }
 
 impl Wiring {
@@ -171,6 +190,8 @@ impl Wiring {
                 transfers: AtomicU64::new(0),
             }),
             source,
+            history: self.history,
+            audit: Arc::new(AuditRecord::new(self.options.build)),
             changer,
             leader_contact: Arc::new(LeaderContact::default()),
             stop: self.stop,
@@ -277,9 +298,7 @@ impl Wiring {
         });
         let (snapshot_manager, handle) = SnapshotManager::new(
             self.consensus.clone(),
-            self.replica.clone(),
-            self.log.clone(),
-            self.snapshots.clone(),
+            self.history.clone(),
             self.peers.clone(),
             self.options.keep_records,
             fetcher,
@@ -293,7 +312,15 @@ impl Wiring {
             consensus.is_asleep() && consensus.leadership().leader.is_some() && hears_all()
         });
         let (replica, log) = (self.replica.clone(), self.log.clone());
-        let source = Source { replica, log, snapshots: handle, others, reads, trusts_leader };
+        let source = Source {
+            replica,
+            log,
+            snapshots: handle,
+            history: self.history.clone(),
+            others,
+            reads,
+            trusts_leader,
+        };
         (snapshot_manager, Arc::new(source))
     }
 }

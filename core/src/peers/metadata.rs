@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::format::identity::RaftId;
 use crate::planted::{self, Bug};
-use crate::ports::metadata_store::{Metadata, MetadataStore, Run};
+use crate::ports::metadata_store::{Metadata, MetadataStore, Registrations, Run};
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
 
@@ -62,6 +62,28 @@ impl NodeMetadata {
                 *this.get() = next;
             }
             Ok(result)
+        })
+        .await
+    }
+
+    pub(crate) async fn load_registrations(&self) -> io::Result<Registrations> {
+        let store = self.store.clone();
+        runtime::blocking(move || store.load_registrations()).await
+    }
+
+    /// Saves the result of `current`. Calls it when all earlier saves have ended, so that an older value never replaces a newer one.
+    pub(crate) async fn save_registrations(
+        self: &Arc<Self>,
+        current: impl FnOnce() -> Registrations + Send + 'static,
+    ) -> io::Result<()> {
+        let this = self.clone();
+        runtime::blocking(move || {
+            let is_open = lock(&this.is_open);
+            if *is_open {
+                this.store.save_registrations(&current())
+            } else {
+                Err(io::Error::other("the node has ended"))
+            }
         })
         .await
     }

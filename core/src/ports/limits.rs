@@ -56,3 +56,9 @@ pub(crate) const REQUEST_BYTES: usize = 4 << 10;
 pub(crate) fn capped_timeout(timeout_ms: u64) -> Duration {
     Duration::from_millis(timeout_ms).min(TIMEOUT_MAX)
 }
+
+/// Maximum number of registered subscribers on one node, for all its groups together.
+pub const SUBSCRIBERS_MAX: usize = 16 << 10;
+
+/// Longest name of a registered subscriber, in bytes.
+pub const SUBSCRIBER_NAME_BYTES_MAX: usize = 64;

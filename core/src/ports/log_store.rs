@@ -110,6 +110,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// Size of this group's entries on disk. Purged entries count until their file is no longer needed.
     fn bytes(&self) -> u64;
 
+    /// The space on disk that the entries from the raft index `from` on take, with their padding. It may be an estimate.
+    fn bytes_from(&self, from: u64) -> u64;
+
     /// If the log is poisoned, returns the reason.
     fn failure(&self) -> Option<String>;
 

@@ -81,7 +81,10 @@ impl Metadata {
     }
 }
 
-/// Stores a node's [`Metadata`].
+/// The registered subscribers of each group, by name, with the log index of the next record that each needs.
+pub type Registrations = BTreeMap<(GroupId, String), u64>;
+
+/// Stores a node's [`Metadata`], and its [`Registrations`].
 pub trait MetadataStore: Send + Sync + 'static {
     /// Loads the last saved metadata. Returns the default if nothing was saved. Called when a node starts. May wait for the disk.
     ///
@@ -95,6 +98,12 @@ pub trait MetadataStore: Send + Sync + 'static {
     /// # Errors
     /// Returns an error if the new metadata is possibly not durable. The store then holds either the earlier or the new metadata.
     fn save(&self, metadata: &Metadata) -> io::Result<()>;
+
+    /// Like [`MetadataStore::load`], for the registered subscribers. After an error, the node starts without them.
+    fn load_registrations(&self) -> io::Result<Registrations>;
+
+    /// Like [`MetadataStore::save`], for the registered subscribers.
+    fn save_registrations(&self, registrations: &Registrations) -> io::Result<()>;
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 pub mod runtime;
 pub mod log_store;
 pub mod snapshot_store;
+pub mod past;
 pub mod group_stores;
 pub mod metadata_store;
 pub mod transport;

@@ -19,6 +19,7 @@ use crate::format::fence::FenceState;
 use crate::format::identity::{ClusterId, GroupId, Membership};
 use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
+use crate::ports::past::Base;
 use crate::session::SessionTable;
 
 /// Everything that a replica needs to continue from a snapshot, except the user's state.
@@ -164,6 +165,16 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Returns the newest finished snapshot.
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>>;
 
+    /// Describes all finished snapshots, oldest first. Never waits for the disk.
+    fn list(&self) -> Vec<Base>;
+
+    /// Opens the finished snapshot that ends with the entry `last`. Fails with `NotFound` if there is none.
+    fn open(&self, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>>;
+
+    /// Keeps all snapshots whose last entry has at least this raft index, beside the newest two. Deletes the others. A store that was just
+    /// opened keeps only the newest two, but deletes nothing before this call or its next snapshot.
+    fn keep_from(&self, raft_index: u64);
+
     /// Closes the store. After this call nothing changes on the disk. If a snapshot is being written or received, its next step fails, and
     /// the store removes the unfinished file. This call waits for a step in progress, but never for the user's code. Open files stay
     /// readable.
@@ -178,7 +189,7 @@ pub trait SnapshotWriter: Write + Send {
     /// after this call.
     fn read_back(&mut self) -> io::Result<Box<dyn Read + Send>>;
 
-    /// Makes the snapshot durable and visible. Then deletes all snapshots except the newest two.
+    /// Makes the snapshot durable and visible. Then deletes all snapshots except the newest two, and those of [`SnapshotStore::keep_from`].
     fn finish(self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>>;
 }
 
@@ -212,6 +223,9 @@ pub trait SnapshotFile: Send + Sync + 'static {
 
     /// The id of the file's content.
     fn id(&self) -> SnapshotId;
+
+    /// Size of the sessions and the state, without compression.
+    fn content_bytes(&self) -> u64;
 
     /// Reads up to `bytes` raw bytes from `offset`. Returns fewer bytes only at the end of the file.
     fn read_raw(&self, offset: u64, bytes: usize) -> io::Result<Bytes>;

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::format::identity::{ClusterName, GroupId, RaftId};
+use crate::client::history::ask_node;
+use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::runtime;
-use crate::ports::transport::{Endpoint, IfPurged, Replies, Status, SubscribeReply, SubscribeRequest};
+use crate::ports::transport::{
+    Endpoint, HistoryReply, HistoryRequest, IfPurged, Question, Replies, Status, SubscribeReply,
+    SubscribeRequest,
+};
 use crate::raft::Consensus;
 
 /// Timeout for an answer from another node.
@@ -20,6 +24,13 @@ pub(crate) struct OtherLogs {
     pub(crate) group: GroupId,
     pub(crate) consensus: Consensus,
     pub(crate) peers: Arc<Peers>,
+}
+
+/// What a subscriber gets for each record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Entries,
+    Outputs,
 }
 
 /// The result of a search for a record in the other logs.
@@ -38,8 +49,8 @@ pub(super) struct Holder {
 }
 
 impl OtherLogs {
-    /// Asks all other members whether their logs have the record `index`.
-    pub(super) async fn holding(&self, index: u64) -> RecordHolders {
+    /// The status of each other member that answers.
+    async fn statuses(&self) -> Vec<(Status, Holder)> {
         let membership = self.consensus.membership();
         let is_asked = |id: &&RaftId| **id != self.peers.local() && !planted::is(Bug::AskNoOtherLog);
         let others = membership.members.keys().filter(is_asked);
@@ -47,11 +58,45 @@ impl OtherLogs {
             let status = self.peers.status(*id, &membership, REPLY_TIMEOUT).await?;
             Some((status, Holder { id: *id, endpoint: self.peers.endpoint_of(*id, &membership) }))
         });
-        let answers: Vec<(Status, _)> = join_all(asked).await.into_iter().flatten().collect();
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// The other members whose history begins before `first`, each with its own beginning.
+    pub(super) async fn with_history_before(&self, first: u64) -> Vec<(NodeId, u64)> {
+        let beginnings = self
+            .statuses()
+            .await
+            .into_iter()
+            .filter_map(|(status, _)| Some((status.id, status.history?.first)));
+        beginnings.filter(|(_, other)| *other < first).collect()
+    }
+
+    /// Passes a registration on to all other members. Returns those that have not confirmed it.
+    pub(super) async fn register(&self, name: &str, next: Option<u64>) -> Vec<NodeId> {
+        let membership = &self.consensus.membership();
+        let asked = membership.members.keys().filter(|id| **id != self.peers.local()).map(|id| async move {
+            let question = Question::Register { name: name.to_owned(), next, incarnation: id.incarnation };
+            let request = HistoryRequest { cluster: ClusterName::default(), group: self.group, question };
+            let endpoint = self.peers.endpoint_of(*id, membership);
+            let reply = runtime::timeout(REPLY_TIMEOUT, ask_node(&*endpoint, request, &|_| {})).await;
+            (!matches!(reply, Ok(Ok(HistoryReply::Registered(_))))).then_some(id.node)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Asks all other members whether they can send the record `index`.
+    pub(super) async fn holding(&self, index: u64, content: Content) -> RecordHolders {
+        let first_of = |status: &Status| match content {
+            Content::Entries => Some(status.first),
+            Content::Outputs => Some(status.history?.first + 1),
+        };
+        let answers = self.statuses().await;
         // Only a log that begins after `index` has purged the record. A log that begins earlier either has the record, or has not received
         // it yet.
-        let first = answers.iter().map(|(status, _)| status.first).filter(|first| *first > index).min();
-        let holds = |status: &Status| (status.first..=status.applied).contains(&index);
+        let first =
+            answers.iter().filter_map(|(status, _)| first_of(status)).filter(|first| *first > index).min();
+        let holds =
+            |status: &Status| first_of(status).is_some_and(|first| (first..=status.applied).contains(&index));
         let holders = answers.into_iter().filter(|(status, _)| holds(status)).map(|(_, node)| node).collect();
         RecordHolders { holders, first }
     }
@@ -60,12 +105,18 @@ impl OtherLogs {
     ///
     /// By now, that node may have purged the record, too. In this case, it subscribes to the log of a third node. Such a chain of nodes
     /// never forms a circle, because a log never gets a purged record back.
-    pub(super) async fn follow(&self, node: &Holder, from: u64) -> Option<Replies<SubscribeReply>> {
+    pub(super) async fn follow(
+        &self,
+        node: &Holder,
+        from: u64,
+        content: Content,
+    ) -> Option<Replies<SubscribeReply>> {
         let request = SubscribeRequest {
             cluster: ClusterName::default(),
             group: self.group,
             from,
             if_purged: IfPurged::Tell,
+            with_outputs: content == Content::Outputs,
             incarnation: node.id.incarnation,
         };
         runtime::timeout(REPLY_TIMEOUT, node.endpoint.subscribe(request)).await.ok()?.ok()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::copy_for_leader::begin;
+use super::digests::EntryDigest;
 use super::replies::{ReplyCollector, session_time};
 use super::{AppliedState, JobSize, give_up, halt, lock};
 use crate::error::Stopped;
@@ -15,6 +16,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{FenceState, count};
 use crate::format::identity::Membership;
+use crate::format::output::RawOutput;
 use crate::format::record::{RECORD_HEADER_BYTES, records_in};
 use crate::format::reply::push_reply;
 use crate::format::versions::{VersionEntry, unsupported_reason};
@@ -68,12 +70,15 @@ impl Backlog {
     }
 
     /// The size of the job that applies all entries, which have `bytes` bytes. A barrier is large, because it may clone the state.
-    /// A wake is large, too, because any number of timers may be due.
-    pub(super) fn size(&self, bytes: u64) -> JobSize {
+    /// A wake is large, too, because any number of timers may be due. So are records that pass a mark, where the audit captures the state.
+    pub(super) fn size(&self, bytes: u64, pass_mark: impl Fn(u64) -> bool) -> JobSize {
         let headers = || self.entries.as_slice().iter().map(|committed| &committed.entry.header);
-        match headers().any(|header| matches!(header.kind, EntryKind::Barrier | EntryKind::Wake)) {
+        let records = headers().map(|header| u64::from(header.record_count)).sum();
+        match pass_mark(records)
+            || headers().any(|header| matches!(header.kind, EntryKind::Barrier | EntryKind::Wake))
+        {
             true => JobSize::Large,
-            false => JobSize::of(headers().map(|header| u64::from(header.record_count)).sum(), bytes),
+            false => JobSize::of(records, bytes),
         }
     }
 
@@ -135,6 +140,8 @@ struct Step {
     /// The log index of the next record.
     next: u64,
     replies: ReplyCollector,
+    /// `None` if the audit is off, or if the entry has no valid records.
+    digest: Option<EntryDigest>,
 }
 
 impl Step {
@@ -164,6 +171,7 @@ impl Step {
         let mut replies = ReplyCollector::new(is_awaited, when_full);
         let mut reply_index = first_index;
         let mut has_records = false;
+        let mut digest = applying.digests.as_ref().and(first_index).map(|_| EntryDigest::default());
         match header.kind {
             EntryKind::Blank | EntryKind::Membership => {}
             EntryKind::Barrier => {
@@ -189,7 +197,7 @@ impl Step {
             }
             EntryKind::Wake => {
                 if first_index.is_some() {
-                    applying.apply_wake(machine, after, version_entry.versions.service);
+                    applying.apply_wake(machine, after, version_entry.versions.service, &mut digest);
                 }
             }
             EntryKind::Commands | EntryKind::Outcomes => {
@@ -200,7 +208,7 @@ impl Step {
             }
         }
         let next = first_index.unwrap_or(0);
-        Step { entry, after, version_entry, reply_index, has_records, offset: 0, next, replies }
+        Step { entry, after, version_entry, reply_index, has_records, offset: 0, next, replies, digest }
     }
 
     /// Applies records until the entry is complete or the job's time is over. Returns whether the entry is complete.
@@ -208,19 +216,28 @@ impl Step {
         if !self.has_records {
             return true;
         }
-        let Step { entry, after, version_entry, offset, next, replies, .. } = self;
+        let Step { entry, after, version_entry, offset, next, replies, digest, .. } = self;
         let (term, time, versions) =
             (entry.header.term, Duration::from_nanos(after.time), version_entry.versions);
         let has_spans = spans::are_enabled();
+        let context = Context::new(applying.origin, *next, term, time).with_version(versions.service);
+        let (mut context, mut tap) = (context.emitting_to(&applying.events), applying.tap.writer(*next));
         for record in records_in(&entry.body[*offset..]) {
             let record = record.unwrap_or_else(|e| panic!("invalid records in entry {}: {e}", entry.id()));
-            let context = Context::new(applying.origin, *next, term, time).with_version(versions.service);
+            context.set_index(*next);
+            let start = replies.batch.len();
             let span = has_spans.then(|| spans::apply(applying.telemetry.node, record.number, *next));
             let _entered = span.flatten().map(tracing::Span::entered);
             match contain(|| machine.apply(&context, versions.library, record.payload, &mut replies.batch)) {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => undecodable(versions.library, *next, &error, &mut replies.batch),
                 Err(panic) => give_up(*next, panic),
+            }
+            let events = applying.take_events(*next, digest);
+            if let Some(tap) = &mut tap {
+                let (command, reply, events) =
+                    (record.payload, &replies.batch[start..], events.as_deref().unwrap_or_default());
+                tap.push(&RawOutput { index: *next, term, time: after.time, command, reply, events });
             }
             replies.push(record.number);
             *next += 1;
@@ -230,10 +247,11 @@ impl Step {
                 break;
             }
             if replies.is_group_full() {
-                replies.enter(&applying.sessions, *next, after.time);
+                store(replies, digest, applying, *next, after.time);
             }
         }
-        replies.enter(&applying.sessions, *next, after.time);
+        store(replies, digest, applying, *next, after.time);
+        drop(tap);
         applying.reach(*next - 1, after.time);
         if *offset < entry.body.len() {
             return false;
@@ -250,8 +268,15 @@ impl Step {
 
     /// Moves the position to the end of the entry.
     fn finish(self, applying: &AppliedState, machine: &dyn Machine) -> AppliedEntry {
-        let Step { entry, after, version_entry, reply_index, replies, .. } = self;
+        let Step { entry, after, version_entry, reply_index, replies, digest, .. } = self;
         applying.update_next_wake(machine, after.last_index, version_entry.versions.service);
+        if let Some((digests, digest)) = applying.digests.as_ref().zip(digest) {
+            // The mark comes first. Otherwise another replica could ask between the two steps, and hear that there is none.
+            if digests.has_mark(entry.header.first_index - 1, after.last_index) {
+                digests.mark(after.last_index, machine, version_entry.versions.service);
+            }
+            digests.add(after.last_index, digest);
+        }
         let membership = Membership::of(&entry);
         let mut position = lock(&applying.position);
         if let Some(membership) = membership {
@@ -264,6 +289,32 @@ impl Step {
         drop(position);
         AppliedEntry { first_index: reply_index, replies: replies.finish() }
     }
+}
+
+impl AppliedState {
+    /// Takes the events of the record `index`, and adds them to the digest of its entry.
+    #[inline]
+    pub(super) fn take_events(&self, index: u64, digest: &mut Option<EntryDigest>) -> Option<Bytes> {
+        let events = self.events.take()?;
+        if let Some(digest) = digest {
+            digest.add_events(index, &events);
+        }
+        Some(events)
+    }
+}
+
+/// Passes the latest replies to the digest of their entry, and to the sessions.
+fn store(
+    replies: &mut ReplyCollector,
+    digest: &mut Option<EntryDigest>,
+    applying: &AppliedState,
+    next: u64,
+    time: u64,
+) {
+    if let Some(digest) = digest {
+        digest.add_replies(replies.group_bytes());
+    }
+    replies.enter(&applying.sessions, next, time);
 }
 
 /// Applies a version entry. Stops the node if this build does not support the new versions.
@@ -330,5 +381,10 @@ fn undecodable(library: u32, index: u64, error: &CodecError, replies: &mut Bytes
         crate::sometimes!("a node cannot decode a committed command, and stops");
         halt(Stopped::Outdated(format!("this build cannot decode record {index} ({error})")));
     }
+    push_skipped(replies, error);
+}
+
+/// Appends the reply to a command that release 0.1 has skipped.
+pub(crate) fn push_skipped(replies: &mut BytesMut, error: &CodecError) {
     push_reply(replies, Err(&format!("no replica can decode the command, which had no effect: {error}")));
 }

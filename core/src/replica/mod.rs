@@ -10,6 +10,8 @@
 //! barrier. When the leader's replica applies this barrier, it copies the sessions for the leader ([`LeaderStart`]). If the leader is a
 //! primary, the replica also copies the state.
 //!
+//! The replies and events of the records go to the [`tap`] for subscribers, and into the [`digests`] of the audit.
+//!
 //! The replica asserts two invariants:
 //!
 //! - The replica applies entries in the order of their raft indexes, without a gap.
@@ -20,6 +22,8 @@
 mod copy_for_leader;
 mod apply;
 mod timer;
+pub(crate) mod tap;
+pub(crate) mod digests;
 mod jobs;
 mod snapshot_policy;
 pub(crate) mod progress;
@@ -52,17 +56,20 @@ use crate::replica::progress::Progress;
 use crate::replica::stop::Stop;
 use crate::service::Model;
 use crate::service::context::Context;
-use crate::service::machine::{Machine, StateCheck, Validator};
+use crate::service::events::Events;
+use crate::service::machine::{Describer, Machine, StateCheck, Validator};
 use crate::session::{Kept, SessionTable};
 pub(crate) use apply::AppliedEntry;
 use apply::Backlog;
 use copy_for_leader::AwaitedBarrier;
+use digests::Digests;
 pub(crate) use jobs::JobSize;
 use jobs::Placement;
 use snapshot_policy::{Amount, Growth};
+use tap::Tap;
 use timer::NextWake;
 
-pub(crate) use apply::CommittedEntry;
+pub(crate) use apply::{CommittedEntry, push_skipped};
 pub(crate) use copy_for_leader::LeaderStart;
 pub(crate) use snapshot_policy::{SnapshotPolicy, Turn};
 
@@ -100,6 +107,10 @@ struct AppliedState {
     /// Whether the state is being cloned for a primary.
     is_cloning: AtomicBool,
     placement: Placement,
+    events: Arc<Events>,
+    tap: Arc<Tap>,
+    /// `None` if the audit is off.
+    digests: Option<Arc<Digests>>,
 }
 
 impl AppliedState {
@@ -155,6 +166,7 @@ pub(crate) struct Replica {
     model: Model,
     validator: Validator,
     state_check: StateCheck,
+    pub(crate) describer: Describer,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -174,6 +186,7 @@ impl Replica {
         group: GroupId,
         machine: Box<dyn Machine>,
         policy: SnapshotPolicy,
+        digests: Option<Digests>,
         stop: Arc<Stop>,
         Surroundings { origin, worker, telemetry }: Surroundings,
     ) -> Self {
@@ -184,6 +197,7 @@ impl Replica {
             model,
             validator,
             state_check: machine.state_check(),
+            describer: machine.describer(),
             worker: Mutex::new(Some(worker)),
             applying: Arc::new(AppliedState {
                 origin,
@@ -198,6 +212,9 @@ impl Replica {
                 next_wake: NextWake::default(),
                 is_cloning: AtomicBool::new(false),
                 placement: Placement::default(),
+                events: Arc::default(),
+                tap: Arc::default(),
+                digests: digests.map(Arc::new),
             }),
             whole_entries: tokio::sync::Mutex::default(),
             applied: Progress::default(),
@@ -222,6 +239,15 @@ impl Replica {
     /// Number of open sessions. Never waits: returns `None` while the sessions are in use.
     pub(crate) fn session_count(&self) -> Option<u64> {
         Some(self.applying.sessions.try_lock().ok()?.sessions().open_count() as u64)
+    }
+
+    pub(crate) fn tap(&self) -> &Arc<Tap> {
+        &self.applying.tap
+    }
+
+    /// `None` if the audit is off.
+    pub(crate) fn digests(&self) -> Option<&Digests> {
+        self.applying.digests.as_deref()
     }
 
     /// The model of the state machine.
@@ -392,7 +418,9 @@ impl Replica {
         let bytes = entries.iter().map(|committed| committed.entry.encoded_bytes() as u64).sum();
         let before = self.applied_index();
         let mut backlog = Backlog::new(entries);
-        let size = backlog.size(bytes);
+        let size = backlog.size(bytes, |records| {
+            self.digests().is_some_and(|digests| digests.has_mark(before, before + records))
+        });
         let mut applying_one = None;
         while !backlog.is_empty() {
             let turn = match applying_one.take() {

@@ -46,6 +46,11 @@ impl ReplyCollector {
         self.group.push((number, self.batch.len()));
     }
 
+    /// The replies of the current group.
+    pub(super) fn group_bytes(&self) -> &[u8] {
+        &self.batch[self.kept..]
+    }
+
     /// Whether the group is large enough to be stored in the sessions.
     pub(super) fn is_group_full(&self) -> bool {
         self.batch.len() - self.kept >= GROUP_BYTES

@@ -164,6 +164,7 @@ impl Replica {
                     version_entry: meta.version_entry,
                 };
                 applying.reach(meta.numbering.last_index, meta.numbering.time);
+                applying.digests.iter().for_each(|digests| digests.restart_at(meta.numbering.last_index));
                 io::Result::Ok(meta.numbering.last_index)
             })
             .await;

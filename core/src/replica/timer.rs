@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::digests::EntryDigest;
 use super::{AppliedState, Replica, give_up, halt, lock};
 use crate::error::Stopped;
 use crate::format::fence::FenceState;
+use crate::format::output::RawOutput;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
 use crate::service::panics::contain;
@@ -35,7 +37,13 @@ impl AppliedState {
     ///
     /// The leader has seen a due timer in exactly the state before this wake. If this replica sees none, it differs from the leader.
     /// Skipping the wake would hide the difference, so the replica stops.
-    pub(super) fn apply_wake(&self, machine: &mut dyn Machine, after: FenceState, version: u32) {
+    pub(super) fn apply_wake(
+        &self,
+        machine: &mut dyn Machine,
+        after: FenceState,
+        version: u32,
+        digest: &mut Option<EntryDigest>,
+    ) {
         let FenceState { last_index: index, term, time, .. } = after;
         if ask_next_wake(machine, index, version).is_none_or(|due| due > time) {
             halt(Stopped::Outdated(format!(
@@ -44,10 +52,15 @@ impl AppliedState {
             )));
         }
         crate::sometimes!("a replica applies a wake");
-        let context =
-            Context::new(self.origin, index, term, Duration::from_nanos(time)).with_version(version);
+        let context = Context::new(self.origin, index, term, Duration::from_nanos(time))
+            .with_version(version)
+            .emitting_to(&self.events);
         if let Err(panic) = contain(|| machine.wake(&context)) {
             give_up(index, format!("in `wake`: {panic}"));
+        }
+        let events = self.take_events(index, digest).unwrap_or_default();
+        if let Some(mut tap) = self.tap.writer(index) {
+            tap.push(&RawOutput { index, term, time, command: &[], reply: &[], events: &events });
         }
         self.reach(index, time);
     }

@@ -1,11 +1,16 @@
 //! The context of a record or a query: its place in the log. A record has the same context on every replica and in every replay.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use serde::Serialize;
 
+use super::events::Events;
+use crate::format::codec::{Bincode, CodecError, Data};
 use crate::format::identity::ClusterId;
+use crate::format::reply::{Reply, replies};
 use crate::format::versions::Versions;
 use crate::planted::{self, Bug};
 use crate::ports::runtime;
@@ -23,6 +28,8 @@ pub struct Context {
     time: Duration,
     origin: ClusterId,
     version: u32,
+    /// `None` where events do not count.
+    events: Option<Arc<Events>>,
 }
 
 impl Context {
@@ -31,7 +38,23 @@ impl Context {
     pub fn new(origin: ClusterId, index: u64, term: u64, time: Duration) -> Self {
         let time =
             if planted::is(Bug::LocalTime) { Duration::from_nanos(runtime::unix_time()) } else { time };
-        Context { index, term, time, origin, version: Versions::default().service }
+        Context { index, term, time, origin, version: Versions::default().service, events: None }
+    }
+
+    /// Returns the same context, whose events go to `events`.
+    pub(crate) fn emitting_to(self, events: &Arc<Events>) -> Self {
+        Context { events: Some(events.clone()), ..self }
+    }
+
+    /// Returns the same context, but drops the events that are emitted with it. For a service that wraps another one.
+    #[doc(hidden)]
+    pub fn without_events(self) -> Self {
+        Context { events: None, ..self }
+    }
+
+    /// Makes this the context of another record of the same entry.
+    pub(crate) fn set_index(&mut self, index: u64) {
+        self.index = index;
     }
 
     /// Creates a context for a unit test that calls `apply` or `query` itself. The version in force is 1.
@@ -46,7 +69,22 @@ impl Context {
     /// ```
     pub fn for_test(index: u64, time: SystemTime) -> Self {
         let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Context::new(ClusterId::default(), index, 1, time)
+        Context::new(ClusterId::default(), index, 1, time).emitting_to(&Arc::default())
+    }
+
+    /// Takes the events that were emitted with a context from [`Context::for_test`]. Do not call this in a service.
+    ///
+    /// ```
+    /// # use lovebird_core::service::context::Context;
+    /// let context = Context::for_test(1, std::time::SystemTime::UNIX_EPOCH);
+    /// context.emit(&"sold out");
+    /// assert_eq!(context.take_events::<String>().unwrap(), ["sold out"]);
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if an event does not have the type `E`.
+    pub fn take_events<E: Data>(&self) -> Result<Vec<E>, CodecError> {
+        decode_events(self.events.as_ref().and_then(|events| events.take()).unwrap_or_default())
     }
 
     /// Returns the same context with another version in force. For tests.
@@ -86,6 +124,20 @@ impl Context {
         SystemTime::UNIX_EPOCH + self.time
     }
 
+    /// Emits an event: a fact that this record has caused, such as "order 17 was filled". Subscribers get the events of each record in
+    /// order, with [`Client::outputs`](crate::client::Client::outputs). Give all events of a service the same type, usually an enum.
+    ///
+    /// Events are not stored. A replay computes them again, so they must be deterministic, like the reply. They count only in `apply` and
+    /// `wake`. In `query` and `execute`, this method does nothing.
+    ///
+    /// The events of one record may take up to 8 MiB when encoded. If they take more, or cannot be encoded, subscribers get an error for
+    /// this record. The command still takes effect.
+    pub fn emit(&self, event: &impl Serialize) {
+        if let Some(events) = &self.events {
+            events.push(event);
+        }
+    }
+
     /// Returns a generator of random numbers that is the same on every replica. Its seed is the log index and the cluster's first id.
     ///
     /// Each call returns a new generator, which starts with the same numbers again. So call this once for each command, and keep the
@@ -102,6 +154,19 @@ impl Context {
         Random(Xoshiro256PlusPlus::seed_from_u64(
             self.origin.0 ^ self.index.wrapping_mul(0x9E37_79B9_7F4A_7C15),
         ))
+    }
+}
+
+/// Decodes a batch of events.
+pub(crate) fn decode_events<E: Data>(batch: bytes::Bytes) -> Result<Vec<E>, CodecError> {
+    replies(batch).map(decode_reply).collect()
+}
+
+/// Decodes a reply or an event.
+pub(crate) fn decode_reply<T: Data>(reply: Reply) -> Result<T, CodecError> {
+    match reply {
+        Reply::Reply(bytes) => Bincode::decode_response(&bytes),
+        Reply::Undecodable(reason) => Err(CodecError(reason)),
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Each replica decodes each command once, in this module.
 
+use std::any::Any;
 use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
@@ -17,6 +18,7 @@ use crate::service::context::Context;
 use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
 use crate::service::state_machine::{Snapshot, StateMachine};
+use crate::service::text::describe_encoded;
 
 /// Writes a captured state, and returns its fingerprint. This function does not run on the state machine's thread.
 pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<u64> + Send>;
@@ -26,6 +28,13 @@ pub(crate) type StateCheck = fn(u32, &mut dyn Read) -> io::Result<u64>;
 
 /// Decodes a proposed command. Returns the version of the service that the command needs.
 pub(crate) type Validator = fn(&[u8]) -> Result<u32, CodecError>;
+
+/// Functions that show encoded values to people.
+#[derive(Clone, Copy)]
+pub(crate) struct Describer {
+    pub(crate) command: fn(&[u8]) -> String,
+    pub(crate) reply: fn(&[u8]) -> String,
+}
 
 /// A [`StateMachine`] whose types are hidden.
 pub(crate) trait Machine: Send {
@@ -86,6 +95,23 @@ pub(crate) trait Machine: Send {
 
     /// Replaces the state with a state that a [`Capture`] has written.
     fn restore(&mut self, version: u32, input: &mut dyn Read) -> io::Result<()>;
+
+    /// Like [`Machine::capture`], but the result writes the state as text.
+    fn capture_text(&self, version: u32) -> Result<Capture, String>;
+
+    fn describer(&self) -> Describer;
+
+    /// Captures the state for [`Machine::adopt`], without encoding it.
+    ///
+    /// # Panics
+    /// Panics if the user's code panics.
+    fn copy(&self, version: u32) -> Box<dyn Any>;
+
+    /// Replaces the state with a copy from a state machine of the same type.
+    ///
+    /// # Panics
+    /// Panics if the user's code panics.
+    fn adopt(&mut self, version: u32, copy: Box<dyn Any>);
 
     /// Clones the state for a primary. Returns `None` in the state machine model.
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>>;
@@ -235,6 +261,23 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     fn restore(&mut self, version: u32, input: &mut dyn Read) -> io::Result<()> {
         self.machine.restore(version, read_state(version, input)?);
         Ok(())
+    }
+
+    fn capture_text(&self, version: u32) -> Result<Capture, String> {
+        let snapshot = UserValue::new(contain(|| self.machine.snapshot(version))?);
+        Ok(Box::new(move |out| contain(|| snapshot.describe(out)).map_err(io::Error::other)?.map(|()| 0)))
+    }
+
+    fn describer(&self) -> Describer {
+        Describer { command: describe_encoded::<S::Command>, reply: describe_encoded::<S::Reply> }
+    }
+
+    fn copy(&self, version: u32) -> Box<dyn Any> {
+        Box::new(self.machine.snapshot(version))
+    }
+
+    fn adopt(&mut self, version: u32, copy: Box<dyn Any>) {
+        self.machine.restore(version, *copy.downcast().expect("both state machines have the same type"));
     }
 
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>> {

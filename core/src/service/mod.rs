@@ -9,11 +9,14 @@
 //! panic.
 //!
 //! [`Context`](context::Context) gives commands and queries their log index, log time, version, and random numbers. `machine` connects the
-//! users' types to the replica, and `panics` catches panics in the users' code.
+//! users' types to the replica, and `panics` catches panics in the users' code. `events` collects what `apply` emits, and [`text`] shows
+//! the users' values to people.
 
 pub mod state_machine;
 pub mod primary_backup;
 pub mod context;
+pub mod text;
+pub(crate) mod events;
 pub(crate) mod machine;
 pub(crate) mod panics;
 

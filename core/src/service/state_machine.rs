@@ -24,10 +24,11 @@
 //! |---|---|
 //! | the replica's thread, `lovebird-apply` | `apply`, `query`, `next_wake`, `wake`, `snapshot` and `restore`, one call at a time |
 //! | a new thread for each snapshot, `lovebird-snapshot` | [`Snapshot::write`], then [`Snapshot::read`] as a check. For a fetched snapshot, only the check |
+//! | a thread for replays, `lovebird-replay` | `restore`, `apply`, `wake`, `query` and `snapshot` of *another instance*, which shows a [past state](crate::history) |
 //! | a task of the leader, on the async runtime | `version_needed` |
 //! | the primary's thread, `lovebird-execute`, only in the primary-backup model | `execute`, and `apply` and `wake` on the working copy |
 //!
-//! A node encodes and decodes commands, replies, queries and answers on these threads. The three named threads have a stack of 64 MiB, so
+//! A node encodes and decodes commands, replies, queries and answers on these threads. The named threads have a stack of 64 MiB, so
 //! that a deeply nested state does not overflow the stack.
 //!
 //! With `NodeBuilder::apply_in_place`, `apply`, `next_wake` and `query` may also run on the async runtime. There is still only one call at
@@ -53,6 +54,7 @@ use std::time::SystemTime;
 
 use crate::format::codec::{self, Data};
 use crate::service::context::Context;
+use crate::service::text;
 
 /// A deterministic state machine. Each replica has one.
 ///
@@ -309,6 +311,16 @@ pub trait Snapshot: Sized + Send + 'static {
     /// - **Do not** stop before the last byte. If bytes remain, the node treats the read as failed.
     fn read(version: u32, input: &mut dyn Read) -> io::Result<Self>;
 
+    /// Writes the state as text, for `history at`, `history diff` and `lovebird audit`. Put each item on a line of its own, so that
+    /// differences are easy to see. By default, this shows the bytes that [`Snapshot::write`] writes.
+    ///
+    /// - **Called** when a person asks for a state.
+    /// - **Thread**: a thread for replays. After 16 MiB, `out` returns an error.
+    /// - **Error or panic**: the caller gets an error. The node continues.
+    fn describe(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.write(&mut text::Escaped(out))
+    }
+
     /// A number that must be the same before a state is written and after it is read.
     #[doc(hidden)]
     fn fingerprint(&self) -> io::Result<u64> {
@@ -323,6 +335,10 @@ impl<T: Data> Snapshot for T {
 
     fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         codec::read_from(input)
+    }
+
+    fn describe(&self, out: &mut dyn Write) -> io::Result<()> {
+        text::write_lines(self, out)
     }
 
     fn fingerprint(&self) -> io::Result<u64> {

@@ -109,6 +109,7 @@ impl<F: Fn() -> Storage + Send + Sync>
             0,
             erase(Nothing),
             policy,
+            None,
             Arc::default(),
             crate::replica::Surroundings::of_first_group(&identity),
         );
@@ -232,6 +233,10 @@ impl SnapshotFile for NoSnapshot {
 
     fn id(&self) -> SnapshotId {
         SnapshotId { last: self.0.last_entry(), length: 0, checksum: 0 }
+    }
+
+    fn content_bytes(&self) -> u64 {
+        0
     }
 
     fn read_raw(&self, _: u64, _: usize) -> io::Result<Bytes> {

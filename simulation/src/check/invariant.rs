@@ -66,6 +66,11 @@ pub enum Invariant {
     Versions,
     /// A group applies only the commands that clients have sent to this group.
     OwnRecords,
+    /// A replay applies each record as the replicas did. A past state, and the replies and events that a subscriber follows, are those of
+    /// the replicas.
+    History,
+    /// The audit finds no difference between replicas that are equal.
+    NoFalseAlarm,
     /// An invariant that the workload itself checks.
     #[serde(rename = "users")]
     Workload,
@@ -75,7 +80,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Invariant; 25] = [
+    pub const ALL: [Invariant; 27] = [
         Invariant::OneLeader,
         Invariant::VoteIsKept,
         Invariant::LogsMatch,
@@ -99,6 +104,8 @@ impl Invariant {
         Invariant::Timers,
         Invariant::Versions,
         Invariant::OwnRecords,
+        Invariant::History,
+        Invariant::NoFalseAlarm,
         Invariant::Workload,
         Invariant::NoPanic,
     ];
@@ -129,6 +136,8 @@ impl Invariant {
             Invariant::Timers => "wakes come when timers are due",
             Invariant::Versions => "versions switch as agreed",
             Invariant::OwnRecords => "a group has only its own records",
+            Invariant::History => "the past is shown as it was",
+            Invariant::NoFalseAlarm => "the audit raises no false alarm",
             Invariant::Workload => "the workload's own invariant",
             Invariant::NoPanic => "no panic",
         }

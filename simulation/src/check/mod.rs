@@ -18,6 +18,7 @@ pub(crate) mod logs;
 mod replay;
 mod log_time;
 mod groups;
+mod history;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ use crate::trace::{Event, EventKind, Transition};
 
 pub(crate) use commands::Result as ProposeResult;
 pub use commands::{ProposeMode, Session, Wait};
+pub(crate) use history::ReceivedOutput;
 pub use invariant::{Invariant, Violation};
 pub use reads::ReadRequest;
 pub(crate) use replay::replay;

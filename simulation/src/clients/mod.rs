@@ -5,6 +5,7 @@ mod commands;
 mod bad_requests;
 mod reads;
 mod subscribers;
+mod historian;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

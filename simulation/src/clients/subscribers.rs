@@ -1,11 +1,12 @@
 //! Simulated subscribers. Each subscriber receives the records of the log in order. After a crash of a node or of the subscriber, the
-//! subscriber continues after the last record that it received.
+//! subscriber continues after the last record that it received. Beside each subscriber runs a [`Historian`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_util::future::join;
 use lovebird_core::client::subscription::{Event, Subscription};
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::SubscribeError;
@@ -15,6 +16,7 @@ use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
 
 use super::Handles;
+use super::historian::Historian;
 use crate::check::{Checker, Invariant, SubscriberRecord};
 use crate::cluster::address;
 use crate::plan::{Plan, Rng, Subscriber as SubscriberPlan};
@@ -69,9 +71,16 @@ impl Subscribers {
                 };
                 let (last_index, is_new, is_behind) = (0, false, false);
                 let rng = Rng::new(seed, 0);
-                Subscriber::<S> { id, client, checker, catch_up, rng, last_index, is_new, is_behind }
-                    .run()
-                    .await;
+                let historian = Historian::<S> {
+                    id,
+                    client: client.clone(),
+                    checker: checker.clone(),
+                    stop: catch_up.clone(),
+                    rng: Rng::new(seed, 1),
+                };
+                let subscriber =
+                    Subscriber::<S> { id, client, checker, catch_up, rng, last_index, is_new, is_behind };
+                join(subscriber.run(), historian.run()).await;
             }));
         }
         Subscribers { catch_up, tasks }

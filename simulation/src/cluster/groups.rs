@@ -83,12 +83,20 @@ pub(super) fn hosting<S: Subject>(
     replica: service::Replica,
     build: Build,
 ) -> Hosting {
+    let for_replays = checker.clone();
+    let replay = move |group: &Group| {
+        S::service(
+            Wrapper::for_replay(for_replays.of_group(FIRST_NAMED_GROUP + group.number), replica),
+            build,
+        )
+    };
     let (checker, next_run) = (checker.clone(), AtomicU64::new(replica.run * REPLICAS_PER_RUN));
     let mut definition = GroupDefinition::new(NAME, groups.count, move |group: &Group| {
         let replica = service::Replica { run: next_run.fetch_add(1, Ordering::Relaxed), ..replica };
         S::service(Wrapper::new(checker.of_group(FIRST_NAMED_GROUP + group.number), replica), build)
     });
     definition.replicas = groups.replicas;
+    definition.replay_with(replay);
     Hosting { definitions: vec![definition], stores: Arc::new(files.clone()), rebalances: groups.rebalances }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use lovebird_core::error::{StartError, Stopped};
+use lovebird_core::history::Keep;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::{Node, Options, Parts};
 use lovebird_core::planted::{self, Bug};
@@ -45,7 +46,7 @@ const fn model<S: Subject>() -> lovebird_core::service::Model {
 
 /// Creates options with small limits. So even a run of a few seconds has elections, new segments, snapshots and purges. Users may change a
 /// node's configuration when they restart the node. So later starts of a simulated node may also get other options.
-fn options(env: &Environment, node: u64, run: u64) -> Options {
+fn options<S: Subject>(env: &Environment, node: u64, run: u64) -> Options {
     let mut rng = Rng::new(env.seed, 1_000_000 * node + run);
     let usual = run == 1 || rng.coin_flip();
     let (snapshot_records, keep_records) =
@@ -58,6 +59,12 @@ fn options(env: &Environment, node: u64, run: u64) -> Options {
         election: Duration::from_millis(250),
         applies_in_place: rng.below(4) == 0,
         snapshot_fetch_timeout: rng.once_in(3).then(|| Duration::from_millis(rng.between(20, 2000))),
+        keep: rng.once_in(4).then(|| Keep {
+            time: Duration::from_millis(rng.between(500, 20_000)),
+            bytes: rng.between(8 << 10, 256 << 10),
+            records: rng.between(20, 400) / divisor,
+        }),
+        audit_states_every: <S::Load as Workload>::HAS_EQUAL_SNAPSHOTS.then_some(100 / divisor),
         ..Options::default()
     }
 }
@@ -260,7 +267,9 @@ async fn start<S: Subject>(
         .groups
         .zip(files.as_ref())
         .map(|(groups, files)| hosting::<S>(groups, files, &env.checker, replica, build));
-    let node = Node::open_with(service, parts, options(env, state.id, run), hosting).await?;
+    let node = Node::open_with(service, parts, options::<S>(env, state.id, run), hosting).await?;
+    let checker = env.checker.clone();
+    node.replay_with(move || S::service(Wrapper::for_replay(checker.clone(), replica), build));
     let host_node = Handle::current().get_node(madsim::plugin::node()).unwrap_or_else(|| {
         panic!("the task of node {} runs on no node", state.id);
     });

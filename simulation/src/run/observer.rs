@@ -59,6 +59,7 @@ pub(super) async fn observe<S: Subject>(cluster: Arc<Cluster<S>>, checker: Check
             let status = replica.node.status();
             cluster.record_term(node, status.term);
             check_status(&checker, &status);
+            replica.node.divergences().iter().for_each(|(_, found)| checker.on_divergence(found));
             let now = (status.role, status.term, status.committed, status.applied);
             if known.insert(node, now) != Some(now) {
                 checker.trace_event(|| EventKind::Status {

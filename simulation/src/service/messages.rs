@@ -34,6 +34,11 @@ pub struct Stamp {
 }
 
 impl Stamp {
+    /// The events that the wrapper emits for this record: none, one or two.
+    pub(crate) fn events(self) -> impl Iterator<Item = u64> {
+        (0..self.random % 3).map(move |number| self.random ^ number)
+    }
+
     pub(super) fn of(context: &Context) -> Stamp {
         Stamp {
             index: context.index(),

@@ -73,9 +73,17 @@ pub struct Wrapper<W: Workload> {
     digest: u64,
     checker: Checker,
     replica: Replica,
-    /// Whether this state machine is the working copy of a primary. Such a copy also contains changes that are not committed yet. So it
-    /// reports nothing to the checker.
-    is_copy: bool,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// The state machine of a replica.
+    Live,
+    /// The working copy of a primary. It also contains changes that are not committed yet. So it reports nothing to the checker.
+    WorkingCopy,
+    /// A replay of the past. It applies records a second time, and may begin at any snapshot.
+    Replay,
 }
 
 impl<W: Workload> Wrapper<W> {
@@ -83,7 +91,12 @@ impl<W: Workload> Wrapper<W> {
     pub fn new(checker: Checker, replica: Replica) -> Self {
         let machine = W::machine();
         let digest = W::digest(&machine);
-        Wrapper { machine, index: 0, digest, checker, replica, is_copy: false }
+        Wrapper { machine, index: 0, digest, checker, replica, purpose: Purpose::Live }
+    }
+
+    /// Creates a new state machine for a replay.
+    pub(crate) fn for_replay(checker: Checker, replica: Replica) -> Self {
+        Wrapper { purpose: Purpose::Replay, ..Wrapper::new(checker, replica) }
     }
 
     /// The log time of the next wake while `version` is in force.
@@ -94,6 +107,7 @@ impl<W: Workload> Wrapper<W> {
     /// Describes the next record before it is applied. The result has no command yet, like a wake.
     fn begin(&self, context: &Context) -> ApplyResult {
         self.checker.check_build(self.replica, context.version());
+        Stamp::of(context).events().for_each(|event| context.emit(&event));
         ApplyResult {
             name: None,
             context: user_context::<W>(context),
@@ -110,7 +124,11 @@ impl<W: Workload> Wrapper<W> {
     fn finish(&mut self, applied: ApplyResult) -> bool {
         (self.index, self.digest) = (applied.stamp.index, W::digest(&self.machine));
         let (digest, timer_after) = (self.digest, self.timer(applied.stamp.version));
-        !self.is_copy && self.checker.on_apply(self.replica, ApplyResult { digest, timer_after, ..applied })
+        let applied = ApplyResult { digest, timer_after, ..applied };
+        if self.purpose == Purpose::Replay {
+            self.checker.on_replay(self.replica.node, &applied);
+        }
+        self.purpose == Purpose::Live && self.checker.on_apply(self.replica, applied)
     }
 
     /// Runs one of the workload's own checks.
@@ -149,7 +167,7 @@ impl<W: Workload<Machine: Clone>> Clone for Wrapper<W> {
             digest: *digest,
             checker: checker.clone(),
             replica: *replica,
-            is_copy: true,
+            purpose: Purpose::WorkingCopy,
         }
     }
 }
@@ -237,7 +255,7 @@ impl<W: Workload> StateMachine for Wrapper<W> {
         );
         self.machine.restore(version.min(W::Machine::VERSION), snapshot.inner);
         (self.index, self.digest) = (snapshot.index, W::digest(&self.machine));
-        if !self.is_copy {
+        if self.purpose == Purpose::Live {
             self.checker.on_restore(self.replica, snapshot.index, snapshot.digest, self.digest);
         }
     }
@@ -262,7 +280,7 @@ where
 }
 
 /// Creates the context for the workload's own state machine. The simulator adds one version that this state machine does not know. So the
-/// new context never contains this additional version.
+/// new context never contains this additional version. It drops the workload's events, because the simulator does not know their type.
 fn user_context<W: Workload>(context: &Context) -> Context {
-    context.clone().with_version(context.version().min(W::Machine::VERSION))
+    context.clone().without_events().with_version(context.version().min(W::Machine::VERSION))
 }

@@ -185,6 +185,8 @@ impl Workload for Bank {
     type Proposal = Order;
     type Notes = ();
 
+    const HAS_EQUAL_SNAPSHOTS: bool = true;
+
     fn machine() -> Accounts {
         Accounts::without_fees(vec![BALANCE; ACCOUNTS as usize])
     }

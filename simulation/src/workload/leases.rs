@@ -128,6 +128,8 @@ impl Workload for Leases {
     type Proposal = LeaseCommand;
     type Notes = LastHolder;
 
+    const HAS_EQUAL_SNAPSHOTS: bool = true;
+
     fn machine() -> Grants {
         Grants::default()
     }

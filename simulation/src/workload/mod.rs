@@ -55,6 +55,9 @@ pub trait Workload: Send + Sync + 'static {
     /// Data that [`Workload::check`] and [`Workload::check_wake`] keep from one record to the next. If they need no data, use `()`.
     type Notes: Default + Send + 'static;
 
+    /// Whether equal states have equal snapshots, byte for byte. If so, the simulated nodes also audit their whole states.
+    const HAS_EQUAL_SNAPSHOTS: bool = false;
+
     /// Creates a new state machine.
     fn machine() -> Self::Machine;
 

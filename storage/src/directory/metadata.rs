@@ -33,9 +33,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use lovebird_core::format::identity::RaftId;
-use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Run};
+use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Registrations, Run};
 
-use super::text_file;
+use super::{subscribers, text_file};
 use crate::disk::Disk;
 
 /// Name of the file.
@@ -78,6 +78,14 @@ impl MetadataStore for MetadataFile {
 
     fn save(&self, metadata: &Metadata) -> io::Result<()> {
         text_file::replace(&*self.disk, &self.dir, METADATA, &encode(metadata))
+    }
+
+    fn load_registrations(&self) -> io::Result<Registrations> {
+        subscribers::read(&*self.disk, &self.dir)
+    }
+
+    fn save_registrations(&self, registrations: &Registrations) -> io::Result<()> {
+        subscribers::write(&*self.disk, &self.dir, registrations)
     }
 }
 

@@ -5,6 +5,7 @@
 //! | `lock` | locked while a node uses the directory |
 //! | `identity` | the cluster and the node, as text; see `identity.rs` for its lines |
 //! | `metadata` | facts that the node stores outside its log, as text; see `metadata.rs` for its lines |
+//! | `subscribers` | the registered subscribers, as text. Missing if there never were any |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
 //!
@@ -17,6 +18,7 @@
 
 pub(crate) mod identity;
 pub(crate) mod metadata;
+mod subscribers;
 mod text_file;
 
 use std::collections::BTreeSet;
@@ -30,6 +32,7 @@ use lovebird_core::service::Model;
 
 use self::identity::{IDENTITY, IDENTITY_NEW, IdentityFile, foreign};
 use self::metadata::{METADATA, METADATA_NEW, MetadataFile};
+use self::subscribers::{SUBSCRIBERS, SUBSCRIBERS_NEW};
 use crate::disk::{Disk, DiskLock};
 use crate::log::IfMissing;
 
@@ -42,8 +45,18 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 8] =
-    [IDENTITY, IDENTITY_NEW, IDENTITY_REMOVED, LOCK, LOG, METADATA, METADATA_NEW, SNAPSHOTS];
+const KNOWN_NAMES: [&str; 10] = [
+    IDENTITY,
+    IDENTITY_NEW,
+    IDENTITY_REMOVED,
+    LOCK,
+    LOG,
+    METADATA,
+    METADATA_NEW,
+    SNAPSHOTS,
+    SUBSCRIBERS,
+    SUBSCRIBERS_NEW,
+];
 
 /// The node and the cluster to which a data directory must belong.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -250,6 +250,16 @@ impl LogStore for GroupLog {
         if is_shared { disk_state.index().entry_bytes(0) } else { disk_state.index().bytes() }
     }
 
+    fn bytes_from(&self, from: u64) -> u64 {
+        let is_shared = self.inner.shared.has_many_groups();
+        let disk_state = read(&self.group.disk_state);
+        if is_shared {
+            disk_state.index().shared_bytes_from(from)
+        } else {
+            disk_state.index().bytes_from(from)
+        }
+    }
+
     fn failure(&self) -> Option<String> {
         self.inner.shared.failure()
     }

@@ -57,6 +57,7 @@ mod group_survey;
 mod survey;
 mod compare_groups;
 mod compare;
+mod stored_past;
 
 // Changing and creating directories.
 mod single_node;
@@ -74,6 +75,7 @@ pub use error::RescueError;
 pub use force_new_cluster::{RescueReport, rescue};
 pub use group_survey::{GroupSurvey, SnapshotPoint};
 pub use import::{Import, ImportReport, import, import_groups};
+pub use stored_past::{StoredHistory, StoredPast};
 pub use survey::{Survey, survey};
 
 /// The group of the first state machine. Its members are the nodes of the cluster.

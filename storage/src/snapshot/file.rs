@@ -41,11 +41,6 @@ impl OpenSnapshot {
         Ok(())
     }
 
-    /// Length of the content in bytes.
-    pub(super) fn content_bytes(&self) -> u64 {
-        self.footer.content_bytes
-    }
-
     fn content(&self) -> ContentReader {
         ContentReader {
             path: self.path.clone(),
@@ -64,6 +59,10 @@ impl SnapshotFile for OpenSnapshot {
 
     fn id(&self) -> SnapshotId {
         self.id
+    }
+
+    fn content_bytes(&self) -> u64 {
+        self.footer.content_bytes
     }
 
     fn read_raw(&self, offset: u64, bytes: usize) -> io::Result<Bytes> {

@@ -1,4 +1,5 @@
-//! Snapshot files. Each group has a directory, and each snapshot is one file in it. Each group keeps its two newest snapshots.
+//! Snapshot files. Each group has a directory, and each snapshot is one file in it. Each group keeps its two newest snapshots, and
+//! those that its history needs.
 //!
 //! # How a snapshot is written
 //!
@@ -47,6 +48,7 @@ use std::sync::{Arc, Mutex};
 
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::past::Base;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::snapshot_store::{
     SnapshotFile, SnapshotId, SnapshotMeta, SnapshotReceiver, SnapshotStore, SnapshotWriter,
@@ -91,6 +93,10 @@ struct Files {
     gate: Arc<CloseGate>,
     /// Finished files, oldest first.
     finished: Mutex<Vec<Finished>>,
+    /// A copy of the descriptions in `finished`. Nobody holds this lock while waiting for the disk.
+    listed: Mutex<Vec<Base>>,
+    /// The argument of the last [`SnapshotStore::keep_from`].
+    kept_from: AtomicU64,
     transfer: Mutex<Option<PartialTransfer>>,
     /// A random number that is part of all temporary names. It is different each time the directory is opened, so no temporary name is used
     /// again.
@@ -102,7 +108,9 @@ struct Files {
 /// A finished file.
 struct Finished {
     last: EntryId,
-    /// `None` in a lazily opened directory. Thousands of groups must not keep thousands of files open.
+    base: Base,
+    /// `None` in a lazily opened directory, and for all but the newest files. Thousands of groups or a long history must not keep
+    /// thousands of files open.
     open: Option<Arc<OpenSnapshot>>,
 }
 
@@ -150,7 +158,7 @@ impl SnapshotDirectory {
 
 impl Files {
     fn new(disk: Arc<dyn Disk>, dir: PathBuf, group: GroupId, options: SnapshotOptions) -> Files {
-        let (gate, finished, transfer, next_partial, is_created) = Default::default();
+        let (gate, finished, listed, transfer, next_partial, is_created) = Default::default();
         let (name_prefix, is_lazy) = (runtime::random_u64(), false);
         Files {
             disk,
@@ -161,6 +169,8 @@ impl Files {
             is_created,
             gate,
             finished,
+            listed,
+            kept_from: AtomicU64::new(u64::MAX),
             transfer,
             name_prefix,
             next_partial,
@@ -176,7 +186,7 @@ impl Files {
         }
         // An earlier process may have ended between the rename of a snapshot and the sync. The node will purge its log up to this snapshot.
         disk.sync_dir(dir)?;
-        let mut finished: Vec<Arc<OpenSnapshot>> = Vec::new();
+        let mut finished: Vec<Finished> = Vec::new();
         // The list of names begins with the oldest snapshot. Reverse it to begin with the newest one.
         for name in disk.list(dir)?.iter().rev() {
             let path = dir.join(name);
@@ -190,16 +200,47 @@ impl Files {
                     tracing::warn!(%error, "removing an old snapshot that cannot be read; a newer one exists");
                     remove_old(&**disk, &path);
                 }
-                opened => finished.push(Arc::new(check_location(opened.map_err(damaged)?, &path, group)?)),
+                opened => {
+                    let mut file =
+                        self.retain(&Arc::new(check_location(opened.map_err(damaged)?, &path, group)?));
+                    file.open.take_if(|_| finished.len() >= RETAINED_SNAPSHOTS);
+                    finished.push(file);
+                }
             }
         }
-        finished.sort_by_key(|snapshot| sort_key(snapshot));
-        self.finished = Mutex::new(finished.iter().map(|snapshot| self.retain(snapshot)).collect());
+        finished.reverse();
+        self.listed = Mutex::new(finished.iter().map(|file| file.base).collect());
+        self.finished = Mutex::new(finished);
         Ok(())
     }
 
     fn retain(&self, snapshot: &Arc<OpenSnapshot>) -> Finished {
-        Finished { last: snapshot.meta().last_entry(), open: (!self.is_lazy).then(|| snapshot.clone()) }
+        let (last, base) = (snapshot.meta().last_entry(), Base::of(&**snapshot));
+        Finished { last, base, open: (!self.is_lazy).then(|| snapshot.clone()) }
+    }
+
+    /// The caller must hold the lock on `finished`, so that nobody removes the file first.
+    fn open(&self, file: &Finished) -> io::Result<Arc<dyn SnapshotFile>> {
+        let Some(open) = &file.open else {
+            let path = self.dir.join(file_name(file.last));
+            return Ok(Arc::new(open_finished(&path, self.disk.open(&path)?, self.group)?));
+        };
+        Ok(open.clone())
+    }
+
+    /// Removes the snapshots that nobody needs, and closes the old ones that stay.
+    fn prune(&self, finished: &mut Vec<Finished>) {
+        let (older, kept_from) =
+            (finished.len().saturating_sub(RETAINED_SNAPSHOTS), self.kept_from.load(Ordering::SeqCst));
+        finished[..older].iter_mut().for_each(|file| file.open = None);
+        let outdated: Vec<Finished> =
+            finished.extract_if(..older, |file| file.last.raft_index < kept_from).collect();
+        *lock(&self.listed) = finished.iter().map(|file| file.base).collect();
+        for file in outdated {
+            lovebird_core::sometimes!("an old snapshot is removed");
+            // The removal needs no sync. After a crash, the file may exist again, but then the next new snapshot removes it.
+            remove_old(&*self.disk, &self.dir.join(file_name(file.last)));
+        }
     }
 }
 
@@ -221,14 +262,25 @@ impl SnapshotStore for SnapshotDirectory {
 
     fn latest(&self) -> io::Result<Option<Arc<dyn SnapshotFile>>> {
         let _permit = self.0.gate.permit()?;
-        // Hold the lock until the file is open, so that no newer snapshot removes it first.
-        match lock(&self.0.finished).last() {
-            None => Ok(None),
-            Some(Finished { open: Some(open), .. }) => Ok(Some(open.clone())),
-            Some(Finished { last, open: None }) => {
-                let path = self.0.dir.join(file_name(*last));
-                Ok(Some(Arc::new(open_finished(&path, self.0.disk.open(&path)?, self.0.group)?)))
-            }
+        lock(&self.0.finished).last().map(|file| self.0.open(file)).transpose()
+    }
+
+    fn list(&self) -> Vec<Base> {
+        lock(&self.0.listed).clone()
+    }
+
+    fn open(&self, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>> {
+        let _permit = self.0.gate.permit()?;
+        self.0.open(
+            lock(&self.0.finished).iter().find(|file| file.last == last).ok_or(io::ErrorKind::NotFound)?,
+        )
+    }
+
+    fn keep_from(&self, raft_index: u64) {
+        self.0.kept_from.store(raft_index, Ordering::SeqCst);
+        // A closed store changes nothing any more.
+        if let Ok(_permit) = self.0.gate.permit() {
+            self.0.prune(&mut lock(&self.0.finished));
         }
     }
 
@@ -277,12 +329,7 @@ impl Files {
         finished.retain(|other| other.last != snapshot.meta().last_entry());
         finished.push(self.retain(&snapshot));
         finished.sort_by_key(|finished| (finished.last.raft_index, finished.last.term));
-        while finished.len() > RETAINED_SNAPSHOTS {
-            lovebird_core::sometimes!("an old snapshot is removed");
-            let oldest = finished.remove(0);
-            // The removal needs no sync. After a crash, the file may exist again, but then the next new snapshot removes it.
-            remove_old(&*self.disk, &self.dir.join(file_name(oldest.last)));
-        }
+        self.prune(&mut finished);
         Ok(snapshot)
     }
 

@@ -271,6 +271,16 @@ pub(crate) enum Online {
         #[arg(long, conflicts_with_all = ["group", "hold", "release"])]
         hold_all: bool,
     },
+    /// Shows how much history each node keeps, and the registered subscribers.
+    History {
+        /// First remove this registered subscriber.
+        #[arg(long, value_name = "NAME")]
+        forget: Option<String>,
+        #[command(flatten)]
+        group: GroupOption,
+    },
+    /// Finds the first record at which the replicas differ. Shows its command, both replies, and how the states differ.
+    Audit(GroupOption),
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state to a file, and verifies the file. With --out, makes backups.
@@ -303,6 +313,8 @@ impl Online {
             Online::Status(option)
             | Online::Members(option)
             | Online::Snapshot(option)
+            | Online::Audit(option)
+            | Online::History { group: option, .. }
             | Online::Transfer { group: option, .. } => option.group.as_deref(),
             Online::Export { group, .. } => group.as_deref(),
             Online::Versions { group, .. } => {

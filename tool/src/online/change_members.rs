@@ -43,6 +43,8 @@ pub(super) fn requested_change(command: Online) -> (Change, Option<MembershipVer
         | Online::Rebalance { .. }
         | Online::Transfer { .. }
         | Online::Versions { .. }
+        | Online::History { .. }
+        | Online::Audit(_)
         | Online::Snapshot(_)
         | Online::Export { .. }) => unreachable!("{other:?} changes no members"),
     };

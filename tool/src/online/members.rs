@@ -121,6 +121,7 @@ pub(super) mod tests {
         let following = |held, silent_ms, snapshot| Some(FollowerProgress { held, silent_ms, snapshot });
         let snapshot = Some(SnapshotProgress { sent: 10, length: 40 });
         Status {
+            history: None,
             id: 2,
             role: Role::Leader,
             term: 3,

@@ -10,6 +10,8 @@ mod export;
 mod backups;
 mod partial_file;
 mod groups;
+mod history;
+mod audit;
 mod live;
 
 use std::cell::RefCell;
@@ -202,6 +204,8 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
             }
             versions::run(cluster, change).await
         }
+        Online::History { forget, .. } => history::run(cluster, forget.as_deref()).await,
+        Online::Audit(_) => return audit::run(cluster, is_one_group, output).await,
         Online::Snapshot(_) => snapshot::run(cluster).await,
         Online::Export { file: Some(file), force, group, .. } => {
             let if_exists =

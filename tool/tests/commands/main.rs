@@ -17,3 +17,4 @@ mod tls;
 mod backups;
 mod dashboard;
 mod groups;
+mod history;

@@ -8,9 +8,9 @@ use lovebird_core::format::versions::Versions;
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::{
     Answers, Change, ChangeReply, ChangeRequest, ClockReading, ClusterInfo, ExportPiece, FollowerProgress,
-    IfPurged, Member, MembershipVersion, Outcome, Part, ProposalKind, ProposeRequest, QueryOutcome,
-    QueryPart, QueryReply, QueryRequest, Role, SnapshotPiece, SnapshotProgress, Standing, Status,
-    SubscribeReply, SubscribeRequest,
+    HistoryStatus, IfPurged, Member, MembershipVersion, Outcome, Part, ProposalKind, ProposeRequest,
+    QueryOutcome, QueryPart, QueryReply, QueryRequest, Role, SnapshotPiece, SnapshotProgress, Standing,
+    Status, SubscribeReply, SubscribeRequest,
 };
 use lovebird_core::service::Model;
 
@@ -97,6 +97,7 @@ pub(super) fn subscription_replies(
 /// Status of the scripted node.
 pub(super) fn status(group: GroupId) -> Status {
     Status {
+        history: Some(HistoryStatus { first: 1, snapshots: 2, bytes: 3 }),
         id: 2,
         role: Role::Learner,
         term: group.into(),

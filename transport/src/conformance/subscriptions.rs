@@ -16,7 +16,14 @@ use crate::limits::MESSAGE_BYTES_MAX;
 const MIB: usize = 1 << 20;
 
 fn request(if_purged: IfPurged) -> SubscribeRequest {
-    SubscribeRequest { cluster: ClusterName(3), group: 7, from: 4, if_purged, incarnation: 0 }
+    SubscribeRequest {
+        cluster: ClusterName(3),
+        group: 7,
+        from: 4,
+        if_purged,
+        incarnation: 0,
+        with_outputs: false,
+    }
 }
 
 async fn subscribe(proxy: &dyn Endpoint, if_purged: IfPurged) -> Replies<SubscribeReply> {

@@ -12,11 +12,11 @@ use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ArrangeReply, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
-    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, ProposeOpen,
-    ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
-    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply,
-    Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport, TransportError,
-    TransportResult, VoteReply, VoteRequest,
+    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, HistoryReply,
+    HistoryRequest, ProposeOpen, ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest,
+    ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece,
+    SnapshotReply, Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport,
+    TransportError, TransportResult, VoteReply, VoteRequest,
 };
 use prost::Message;
 use tonic::transport::Channel;
@@ -362,6 +362,13 @@ impl Endpoint for Proxy {
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
         let send = |channel, request| -> ResponseFuture<_> {
             Box::pin(async move { clients(channel).subscribe(request).await })
+        };
+        self.server_stream(request, send).await
+    }
+
+    async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        let send = |channel, request| -> ResponseFuture<_> {
+            Box::pin(async move { clients(channel).history(request).await })
         };
         self.server_stream(request, send).await
     }

@@ -12,9 +12,9 @@ use http_body::Body as HttpBody;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::transport::{
-    AppendRequest, ChangeRequest, Confirm, Endpoint, HandOverRequest, Hello, ProposeOpen, ProposeRequest,
-    QueryOpen, QueryRequest, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SubscribeRequest,
-    TransferRequest, VoteRequest,
+    AppendRequest, ChangeRequest, Confirm, Endpoint, HandOverRequest, Hello, HistoryRequest, ProposeOpen,
+    ProposeRequest, QueryOpen, QueryRequest, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
+    SubscribeRequest, TransferRequest, VoteRequest,
 };
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -44,6 +44,7 @@ pub enum Request {
     HandOver(HandOverRequest),
     TakeSnapshot(GroupId),
     Export(GroupId),
+    History(HistoryRequest),
 }
 
 impl Request {
@@ -69,6 +70,7 @@ impl Request {
             Request::HandOver(request) => ("Operators/HandOver", one(request)),
             Request::TakeSnapshot(group) => ("Operators/TakeSnapshot", one(wire::TakeSnapshotRequest(group))),
             Request::Export(group) => ("Operators/Export", one(wire::ExportRequest(group))),
+            Request::History(request) => ("Clients/History", one(request)),
         }
     }
 }

@@ -15,10 +15,11 @@ use crate::proto::peers_server::Peers;
 use crate::proto::{
     AppendMessage, AppendReply, ArrangeReply, ArrangeRequest, ChangeReply, ChangeRequest, ExportPiece,
     ExportRequest, FetchSnapshotRequest, GroupsReply, GroupsRequest, HandOverReply, HandOverRequest,
-    HelloReply, HelloRequest, ProposeMessage, ProposeReply, Pulse, QueryMessage, QueryReply, ReadIndexReply,
-    ReadIndexRequest, ReportReply, RoundMessage, RoundReply, Route, SnapshotMessage, SnapshotPiece,
-    SnapshotReply, StatusReply, StatusRequest, SubscribeReply, SubscribeRequest, TakeSnapshotReply,
-    TakeSnapshotRequest, TransferReply, TransferRequest, VoteReply, VoteRequest,
+    HelloReply, HelloRequest, HistoryReply, HistoryRequest, ProposeMessage, ProposeReply, Pulse,
+    QueryMessage, QueryReply, ReadIndexReply, ReadIndexRequest, ReportReply, RoundMessage, RoundReply, Route,
+    SnapshotMessage, SnapshotPiece, SnapshotReply, StatusReply, StatusRequest, SubscribeReply,
+    SubscribeRequest, TakeSnapshotReply, TakeSnapshotRequest, TransferReply, TransferRequest, VoteReply,
+    VoteRequest,
 };
 use crate::stream::{ErrorSlot, check_reply, end_with_error, incoming};
 use crate::wire::{self, Frame, Wire};
@@ -172,6 +173,7 @@ impl Peers for Handler {
 
 #[tonic::async_trait]
 impl Clients for Handler {
+    type HistoryStream = ReplyStream<HistoryReply>;
     type ProposeStream = ReplyStream<ProposeReply>;
     type QueriesStream = ReplyStream<QueryReply>;
     type SubscribeStream = ReplyStream<SubscribeReply>;
@@ -186,6 +188,10 @@ impl Clients for Handler {
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> GrpcResult<Self::SubscribeStream> {
         server_stream(request, |request| self.0.subscribe(request)).await
+    }
+
+    async fn history(&self, request: Request<HistoryRequest>) -> GrpcResult<Self::HistoryStream> {
+        server_stream(request, |request| self.0.history(request)).await
     }
 
     async fn groups(&self, request: Request<GroupsRequest>) -> GrpcResult<GroupsReply> {

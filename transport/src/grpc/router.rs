@@ -101,7 +101,8 @@ fn admit(remote: &Arc<Remote>, action: Action) -> TransportResult<Arc<Call>> {
 fn action_of(path: &str) -> Option<Action> {
     Some(match path.strip_prefix("/lovebird.v1.")?.split_once('/')? {
         ("Peers", _) => Action::Replicate,
-        ("Clients", "Status" | "Groups") => Action::Status,
+        // The node checks each question about the history again, because they need different permissions.
+        ("Clients", "Status" | "Groups" | "History") => Action::Status,
         ("Clients", "Propose") => Action::Propose,
         ("Clients", "Queries") => Action::Query,
         ("Clients", "Subscribe") => Action::Subscribe,

@@ -114,6 +114,21 @@ pub(super) const QUERY: StreamKind = StreamKind {
     // Queries do not change the state.
     repeatable: true,
 };
+pub(super) const HISTORY: StreamKind = StreamKind {
+    action: Action::Status,
+    opening: "history",
+    request: "history",
+    accepted: "history taken",
+    reply: "history reply",
+    repeatable: false,
+};
+pub(super) const AUDIT: StreamKind = StreamKind {
+    opening: "audit",
+    request: "audit",
+    accepted: "audit taken",
+    reply: "audit reply",
+    ..HISTORY
+};
 pub(super) const SUBSCRIBE: StreamKind = StreamKind {
     action: Action::Subscribe,
     opening: "subscribe",

@@ -14,19 +14,20 @@ use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::ports::access::Action;
 use lovebird_core::ports::transport::{
     AppendReply, AppendRequest, ArrangeReply, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
-    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, ProposeOpen,
-    ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
-    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status,
-    SubscribeReply, SubscribeRequest, TransferRequest, TransportResult, VoteReply, VoteRequest,
+    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, HistoryReply,
+    HistoryRequest, ProposeOpen, ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest,
+    Question, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
+    SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportResult,
+    VoteReply, VoteRequest,
 };
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::message_kinds::{
-    APPEND, ARRANGE, CHANGE, CallKind, EXPORT, FETCH_SNAPSHOT, GROUPS, HAND_OVER, HELLO, PRE_VOTE, PROPOSE,
-    PULSES, QUERY, READ_INDEX, READ_ROUNDS, REPORT, SNAPSHOT, STATUS, SUBSCRIBE, StreamKind, TAKE_SNAPSHOT,
-    TRANSFER, VOTE,
+    APPEND, ARRANGE, AUDIT, CHANGE, CallKind, EXPORT, FETCH_SNAPSHOT, GROUPS, HAND_OVER, HELLO, HISTORY,
+    PRE_VOTE, PROPOSE, PULSES, QUERY, READ_INDEX, READ_ROUNDS, REPORT, SNAPSHOT, STATUS, SUBSCRIBE,
+    StreamKind, TAKE_SNAPSHOT, TRANSFER, VOTE,
 };
 use super::tasks::{CallTask, RequestSender, spawn_on};
 use super::{Delivery, Link, MemoryNetwork, NodeHandle};
@@ -395,6 +396,14 @@ impl Endpoint for Proxy {
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
         self.server_stream(SUBSCRIBE, request, |node, request| {
             Box::pin(async move { node.subscribe(request).await })
+        })
+        .await
+    }
+
+    async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        let kind = if matches!(request.question, Question::Compare { .. }) { AUDIT } else { HISTORY };
+        self.server_stream(kind, request, |node, request| {
+            Box::pin(async move { node.history(request).await })
         })
         .await
     }

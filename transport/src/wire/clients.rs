@@ -130,6 +130,7 @@ impl Wire for Status {
             versions: Some(self.versions.into_proto()),
             supported: self.supported.map(Wire::into_proto),
             hold: self.hold,
+            history: self.history.map(Wire::into_proto),
             clock: self
                 .clock
                 .map(|clock| proto::ClockReading { wall_ns: clock.wall_ns, log_time_ns: clock.log_time_ns }),
@@ -156,6 +157,7 @@ impl Wire for Status {
             versions: convert_optional(proto.versions)?.unwrap_or_default(),
             supported: convert_optional(proto.supported)?,
             hold: proto.hold,
+            history: convert_optional(proto.history)?,
             clock: proto
                 .clock
                 .map(|clock| ClockReading { wall_ns: clock.wall_ns, log_time_ns: clock.log_time_ns }),

@@ -1,25 +1,14 @@
 //! Messages about the many groups of a cluster.
 
-use bytes::Bytes;
-use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::transport::{
-    ArrangeReply, GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus, TransportError,
-    TransportResult,
+    ArrangeReply, GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus, TransportResult,
 };
 
 use super::clients::{read_role, write_role};
-use super::{Wire, required};
+use super::{Wire, read, required, write};
 use crate::proto::{self, arrange_reply};
-
-fn write(value: &impl Data) -> Bytes {
-    Bincode::encode(value).expect("the directory's types are plain data").into()
-}
-
-fn read<T: Data>(bytes: &[u8], name: &str) -> TransportResult<T> {
-    Bincode::decode(bytes).map_err(|error| TransportError::Malformed(format!("invalid {name}: {error}")))
-}
 
 impl Wire for Pulse {
     type Proto = proto::Pulse;

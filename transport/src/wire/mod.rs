@@ -9,6 +9,7 @@ mod subscriptions;
 mod operators;
 mod report;
 mod groups;
+mod history;
 mod common;
 mod peers;
 #[cfg(test)]
@@ -17,6 +18,7 @@ mod tests;
 use bytes::Bytes;
 use prost::Message;
 
+use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::entry::{Entry, decode_entries};
 use lovebird_core::ports::transport::{TransportError, TransportResult};
 
@@ -83,4 +85,14 @@ fn convert_optional<T: Wire>(field: Option<T::Proto>) -> TransportResult<Option<
 /// Converts a required field.
 fn convert_required<T: Wire>(field: Option<T::Proto>, name: &str) -> TransportResult<T> {
     T::from_proto(required(field, name)?)
+}
+
+/// Encodes one of the core's own types, which protobuf carries as bytes.
+fn write(value: &impl Data) -> Bytes {
+    Bincode::encode(value).expect("the core's types are plain data").into()
+}
+
+/// Decodes the result of [`write()`].
+fn read<T: Data>(bytes: &[u8], name: &str) -> TransportResult<T> {
+    Bincode::decode_new(bytes).map_err(|error| TransportError::Malformed(format!("invalid {name}: {error}")))
 }

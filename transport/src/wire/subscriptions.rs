@@ -21,6 +21,7 @@ impl Wire for SubscribeRequest {
             from: self.from,
             if_purged: if_purged.into(),
             life: self.incarnation,
+            with_outputs: self.with_outputs,
         }
     }
 
@@ -34,6 +35,7 @@ impl Wire for SubscribeRequest {
             group: proto.group,
             from: proto.from,
             if_purged,
+            with_outputs: proto.with_outputs,
             incarnation: proto.life,
         })
     }
@@ -49,6 +51,7 @@ impl Wire for SubscribeReply {
                 subscribe_reply::Kind::State(proto::StatePiece { index, version, bytes, last })
             }
             SubscribeReply::Purged { first } => subscribe_reply::Kind::Purged(proto::Purged { first }),
+            SubscribeReply::Outputs(batch) => subscribe_reply::Kind::Outputs(batch),
             SubscribeReply::Idle => subscribe_reply::Kind::Idle(proto::Idle {}),
         };
         proto::SubscribeReply { kind: Some(kind) }
@@ -61,6 +64,7 @@ impl Wire for SubscribeReply {
                 SubscribeReply::State { index, version, bytes, last }
             }
             subscribe_reply::Kind::Purged(proto::Purged { first }) => SubscribeReply::Purged { first },
+            subscribe_reply::Kind::Outputs(batch) => SubscribeReply::Outputs(batch),
             subscribe_reply::Kind::Idle(proto::Idle {}) => SubscribeReply::Idle,
         })
     }

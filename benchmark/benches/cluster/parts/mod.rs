@@ -5,6 +5,7 @@ mod goals;
 pub(crate) mod connections;
 pub(crate) mod failover;
 pub(crate) mod groups;
+pub(crate) mod history;
 pub(crate) mod limits;
 pub(crate) mod log;
 pub(crate) mod overload;

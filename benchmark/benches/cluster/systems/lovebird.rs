@@ -26,6 +26,8 @@ pub(crate) struct Lovebird {
     addresses: Vec<String>,
     /// The security of the clients.
     security: Security,
+    /// The name in the tables.
+    pub(crate) name: &'static str,
 }
 
 /// Arguments of a node.
@@ -43,6 +45,9 @@ pub(crate) struct NodeOptions {
     /// Takes snapshots only on request.
     #[arg(long)]
     snapshots_by_hand: bool,
+    /// Switches the audit off.
+    #[arg(long)]
+    without_audit: bool,
     /// Uses TLS, with the files in this directory.
     #[arg(long)]
     certificates: Option<PathBuf>,
@@ -60,6 +65,8 @@ pub(crate) struct Settings {
     pub(crate) snapshots_by_hand: bool,
     /// Whether all connections use TLS.
     pub(crate) uses_tls: bool,
+    /// Whether the audit is off.
+    pub(crate) without_audit: bool,
     /// Whether nodes record a trace.
     pub(crate) is_traced: bool,
 }
@@ -80,6 +87,9 @@ impl Lovebird {
             if settings.snapshots_by_hand {
                 command.arg("--snapshots-by-hand");
             }
+            if settings.without_audit {
+                command.arg("--without-audit");
+            }
             if settings.uses_tls {
                 command.arg("--certificates").arg(dir);
             }
@@ -92,7 +102,8 @@ impl Lovebird {
             let log = dir.join(format!("lovebird-{id}.log"));
             nodes.push(Process::start(&format!("node {id}"), command, &log)?);
         }
-        let mut started = Lovebird { nodes, addresses, security };
+        let name = if settings.uses_tls { "lovebird-tls" } else { "lovebird" };
+        let mut started = Lovebird { nodes, addresses, security, name };
         let begun = Instant::now();
         while started.leader().await.is_none() {
             for node in &mut started.nodes {
@@ -164,8 +175,7 @@ impl System for Lovebird {
     type Client = Handle;
 
     fn facts(&self) -> Facts {
-        let name = if matches!(self.security, Security::Plaintext) { "lovebird" } else { "lovebird-tls" };
-        Facts { name: name.to_owned(), acknowledges: "synced by two of three" }
+        Facts { name: self.name.to_owned(), acknowledges: "synced by two of three" }
     }
 
     fn processes(&self) -> Vec<u32> {
@@ -222,6 +232,9 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
     }
     if options.snapshots_by_hand {
         builder = builder.snapshot_every(u64::MAX, u64::MAX);
+    }
+    if options.without_audit {
+        builder = builder.audit(lovebird::Audit::Off);
     }
     if let Some(dir) = options.certificates {
         builder = builder.tls(read_certificate(&dir, &format!("node-{}", options.id))?);

@@ -15,6 +15,7 @@
 //! ```
 
 mod groups;
+mod history;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::history::query_as_of;
 use super::{Answered, Client};
 use crate::client::queue::{Queue, Queued};
 use crate::error::{Cause, QueryError};
@@ -35,6 +36,7 @@ impl<S: Service> Client<S> {
     ///   not help.
     /// - [`QueryError::Panicked`]: the state machine panicked on this query. The same query fails again until you correct the state
     ///   machine.
+    /// - [`QueryError::NotKept`]: the nodes no longer have the history for [`Read::AsOf`].
     pub async fn query(&self, query: S::Query, read: Read) -> Result<Answered<S::Answer>, QueryError> {
         let _calling = self.core.calling();
         let disagree = |reason: String| QueryError::Codec { reason };
@@ -50,6 +52,15 @@ impl<S: Service> Client<S> {
             Read::Lease => (Some(Confirm::Lease), 0),
             Read::AtLeast(index) => (None, index),
             Read::Stale => (None, 0),
+            Read::AsOf(index) => {
+                // The future is boxed, so that it does not enlarge the future of each other query.
+                let answer =
+                    Box::pin(query_as_of(self.core.nodes(), index, query.into(), self.timeout)).await?;
+                return Ok(Answered {
+                    index,
+                    answer: Bincode::decode_response(&answer).map_err(|e| disagree(e.to_string()))?,
+                });
+            }
         };
         let (done, outcome) = oneshot::channel();
         self.core.shared.queries.waiting.push(PendingQuery {

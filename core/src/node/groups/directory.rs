@@ -14,8 +14,12 @@ use crate::format::directory::{
 };
 use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
 use crate::format::versions::Versions;
+use crate::history::Archive;
+use crate::ports::past::Past;
 use crate::ports::runtime::{Signal, lock};
+use crate::ports::transport::{HistoryReply, Question};
 use crate::service::Model;
+use crate::service::Service;
 use crate::service::context::Context;
 use crate::service::state_machine::StateMachine;
 
@@ -119,6 +123,21 @@ pub(super) struct DirectoryMachine(Arc<LocalDirectory>);
 impl DirectoryMachine {
     pub(super) fn new(local: Arc<LocalDirectory>) -> Self {
         DirectoryMachine(local)
+    }
+}
+
+/// Computes the directory from the past of its own group, without a node. The error is a sentence.
+///
+/// # Errors
+/// Fails if the past cannot be read.
+pub fn read_directory(past: Arc<dyn Past>) -> Result<Directory, String> {
+    let (index, latest) = (past.last_index(), Arc::new(LocalDirectory::default()));
+    let local = latest.clone();
+    let make = Arc::new(move || DirectoryMachine::new(local.clone()).erase());
+    let digest = Question::Digest { after: index, last: index };
+    match Archive::new(past, ClusterId::default(), DIRECTORY_GROUP, make).ask(&digest, |_| {}) {
+        HistoryReply::Failed(reason) => Err(reason),
+        _ => Ok(Arc::unwrap_or_clone(latest.get())),
     }
 }
 

@@ -16,11 +16,11 @@ use crate::ports::access::{Action, Caller, Rejection};
 use crate::ports::budget::Account;
 use crate::ports::transport::{
     AppendReply, AppendRequest, ArrangeReply, Change, ChangeReply, ChangeRequest, Confirm, Endpoint,
-    ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, ProposeOpen,
-    ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest, ReadIndex, Replies, Report,
-    RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece, SnapshotReply, Status,
-    SubscribeReply, SubscribeRequest, TransferRequest, Transport, TransportError, TransportResult, VoteReply,
-    VoteRequest,
+    ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply,
+    HistoryReply, HistoryRequest, ProposeOpen, ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply,
+    QueryRequest, Question, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk,
+    SnapshotOffer, SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest,
+    Transport, TransportError, TransportResult, VoteReply, VoteRequest,
 };
 
 /// The endpoint of a node with further groups, for one connection.
@@ -160,6 +160,15 @@ impl Endpoint for Router {
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
         self.handler(request.group)?.subscribe(request).await
+    }
+
+    async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        match &request.question {
+            Question::Compare { route, comparisons } => {
+                self.first.compare(route, comparisons, |group| self.handler(group).ok().map(Arc::new))
+            }
+            _ => self.handler(request.group)?.history(request).await,
+        }
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {

@@ -13,8 +13,9 @@ use super::sleep::{Founding, Sleeper};
 use super::stores::{OpenStores, Stores};
 use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
-use crate::format::directory::{DIRECTORY_GROUP, mix};
-use crate::format::identity::{ClusterId, GroupId, Identity, RaftId};
+use crate::format::directory::DIRECTORY_GROUP;
+use crate::format::identity::{GroupId, Identity, RaftId};
+use crate::history::origin_of;
 use crate::monitoring::journal::Severity;
 use crate::node::Options;
 use crate::node::handler::Handler;
@@ -113,6 +114,8 @@ impl SharedParts {
             snapshot_records: self.options.snapshot_records.min(DIRECTORY_SNAPSHOT_RECORDS),
             keep_records: self.options.keep_records.min(DIRECTORY_SNAPSHOT_RECORDS),
             snapshot_fetch_timeout: None,
+            keep: None,
+            audit_states_every: None,
             applies_in_place: false,
             client: ClientOptions::default(),
             ..self.options
@@ -140,8 +143,7 @@ impl SharedParts {
         let identity = Identity { id, model: machine.model(), ..first.identity.clone() };
         let stop = Arc::new(Stop::of_group(label.clone()));
         let surroundings = Surroundings {
-            // Otherwise all groups would draw the same random numbers.
-            origin: ClusterId(identity.origin().0 ^ mix(group.into())),
+            origin: origin_of(identity.origin(), group),
             worker: self.workers.worker(),
             telemetry: first.replica.telemetry().for_group(label.clone()),
         };
@@ -157,6 +159,7 @@ impl SharedParts {
             log,
             snapshots,
             metadata,
+            shared_history: first.history.node.clone(),
             peers,
             replica,
             stop,

@@ -82,6 +82,7 @@ use crate::ports::group_stores::GroupStores;
 use crate::ports::runtime::{self, Signal, Spawner, WorkerPool, lock};
 use crate::ports::transport::{Endpoint, Transport};
 use crate::service::{Erased, Model, Service};
+pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
 use endpoint::{LocalTransport, Router};
 use hosted::{Hosted, SharedParts};
@@ -121,8 +122,11 @@ pub struct GroupDefinition {
     /// The first limits. They count only when the name is created.
     pub limits: GroupLimits,
     model: Model,
-    make: Arc<dyn Fn(&Group) -> Erased + Send + Sync>,
+    make: MakeForGroup,
+    make_for_replay: MakeForGroup,
 }
+
+type MakeForGroup = Arc<dyn Fn(&Group) -> Erased + Send + Sync>;
 
 impl GroupDefinition {
     /// Defines `count` groups on all nodes, without limits. `make` creates the initial state of one group.
@@ -138,8 +142,15 @@ impl GroupDefinition {
             replicas: None,
             limits: GroupLimits::default(),
             model: S::MODEL,
+            make_for_replay: make.clone(),
             make,
         }
+    }
+
+    /// Creates the services of replays with another function. So the simulator can tell them from the replicas.
+    #[doc(hidden)]
+    pub fn replay_with<S: Service>(&mut self, make: impl Fn(&Group) -> S + Send + Sync + 'static) {
+        self.make_for_replay = Arc::new(move |group| make(group).erase());
     }
 }
 
@@ -402,6 +413,10 @@ impl Groups {
     /// All replicas that have started, the directory's first.
     fn all(&self) -> Vec<Arc<Hosted>> {
         [self.directory_replica.clone()].into_iter().chain(self.replicas.started()).collect()
+    }
+
+    pub(super) fn handlers(&self) -> Vec<Arc<Handler>> {
+        self.all().iter().map(|hosted| hosted.handler.clone()).collect()
     }
 
     /// Hands over all groups that this node leads, before it shuts down. Gives up after a few seconds.

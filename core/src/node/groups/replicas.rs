@@ -19,6 +19,7 @@ use super::{GROUPS_AT_ONCE, Group, Groups};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
+use crate::history::MakeService;
 use crate::monitoring::metrics;
 use crate::node::wiring::spawn_critical;
 use crate::ports::runtime::{self, Task, lock};
@@ -238,16 +239,21 @@ impl Groups {
             ))
         })?;
         let group = Group { name: text.clone(), number: new.group - name.first, count: name.count };
+        let (make_for_replay, replayed) = (definition.make_for_replay.clone(), group.clone());
+        let for_replays: MakeService = Arc::new(move || make_for_replay(&replayed));
         // The user's function may be slow, so it must not run on the async runtime.
         let ((done, made), make) = (oneshot::channel(), definition.make.clone());
         self.parts.workers.worker().submit(move || drop(done.send(contain(|| make(&group)))));
         let made =
             made.await.map_err(|_| Stopped::Internal("a state machine could not be created".to_owned()))?;
         let machine = made.map_err(|panic| Stopped::StateMachine { index: 0, panic })?;
-        self.parts.open(new, machine).await.map_err(|error| match error {
-            StartError::Stopped(reason) => reason,
-            StartError::Storage(error) => Stopped::Storage(error.to_string()),
-            error => Stopped::Internal(error.to_string()),
-        })
+        let opened = self.parts.open(new, machine).await;
+        opened.inspect(|hosted| hosted.handler.history.replay_with(for_replays)).map_err(
+            |error| match error {
+                StartError::Stopped(reason) => reason,
+                StartError::Storage(error) => Stopped::Storage(error.to_string()),
+                error => Stopped::Internal(error.to_string()),
+            },
+        )
     }
 }

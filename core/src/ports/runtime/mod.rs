@@ -83,6 +83,17 @@ pub(crate) fn rest(duration: Duration) {
     chosen::rest(duration);
 }
 
+/// Makes the thread of a [`Worker`] give way to the other threads, for good. Works only on Linux.
+pub(crate) fn give_way() {
+    #[cfg(all(target_os = "linux", not(madsim)))]
+    {
+        /// With this value, a busy thread gets about a tenth of a core that an ordinary thread needs, too.
+        const NICE: i32 = 10;
+        // On Linux, each thread has a priority of its own. An error means that the priority is even lower.
+        let _ = rustix::process::setpriority_process(None, NICE);
+    }
+}
+
 /// Runs `job` on a stack as large as that of a [`Worker`]. Blocks this thread until the job has ended.
 pub(crate) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
     chosen::on_large_stack(job);

@@ -6,7 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::Confirm;
-use super::{ClusterInfo, Member, MembershipVersion, Standing};
+use super::{ClusterInfo, HistoryStatus, Member, MembershipVersion, Standing};
 use crate::format::entry::Entry;
 use crate::format::identity::{ClusterName, GroupId, NodeId};
 use crate::format::versions::Versions;
@@ -125,6 +125,9 @@ pub enum Read {
     AtLeast(u64),
     /// The read sees the state that this replica has now. This state may be arbitrarily old.
     Stale,
+    /// The read sees the past: the state just after the record with this log index, or the initial state for 0. The node computes this
+    /// state with a replay, so it needs the [history](crate::history) from there on. If the record does not exist yet, the read waits.
+    AsOf(u64),
 }
 
 /// The first message of a stream of queries.
@@ -232,6 +235,8 @@ pub struct SubscribeRequest {
     pub from: u64,
     /// The action if the first record is no longer in the log.
     pub if_purged: IfPurged,
+    /// Whether the node sends [`SubscribeReply::Outputs`] instead of entries. An older node ignores this field.
+    pub with_outputs: bool,
     /// The incarnation that this message is meant for; 0 if any node may handle the message. A node that forwards a request sets this
     /// field, because the receiver's address may belong to a different node by now.
     pub incarnation: u64,
@@ -243,6 +248,9 @@ pub enum SubscribeReply {
     /// Committed entries, in order and with their log indexes. Contains only entries that hold valid records ([`crate::format::fence`] says
     /// which are valid). The first entry may also contain records that come before the requested record.
     Entries(Vec<Entry>),
+    /// Consecutive records with their replies and events, in the layout of [`crate::format::output`]. The batch may begin before the
+    /// requested record.
+    Outputs(Bytes),
     /// A piece of the state, with the same bytes that the service has written to the snapshot. After the last piece, the node sends the
     /// records that follow the state.
     State {
@@ -340,6 +348,8 @@ pub struct Status {
     pub hold: Option<u32>,
     /// The node's clocks; `None` if the node runs an older release.
     pub clock: Option<ClockReading>,
+    /// The history that the node keeps; `None` if the node runs an older release.
+    pub history: Option<HistoryStatus>,
 }
 
 impl Status {

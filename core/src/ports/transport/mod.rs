@@ -14,6 +14,7 @@
 
 mod clients;
 mod groups;
+mod history;
 mod operators;
 mod report;
 pub(crate) mod outcome;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::format::directory::Arrangement;
@@ -44,6 +46,10 @@ pub use clients::{
     SubscribeRequest,
 };
 pub use groups::{ArrangeReply, GroupsReport, GroupsRequest, Pulse, ReplicaActivity, ReplicaStatus};
+pub use history::{
+    Comparison, Divergence, EntryOutcomes, HistoryReply, HistoryRequest, HistoryStatus, Probe, Proof,
+    Question, RecordText, Testimony,
+};
 pub use operators::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, Member, MembershipVersion, SnapshotProgress,
@@ -52,7 +58,7 @@ pub use report::{Health, Measurements, NodeEvent, Report, Timings};
 
 /// Names the sender, receiver, group and cluster of a message between members. Every message and every stream between members carries a
 /// route. A node refuses messages that are meant for another receiver.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// The cluster.
     pub cluster: ClusterId,
@@ -432,6 +438,11 @@ pub trait Endpoint: Send + Sync + 'static {
 
     /// Sends committed records to a client. Later records follow as soon as they are committed, until the client drops the stream.
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>>;
+
+    /// Answers a question about the history. The last reply is the answer. Until then, the node reports its progress.
+    async fn history(&self, _request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
+        Err(TransportError::Refused("this node has no history".to_owned()))
+    }
 
     /// Returns the status of the node.
     async fn status(&self, group: GroupId) -> TransportResult<Status>;

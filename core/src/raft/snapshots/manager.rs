@@ -15,6 +15,8 @@
 //!
 //! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
 //!
+//! A node that keeps [history](crate::history) purges only up to the oldest snapshot that it keeps.
+//!
 //! If the manager cannot take a snapshot, the node continues and keeps its log. The manager tries again later.
 
 use std::io;
@@ -26,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{EXPORT_BYTES, SnapshotFetcher, export};
 use crate::format::entry::EntryId;
+use crate::history::{History, LivePast};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::budget::Account;
@@ -57,6 +60,9 @@ pub(crate) struct SnapshotManager {
     /// `None` if this node takes its own snapshots even while it leads.
     fetcher: Option<SnapshotFetcher>,
     requests: mpsc::UnboundedReceiver<Request>,
+    history: Arc<History>,
+    /// The last entry that only the history needs.
+    purge_allowed: Option<u64>,
     /// The last entry that the log may drop.
     purge_wanted: Option<u64>,
     /// The last entry that consensus was asked to purge.
@@ -82,13 +88,12 @@ enum Failure {
 impl SnapshotManager {
     pub(crate) fn new(
         consensus: Consensus,
-        replica: Arc<Replica>,
-        log: Arc<dyn LogStore>,
-        snapshots: Arc<dyn SnapshotStore>,
+        history: Arc<History>,
         peers: Arc<Peers>,
         keep_records: u64,
         fetcher: Option<SnapshotFetcher>,
     ) -> (SnapshotManager, SnapshotManagerHandle) {
+        let LivePast { log, snapshots, replica } = (*history.past).clone();
         let (sender, requests) = mpsc::unbounded_channel();
         let handle = SnapshotManagerHandle {
             consensus: consensus.clone(),
@@ -96,7 +101,7 @@ impl SnapshotManager {
             snapshots,
             requests: sender,
         };
-        let (purge_wanted, purge_asked) = (None, None);
+        let (purge_allowed, purge_wanted, purge_asked) = (None, None, None);
         let manager = SnapshotManager {
             consensus,
             replica,
@@ -105,6 +110,8 @@ impl SnapshotManager {
             keep_records,
             fetcher,
             requests,
+            history,
+            purge_allowed,
             purge_wanted,
             purge_asked,
         };
@@ -115,14 +122,22 @@ impl SnapshotManager {
     pub(crate) async fn run(mut self) {
         let due = self.replica.snapshot_due();
         let mut pause = None;
+        if let Some(last) = self.consensus.snapshot().filter(|_| self.history.retention.is_on()) {
+            self.purge_allowed = self.purge_point(last.raft_index);
+            // The limits may have changed, and a crash may have brought deleted snapshots back.
+            if self.purge().await.is_err() {
+                return;
+            }
+        }
         loop {
             let mut requests = Vec::new();
             let purge_waits = self.purge_wanted > self.purge_asked;
+            let check = if purge_waits { Some(PURGE_INTERVAL) } else { self.history.retention.next_trim() };
             let wake = async {
-                match pause {
-                    Some(pause) => runtime::sleep(pause).await,
-                    None if purge_waits => _ = runtime::timeout(PURGE_INTERVAL, due.notified()).await,
-                    None => due.notified().await,
+                match (pause, check) {
+                    (Some(pause), _) => runtime::sleep(pause).await,
+                    (None, Some(check)) => _ = runtime::timeout(check, due.notified()).await,
+                    (None, None) => due.notified().await,
                 }
             };
             tokio::select! {
@@ -198,12 +213,14 @@ impl SnapshotManager {
         let last = self.consensus.register_snapshot(file).await.ok_or(Failure::Stopped)?;
         let wanted =
             self.purge_point(last.raft_index).and_then(|raft_index| self.keep_for_followers(raft_index));
-        self.purge_wanted = self.purge_wanted.max(wanted);
+        self.purge_allowed = self.purge_allowed.max(wanted);
         self.purge().await
     }
 
     /// Asks consensus for the next purge. While the last purge is not done, asks only for the entries that are too old to keep.
     async fn purge(&mut self) -> Result<(), Failure> {
+        self.purge_wanted =
+            self.purge_wanted.max(self.purge_allowed.min(self.history.retention.trim().await));
         let too_old = self.replica.purge_limit_for_followers().min(self.purge_wanted);
         let is_done = self.log.state().purged.map(|last| last.raft_index) >= self.purge_asked;
         let next = if is_done { self.purge_wanted } else { too_old };

@@ -58,6 +58,7 @@ fn server() -> QueryServer {
         0,
         Twice.erase().0,
         policy,
+        None,
         stop.clone(),
         crate::replica::Surroundings::of_first_group(&identity),
     );

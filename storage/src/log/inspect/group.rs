@@ -2,6 +2,8 @@
 //! need more information than a report contains.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
 use lovebird_core::format::entry::{Entry, EntryId, EntryKind};
@@ -11,7 +13,8 @@ use lovebird_core::ports::log_store::LogState;
 
 use super::report::GroupReport;
 use crate::log::group::Group;
-use crate::sync::lock;
+use crate::log::read::ReadError;
+use crate::sync::{lock, read};
 
 /// The log of one group, in the state that a node would find when it opens the log.
 pub(crate) struct GroupView {
@@ -58,6 +61,24 @@ impl GroupView {
     pub(crate) fn at(&self, raft_index: u64) -> Option<(EntryId, Option<FenceState>)> {
         let point = lock(&self.group.state).point(raft_index)?;
         Some((point.id, point.numbering))
+    }
+
+    /// Reads entries, about `bytes_max` bytes. A running node may have reused their file meanwhile.
+    pub(crate) fn read(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let (mut extents, mut entries, on_disk) = (Vec::new(), Vec::new(), self.group.bounds.on_disk());
+        if on_disk.contains(&raft_indexes.start) {
+            let wanted = raft_indexes.start..raft_indexes.end.min(on_disk.end);
+            read(&self.group.disk_state).index().extents(wanted, bytes_max, &mut extents);
+        }
+        crate::log::read::extents(&extents, &mut entries).map_err(|failure| match failure {
+            ReadError::Disk(error) => error,
+            ReadError::Unknown(refusal) => refusal.into(),
+            ReadError::Damaged { segment, id, what, .. } => io::Error::other(format!(
+                "entry {id} in {} is damaged, or a running node has deleted it: {what}",
+                segment.path.display()
+            )),
+        })?;
+        Ok(entries)
     }
 
     /// The membership entries or the version entries that the log contains, newest first.

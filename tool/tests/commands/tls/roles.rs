@@ -29,6 +29,7 @@ async fn try_everything(security: Security, address: &str) -> (String, String) {
     let vote = Vote { term: 1, node: id(3), committed: false };
     let vote = VoteRequest { vote, last: None, leadership_transfer: false, runs: Vec::new() };
     let subscribe = SubscribeRequest {
+        with_outputs: false,
         cluster: Default::default(),
         group: 0,
         from: 1,

@@ -244,9 +244,16 @@ fn propose_reply() -> impl Strategy<Value = ProposeReply> {
 
 fn subscribe_request() -> impl Strategy<Value = SubscribeRequest> {
     let if_purged = prop_oneof![Just(IfPurged::Tell), Just(IfPurged::SendState)];
-    (any::<(u64, u32, u64, u64)>(), if_purged).prop_map(|((cluster, group, from, incarnation), if_purged)| {
-        SubscribeRequest { cluster: ClusterName(cluster), group, from, if_purged, incarnation }
-    })
+    (any::<(u64, u32, u64, u64, bool)>(), if_purged).prop_map(
+        |((cluster, group, from, incarnation, with_outputs), if_purged)| SubscribeRequest {
+            cluster: ClusterName(cluster),
+            group,
+            from,
+            if_purged,
+            incarnation,
+            with_outputs,
+        },
+    )
 }
 
 fn subscribe_reply() -> impl Strategy<Value = SubscribeReply> {
@@ -257,6 +264,7 @@ fn subscribe_reply() -> impl Strategy<Value = SubscribeReply> {
         }),
         any::<u64>().prop_map(|first| SubscribeReply::Purged { first }),
         Just(SubscribeReply::Idle),
+        bytes().prop_map(SubscribeReply::Outputs),
     ]
 }
 
@@ -271,6 +279,7 @@ fn status() -> impl Strategy<Value = Status> {
         |(role, (id, term, leader, indexes), members, version, cluster, versions, clock)| {
             let [committed, applied, snapshot, first, last] = indexes;
             Status {
+                history: leader.map(|bytes| HistoryStatus { first: snapshot, snapshots: term, bytes }),
                 committed,
                 applied,
                 snapshot,

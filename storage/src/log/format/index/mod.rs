@@ -36,6 +36,7 @@ use lovebird_core::format::fence::FenceState;
 use self::rows::{RowCursor, change, put_varint};
 use super::operation::Point;
 use super::segment::Segment;
+use crate::disk::SECTOR_BYTES;
 
 /// Among this number of consecutive entries, at least one has an anchor.
 const ANCHOR_ENTRIES: u64 = 128;
@@ -369,6 +370,24 @@ impl Index {
     pub(crate) fn entry_bytes(&self, first: u64) -> u64 {
         let all: u64 = self.segments.iter().map(|segment_index| segment_index.entry_bytes).sum();
         all - self.segments.front().map_or(0, |segment_index| segment_index.bytes_before(first))
+    }
+
+    /// Like [`Index::bytes`], but only from the entry `first` on.
+    pub(crate) fn bytes_from(&self, first: u64) -> u64 {
+        let bytes = |part: &SegmentIndex| {
+            part.file_end.checked_sub(part.cursor(first.max(part.first())).take()?.offset)
+        };
+        self.segments.iter().filter(|part| part.end > first).filter_map(bytes).sum()
+    }
+
+    /// Estimates the same for a log that groups share. There, the bytes between two entries may belong to other groups. So this counts the
+    /// entries, and for each one the padding that it would have in a frame of its own.
+    pub(crate) fn shared_bytes_from(&self, first: u64) -> u64 {
+        let bytes = |part: &SegmentIndex| {
+            let first = first.max(part.first());
+            part.entry_bytes - part.bytes_before(first) + (part.end - first) * SECTOR_BYTES as u64
+        };
+        self.segments.iter().filter(|part| part.end > first).map(bytes).sum()
     }
 
     pub(crate) fn clear(&mut self) {

@@ -12,9 +12,13 @@
 //! subscriber gets the state if its request asks for the state. Otherwise, the subscriber gets the reply `Purged`. The state comes from a
 //! snapshot file, which all subscribers share ([`super::state_reader`]).
 //!
+//! A subscriber can also get the replies and events of the records ([`outputs`]).
+//!
 //! Each subscriber needs memory for a few messages. The node reserves this memory on the [`Account`] of the subscriber's connection. If the
 //! account has little memory left, the node sends smaller messages, or waits. If a subscriber reads nothing for the time [`STALL_TIMEOUT`],
 //! the node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
+
+mod outputs;
 
 use std::future::Future;
 use std::io;
@@ -25,9 +29,10 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
-use super::other_logs::{Holder, OtherLogs};
+use super::other_logs::{Content, Holder, OtherLogs};
 use super::state_reader::StateReader;
 use crate::format::entry::Entry;
+use crate::history::History;
 use crate::planted::{self, Bug};
 use crate::ports::budget::{Account, EACH_BYTES, Reservation, held_until_sent};
 use crate::ports::log_store::LogStore;
@@ -75,6 +80,7 @@ pub(crate) struct Source {
     pub(crate) replica: Arc<Replica>,
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: SnapshotManagerHandle,
+    pub(crate) history: Arc<History>,
     pub(crate) others: OtherLogs,
     pub(crate) reads: Arc<ReadRounds>,
     /// Whether the group sleeps, and all its voters seem to run. A check of the leader would then only wake the group.
@@ -122,7 +128,8 @@ pub(crate) fn serve(
 ) -> Replies<SubscribeReply> {
     let (replies, outgoing) = mpsc::channel(AHEAD_MAX);
     let subscriber = Subscriber { replies, account };
-    let feed = Feed { source, next: request.from, entry: None, subscriber };
+    let content = if request.with_outputs { Content::Outputs } else { Content::Entries };
+    let feed = Feed { source, content, next: request.from, entry: None, subscriber };
     runtime::spawn(async move {
         let replies = feed.subscriber.replies.clone();
         let served = async {
@@ -218,6 +225,7 @@ impl Subscriber {
 
 struct Feed {
     source: Arc<Source>,
+    content: Content,
     /// The next log index to send.
     next: u64,
     /// The raft index of the next entry to read. `None` if this raft index is not known. The node then searches the log for the record
@@ -228,8 +236,11 @@ struct Feed {
 
 impl Feed {
     async fn run(mut self, if_purged: IfPurged) -> Result<(), End> {
+        if self.content == Content::Outputs {
+            return self.run_outputs(if_purged).await;
+        }
         loop {
-            let first = self.source.log.state().first_index;
+            let first = self.first();
             if self.next < first {
                 self.fill_gap(first, if_purged).await?;
                 continue;
@@ -248,6 +259,14 @@ impl Feed {
         }
     }
 
+    /// The first record that this node can send on its own.
+    fn first(&self) -> u64 {
+        match self.content {
+            Content::Entries => self.source.log.state().first_index,
+            Content::Outputs => self.source.history.first() + 1,
+        }
+    }
+
     /// Called when this log has purged the next record to send. `first` is the first log index that this log still has. Sends the missing
     /// records from the log of another node. If no other node has the missing records, `if_purged` decides what the subscriber gets.
     async fn fill_gap(&mut self, first: u64, if_purged: IfPurged) -> Result<(), End> {
@@ -255,7 +274,7 @@ impl Feed {
         let mut first = first;
         // Log indexes begin at 1. A subscriber that asks for 0 wants the state.
         if self.next > 0 {
-            let held = self.subscriber.wait(self.source.others.holding(self.next)).await?;
+            let held = self.subscriber.wait(self.source.others.holding(self.next, self.content)).await?;
             for holder in &held.holders {
                 if self.send_from(holder).await? {
                     crate::sometimes!("a subscriber is sent records that only another node still holds");
@@ -286,12 +305,15 @@ impl Feed {
     /// record.
     async fn send_from(&mut self, holder: &Holder) -> Result<bool, End> {
         let from = self.next;
-        let following = self.source.others.follow(holder, from);
+        let following = self.source.others.follow(holder, from, self.content);
         let Some(mut replies) = self.subscriber.wait(following).await? else { return Ok(false) };
-        while self.next < self.source.log.state().first_index {
+        while self.next < self.first() {
             let reply = runtime::timeout(SILENCE_MAX, replies.next());
             match self.subscriber.wait(reply).await? {
-                Ok(Some(Ok(SubscribeReply::Entries(entries)))) => {
+                Ok(Some(Ok(SubscribeReply::Outputs(batch)))) if self.content == Content::Outputs => {
+                    self.pass_on(batch).await?
+                }
+                Ok(Some(Ok(SubscribeReply::Entries(entries)))) if self.content == Content::Entries => {
                     self.advance(&entries);
                     self.subscriber.send_entries(entries).await?;
                 }

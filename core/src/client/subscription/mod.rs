@@ -9,7 +9,10 @@
 //! yet. If no reachable node holds the next record, the subscriber gets [`SubscribeError::Purged`]. With [`Subscription::or_state`], the
 //! subscriber gets a state instead of this error. The next events are the records after that state.
 //!
-//! The code that runs on the node is in `read/subscription_server.rs`.
+//! The code that runs on the node is in `read/subscription_server`.
+
+mod outputs;
+mod registration;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,14 +26,16 @@ use crate::error::{Cause, SubscribeError};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::ClusterId;
-use crate::format::record::records;
+use crate::format::record::{Record, records};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    ClusterInfo, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
+    ClusterInfo, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError, TransportResult,
 };
 use crate::service::machine::read_state;
 use crate::service::{Model, Service};
+pub use outputs::{Output, Outputs};
+use registration::Registration;
 
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -120,6 +125,8 @@ pub struct Subscription<S: Service> {
     denials: Denials,
     next: u64,
     if_purged: IfPurged,
+    with_outputs: bool,
+    registration: Option<Registration>,
     stream: Option<Replies<SubscribeReply>>,
     /// The value of `turn` that [`Nodes::preferred`] returned together with the current node.
     turn: usize,
@@ -144,6 +151,15 @@ struct ReceivedRecord {
     time: SystemTime,
     kind: EntryKind,
     payload: Bytes,
+    /// Both are empty unless the subscriber follows the outputs.
+    reply: Bytes,
+    events: Bytes,
+}
+
+/// The next item of a subscription, before its command is decoded.
+enum Item<S: Service> {
+    Record(ReceivedRecord),
+    State(Event<S>),
 }
 
 impl<S: Service> std::fmt::Debug for Subscription<S> {
@@ -159,6 +175,8 @@ impl<S: Service> Subscription<S> {
             denials: Denials::default(),
             next: from,
             if_purged: IfPurged::Tell,
+            with_outputs: false,
+            registration: None,
             stream: None,
             turn: 0,
             last_reply: Instant::now(),
@@ -197,9 +215,20 @@ impl<S: Service> Subscription<S> {
     /// - [`SubscribeError::OtherCluster`]: the nodes now belong to a new cluster, in which each log index refers to another record.
     ///   Subscribe again, and call [`Subscription::or_state`] to begin with the state.
     pub async fn next(&mut self) -> Result<Event<S>, SubscribeError> {
+        match self.next_item().await? {
+            Item::Record(record) => record.into_event(),
+            Item::State(state) => Ok(state),
+        }
+    }
+
+    async fn next_item(&mut self) -> Result<Item<S>, SubscribeError> {
         loop {
+            if let Some(registration) = &mut self.registration {
+                registration.report(&self.nodes, self.next);
+            }
             if let Some(arrived) = self.arrived.pop_front() {
-                return self.record(arrived);
+                self.next = arrived.index + 1;
+                return Ok(Item::Record(arrived));
             }
             let Some(stream) = &mut self.stream else {
                 if let Some(reason) = self.nodes.ended() {
@@ -208,27 +237,14 @@ impl<S: Service> Subscription<S> {
                 self.open().await?;
                 continue;
             };
-            // The timeout starts at the node's last message, not at this call. So the timeout does not start again if a caller drops the
-            // future and calls again.
-            let left = Instant::now().until(self.last_reply + self.message_timeout);
-            let reply = runtime::timeout(left, stream.next()).await;
-            let is_progress = matches!(
-                reply,
-                Ok(Some(Ok(SubscribeReply::Entries(_) | SubscribeReply::State { last: true, .. })))
-            );
-            if reply.is_err() {
-                self.message_timeout = (self.message_timeout * 2).min(MESSAGE_TIMEOUT_MAX);
-            } else if is_progress && self.last_reply.until(Instant::now()) < SILENCE_MAX / 2 {
-                self.message_timeout = SILENCE_MAX;
-            }
-            self.last_reply = Instant::now();
+            let reply = receive(stream, &mut self.last_reply, &mut self.message_timeout).await;
             match reply {
-                Ok(Some(Ok(SubscribeReply::Entries(entries)))) => {
-                    if !entries.into_iter().all(|entry| self.take(entry)) {
+                Ok(Some(Ok(records @ (SubscribeReply::Entries(_) | SubscribeReply::Outputs(_))))) => {
+                    if !self.take_all(records) {
                         crate::throttled!(
                             warn,
                             next = self.next,
-                            "a node sent records with a gap; the subscription tries another node"
+                            "a node sent records with a gap, or is too old to send outputs; the subscription tries another node"
                         );
                         self.try_next_node().await;
                     }
@@ -236,7 +252,9 @@ impl<S: Service> Subscription<S> {
                 Ok(Some(Ok(SubscribeReply::State { index, version, bytes, last }))) => {
                     self.state.extend_from_slice(&bytes);
                     if last {
-                        return self.restored(index, if version == 0 { self.node_version } else { version });
+                        return self
+                            .restored(index, if version == 0 { self.node_version } else { version })
+                            .map(Item::State);
                     }
                 }
                 Ok(Some(Ok(SubscribeReply::Purged { first }))) => {
@@ -263,6 +281,7 @@ impl<S: Service> Subscription<S> {
             group: self.nodes.group,
             from: self.next,
             if_purged: self.if_purged,
+            with_outputs: self.with_outputs,
             incarnation: 0,
         };
         self.state.clear();
@@ -323,6 +342,26 @@ impl<S: Service> Subscription<S> {
         runtime::sleep(RETRY_INTERVAL).await;
     }
 
+    /// Stores the new records of a message. Returns `false` if the subscription cannot use the message.
+    fn take_all(&mut self, records: SubscribeReply) -> bool {
+        match records {
+            SubscribeReply::Entries(entries) if !self.with_outputs => {
+                entries.into_iter().all(|entry| self.take(entry))
+            }
+            SubscribeReply::Outputs(batch) if self.with_outputs => self.take_outputs(batch),
+            _ => false,
+        }
+    }
+
+    /// Stores a record if it is the next one. Returns `false` if records before it are missing.
+    fn take_record(&mut self, record: ReceivedRecord) -> bool {
+        let (index, next) = (record.index, self.arrived.back().map_or(self.next, |last| last.index + 1));
+        if index == next {
+            self.arrived.push_back(record);
+        }
+        index <= next
+    }
+
     /// Stores the new records of an entry in `arrived`. Returns `false` if the subscription cannot use the entry, for example because
     /// earlier records are missing.
     fn take(&mut self, entry: Entry) -> bool {
@@ -331,32 +370,13 @@ impl<S: Service> Subscription<S> {
             return false;
         }
         let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(entry.header.time);
-        for (index, record) in (entry.header.first_index..).zip(records(entry.body)) {
-            let next = self.arrived.back().map_or(self.next, |last| last.index + 1);
-            let Ok(record) = record else { return false };
-            if index > next {
-                return false;
-            }
-            if index == next {
-                let (term, payload) = (entry.header.term, record.payload);
-                self.arrived.push_back(ReceivedRecord { index, term, time, kind, payload });
-            }
-        }
-        true
-    }
-
-    fn record(&mut self, arrived: ReceivedRecord) -> Result<Event<S>, SubscribeError> {
-        let ReceivedRecord { index, term, time, kind, payload } = arrived;
-        self.next = index + 1;
-        let model = match kind {
-            EntryKind::Wake => return Ok(Event::Wake { index, term, time }),
-            EntryKind::Outcomes => Model::PrimaryBackup,
-            _ => Model::StateMachine,
-        };
-        match Bincode::decode(&payload) {
-            Ok(command) => Ok(Event::Record(Logged { index, term, time, model, command })),
-            Err(error) => Err(SubscribeError::Codec { index, reason: error.to_string() }),
-        }
+        let term = entry.header.term;
+        (entry.header.first_index..).zip(records(entry.body)).all(|(index, record)| {
+            let (reply, events) = (Bytes::new(), Bytes::new());
+            record.is_ok_and(|Record { payload, .. }| {
+                self.take_record(ReceivedRecord { index, term, time, kind, payload, reply, events })
+            })
+        })
     }
 
     fn restored(&mut self, index: u64, version: u32) -> Result<Event<S>, SubscribeError> {
@@ -372,4 +392,43 @@ impl<S: Service> Subscription<S> {
         self.next = index + 1 + u64::from(planted::is(Bug::SkipBehindState));
         Ok(Event::State { index, version, snapshot })
     }
+}
+
+impl ReceivedRecord {
+    fn into_event<S: Service>(self) -> Result<Event<S>, SubscribeError> {
+        let ReceivedRecord { index, term, time, kind, payload, .. } = self;
+        let model = match kind {
+            EntryKind::Wake => return Ok(Event::Wake { index, term, time }),
+            EntryKind::Outcomes => Model::PrimaryBackup,
+            _ => Model::StateMachine,
+        };
+        match Bincode::decode(&payload) {
+            Ok(command) => Ok(Event::Record(Logged { index, term, time, model, command })),
+            Err(error) => Err(SubscribeError::Codec { index, reason: error.to_string() }),
+        }
+    }
+}
+
+/// Waits for the node's next message, and adapts the timeout.
+async fn receive(
+    stream: &mut Replies<SubscribeReply>,
+    last_reply: &mut Instant,
+    timeout: &mut Duration,
+) -> Result<Option<TransportResult<SubscribeReply>>, runtime::Elapsed> {
+    // The timeout starts at the node's last message, not at this call. So the timeout does not start again if a caller drops the future
+    // and calls again.
+    let reply = runtime::timeout(Instant::now().until(*last_reply + *timeout), stream.next()).await;
+    let is_progress = matches!(
+        reply,
+        Ok(Some(Ok(SubscribeReply::Entries(_)
+            | SubscribeReply::Outputs(_)
+            | SubscribeReply::State { last: true, .. })))
+    );
+    if reply.is_err() {
+        *timeout = (*timeout * 2).min(MESSAGE_TIMEOUT_MAX);
+    } else if is_progress && last_reply.until(Instant::now()) < SILENCE_MAX / 2 {
+        *timeout = SILENCE_MAX;
+    }
+    *last_reply = Instant::now();
+    reply
 }

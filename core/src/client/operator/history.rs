@@ -1,0 +1,34 @@
+//! An operator's questions about the history.
+
+use super::{Operator, OperatorError};
+use crate::client::history::{all_confirmed, ask};
+use crate::format::identity::ClusterName;
+use crate::ports::transport::{HistoryReply, HistoryRequest, Question};
+
+impl Operator {
+    /// Asks the given nodes about the history, one after the other, until one has the answer. Meanwhile, calls `progress` with the log
+    /// index that the node's replay has reached. `lovebird audit` and the debugger `lovebird::history` use this.
+    ///
+    /// # Errors
+    /// - [`OperatorError::Refused`]: the replay has failed on all nodes, or most nodes deny access.
+    /// - [`OperatorError::Unavailable`]: timed out.
+    pub async fn history(
+        &self,
+        question: Question,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<HistoryReply, OperatorError> {
+        let request = HistoryRequest { cluster: ClusterName::default(), group: self.group, question };
+        Ok(ask(|| Ok(self.nodes.clone()), request, self.timeout, progress).await?)
+    }
+
+    /// Like [`Client::unregister`](crate::client::Client::unregister).
+    ///
+    /// # Errors
+    /// [`OperatorError::Unavailable`] if a member has not confirmed this.
+    pub async fn unregister(&self, name: &str) -> Result<(), OperatorError> {
+        all_confirmed(
+            self.history(Question::Register { name: name.to_owned(), next: None, incarnation: 0 }, &|_| {})
+                .await?,
+        )
+    }
+}

@@ -1,0 +1,121 @@
+//! Subscriptions to the replies and events of the records.
+
+use std::marker::PhantomData;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+
+use super::{Item, ReceivedRecord, Subscription};
+use crate::client::operator::OperatorError;
+use crate::error::SubscribeError;
+use crate::format::codec::{Bincode, Codec, CodecError, Data};
+use crate::format::entry::EntryKind;
+use crate::format::output::{RawOutput, take_output};
+use crate::format::reply::replies;
+use crate::service::Service;
+use crate::service::context::{decode_events, decode_reply};
+
+/// A record, and what it came to.
+#[non_exhaustive]
+pub struct Output<S: Service, E> {
+    /// Log index of the record.
+    pub index: u64,
+    /// The term of the leader that proposed the record.
+    pub term: u64,
+    /// Log time of the record.
+    pub time: SystemTime,
+    /// The command. `None` if the record is a wake.
+    pub command: Option<S::Command>,
+    /// The reply. `None` if the record is a wake.
+    pub reply: Option<S::Reply>,
+    /// The events that the service has emitted, in their order.
+    pub events: Vec<E>,
+}
+
+impl<S: Service, E> std::fmt::Debug for Output<S, E> {
+    /// The output never contains commands, replies or events.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Output").field("index", &self.index).finish_non_exhaustive()
+    }
+}
+
+/// Follows the records with their replies and events, each once and in order. Created by
+/// [`Client::outputs`](crate::client::Client::outputs). If a node fails, it continues with another one, like a [`Subscription`].
+///
+/// ```no_run
+/// # use lovebird_core::{client::Client, error::SubscribeError, service::Service};
+/// # async fn example<S: Service>(client: Client<S>, last_handled: u64) -> Result<(), SubscribeError> {
+/// let mut outputs = client.outputs::<String>(last_handled + 1);
+/// loop {
+///     let output = outputs.next().await?;
+///     for event in output.events {
+///         println!("{}: {event}", output.index);
+///     }
+/// }
+/// # }
+/// ```
+pub struct Outputs<S: Service, E> {
+    subscription: Subscription<S>,
+    types: PhantomData<fn() -> E>,
+}
+
+impl<S: Service, E> std::fmt::Debug for Outputs<S, E> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outputs").field("next", &self.subscription.next).finish_non_exhaustive()
+    }
+}
+
+impl<S: Service, E: Data> Outputs<S, E> {
+    pub(in crate::client) fn new(subscription: Subscription<S>) -> Self {
+        Outputs { subscription: Subscription { with_outputs: true, ..subscription }, types: PhantomData }
+    }
+
+    /// Waits for the next record, without a timeout. You can drop the future and call this again without losing a record.
+    ///
+    /// # Errors
+    /// The errors of [`Subscription::next`]. After [`SubscribeError::Purged`], no reachable node can compute the next output any more.
+    /// After [`SubscribeError::Codec`], the next call continues with the following record.
+    pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
+        let index = self.subscription.next;
+        let failed = |CodecError(reason)| SubscribeError::Codec { index, reason };
+        let Item::Record(ReceivedRecord { term, time, payload, reply, events, .. }) =
+            self.subscription.next_item().await?
+        else {
+            return Err(failed(CodecError("the node has sent a state instead".to_owned())));
+        };
+        let reply = replies(reply).next().map(decode_reply).transpose().map_err(failed)?;
+        let command = reply.as_ref().map(|_| Bincode::decode(&payload)).transpose().map_err(failed)?;
+        Ok(Output { index, term, time, command, reply, events: decode_events(events).map_err(failed)? })
+    }
+
+    /// See [`Subscription::next_index`].
+    pub fn next_index(&self) -> u64 {
+        self.subscription.next
+    }
+
+    /// See [`Subscription::register`].
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn register(&mut self, name: &str) -> Result<(), OperatorError> {
+        self.subscription.register(name).await
+    }
+}
+
+impl<S: Service> Subscription<S> {
+    /// Stores the new outputs of a batch. Returns `false` if the batch is damaged, or if earlier records are missing.
+    pub(super) fn take_outputs(&mut self, mut batch: Bytes) -> bool {
+        while !batch.is_empty() {
+            let Some(RawOutput { index, term, time, command, reply, events }) = take_output(&mut batch)
+            else {
+                return false;
+            };
+            let (time, kind) = (SystemTime::UNIX_EPOCH + Duration::from_nanos(time), EntryKind::Commands);
+            if !self.take_record(ReceivedRecord { index, term, time, kind, payload: command, reply, events })
+            {
+                return false;
+            }
+        }
+        true
+    }
+}

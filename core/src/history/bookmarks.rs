@@ -1,0 +1,121 @@
+//! The registered subscribers of a node's groups, and the next record that each needs.
+//!
+//! Each node stores them beside its log, because each node deletes history on its own. They cause warnings, and nothing else. So a
+//! subscriber that is gone for good never fills a disk.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::format::identity::GroupId;
+use crate::peers::metadata::NodeMetadata;
+use crate::ports::limits::{SUBSCRIBER_NAME_BYTES_MAX, SUBSCRIBERS_MAX};
+use crate::ports::runtime::{Instant, Signal, lock};
+
+/// A running subscriber reports its place at this interval, if that has changed.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// For this time after a report, the node assumes that the subscriber keeps its distance from the end of the log.
+const FRESH_FOR: Duration = Duration::from_secs(15);
+
+/// The subscribers of all groups of one node.
+pub(crate) struct Bookmarks {
+    metadata: Arc<NodeMetadata>,
+    all: Arc<Mutex<BTreeMap<(GroupId, String), Bookmark>>>,
+    is_saved: AtomicBool,
+    /// Raised when a subscriber was added.
+    pub(crate) additions: Signal,
+}
+
+struct Bookmark {
+    next: u64,
+    /// If the subscriber has moved: the time of its report, and the last applied log index then.
+    moved: Option<(Instant, u64)>,
+}
+
+impl Bookmarks {
+    pub(crate) async fn load(metadata: Arc<NodeMetadata>) -> Bookmarks {
+        let lost = |error: &io::Error| tracing::warn!(%error, "the node has lost its registered subscribers; they must register again");
+        let loaded = metadata.load_registrations().await.inspect_err(lost).unwrap_or_default();
+        let all = loaded.into_iter().map(|(key, next)| (key, Bookmark { next, moved: None })).collect();
+        Bookmarks {
+            metadata,
+            all: Arc::new(Mutex::new(all)),
+            is_saved: AtomicBool::new(true),
+            additions: Signal::default(),
+        }
+    }
+
+    /// Adds, moves or removes a subscriber. Returns whether it was added or removed. The error is a sentence.
+    pub(crate) fn set(
+        &self,
+        group: GroupId,
+        name: &str,
+        next: Option<u64>,
+        applied: u64,
+    ) -> Result<bool, String> {
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        if !is_plain || !(1..=SUBSCRIBER_NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(format!(
+                "invalid name of a subscriber: use 1 to {SUBSCRIBER_NAME_BYTES_MAX} letters, digits, `.`, `_` and `-`"
+            ));
+        }
+        let (key, mut all) = ((group, name.to_owned()), lock(&self.all));
+        let is_known = all.contains_key(&key);
+        match next {
+            Some(_) if !is_known && all.len() >= SUBSCRIBERS_MAX => {
+                return Err(format!(
+                    "{SUBSCRIBERS_MAX} subscribers are registered, and no more fit: unregister some"
+                ));
+            }
+            Some(next) => {
+                let has_moved = all.get(&key).is_some_and(|before| before.next < next);
+                all.insert(key, Bookmark { next, moved: has_moved.then(|| (Instant::now(), applied)) });
+                self.additions.raise();
+            }
+            None => drop(all.remove(&key)),
+        }
+        self.is_saved.store(false, Ordering::SeqCst);
+        Ok(is_known != next.is_some())
+    }
+
+    /// Saves the subscribers if they have changed.
+    pub(crate) async fn save_changes(&self) -> io::Result<()> {
+        if self.is_saved.load(Ordering::SeqCst) { Ok(()) } else { self.save().await }
+    }
+
+    pub(crate) async fn save(&self) -> io::Result<()> {
+        self.is_saved.store(true, Ordering::SeqCst);
+        let all = self.all.clone();
+        let current = move || lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.next)).collect();
+        self.metadata
+            .save_registrations(current)
+            .await
+            .inspect_err(|_| self.is_saved.store(false, Ordering::SeqCst))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.all).is_empty()
+    }
+
+    /// The subscribers of a group, each with the next record that it has reported.
+    pub(crate) fn list(&self, group: GroupId) -> Vec<(String, u64)> {
+        self.of_group(group, |bookmark| bookmark.next)
+    }
+
+    /// The subscribers of a group, each with the next record that it probably needs now.
+    pub(super) fn needs(&self, group: GroupId, applied: u64) -> Vec<(String, u64)> {
+        self.of_group(group, |Bookmark { next, moved }| {
+            let fresh = moved.filter(|(at, _)| at.until(Instant::now()) < FRESH_FOR);
+            next.saturating_add(fresh.map_or(0, |(_, applied_then)| applied.saturating_sub(applied_then)))
+        })
+    }
+
+    fn of_group(&self, group: GroupId, place: impl Fn(&Bookmark) -> u64) -> Vec<(String, u64)> {
+        let all = lock(&self.all);
+        let own = all.range((group, String::new())..).take_while(|((of, _), _)| *of == group);
+        own.map(|((_, name), bookmark)| (name.clone(), place(bookmark))).collect()
+    }
+}

@@ -1,0 +1,179 @@
+//! The work that answers each question. A job runs in slices, and each slice first moves the replay to where the job has paused.
+
+use std::ops::RangeInclusive;
+
+use bytes::{Bytes, BytesMut};
+
+use super::explorer::{Explorer, Visit};
+use super::replay::ReplayError;
+use crate::format::reply::first_reply;
+use crate::ports::transport::{HistoryReply, Question, RecordText};
+use crate::replica::digests::Hasher;
+use crate::service::machine::Capture;
+use crate::service::text::state_text;
+
+/// Runs one slice. Returns `None` if the job is not done.
+pub(crate) type Job<T> = Box<dyn FnMut(&mut Explorer) -> Result<Option<T>, ReplayError> + Send>;
+
+/// The job for a question, and the log indexes of the states that it needs. `None` if the question needs no replay.
+pub(crate) fn of(question: &Question) -> Option<(RangeInclusive<u64>, Job<HistoryReply>)> {
+    Some(match question.clone() {
+        Question::Query { index, query } => (
+            index..=index,
+            look_at(index, move |at| {
+                Ok(answer(at, &query).map_or(HistoryReply::Panicked(index), HistoryReply::Answer))
+            }),
+        ),
+        Question::State { index: Some(index) } => (index..=index, look_at(index, move |at| state(at, index))),
+        Question::Record { index: 0 } => {
+            (0..=0, Box::new(|_| Err(ReplayError::failed("the first record has the log index 1"))))
+        }
+        Question::Record { index } => (index - 1..=index, look_at(index - 1, record)),
+        Question::Digest { after, last } => (after..=last.max(after), digest(after, last)),
+        Question::Blame { last, query } => {
+            let mut blame = Blame { query, last, stretch: None };
+            (last..=last, Box::new(move |explorer| blame.search(explorer)))
+        }
+        _ => return None,
+    })
+}
+
+fn look_at(
+    index: u64,
+    look: impl Fn(&mut Explorer) -> Result<HistoryReply, ReplayError> + Send + 'static,
+) -> Job<HistoryReply> {
+    Box::new(
+        move |explorer| if explorer.seek(index, Visit::Look)? { look(explorer).map(Some) } else { Ok(None) },
+    )
+}
+
+/// Returns a batch with the answer. `None` if the service panics.
+fn answer(explorer: &Explorer, query: &[u8]) -> Option<Bytes> {
+    let (replay, mut answers) = (explorer.replay(), BytesMut::new());
+    let answered = replay.machine.query(&replay.context(&explorer.source), query, &mut answers);
+    let log = |panic| crate::throttled!(error, index = replay.index(), %panic, "the state machine panicked on a query of a past state");
+    answered.map_err(log).ok().map(|()| answers.freeze())
+}
+
+fn state(explorer: &Explorer, index: u64) -> Result<HistoryReply, ReplayError> {
+    let replay = explorer.replay();
+    describe_state(index, replay.machine.capture_text(replay.context(&explorer.source).version()))
+}
+
+/// Turns the result of [`Machine::capture_text`](crate::service::machine::Machine::capture_text) into a reply.
+pub(crate) fn describe_state(
+    index: u64,
+    captured: Result<Capture, String>,
+) -> Result<HistoryReply, ReplayError> {
+    let text = captured.and_then(|captured| state_text(captured).map_err(|error| error.to_string()));
+    let (text, is_cut) = text.map_err(|cause| ReplayError::caused("the state cannot be shown", cause))?;
+    Ok(HistoryReply::State { index, text, is_cut })
+}
+
+/// Applies the next record, and describes it.
+fn record(explorer: &mut Explorer) -> Result<HistoryReply, ReplayError> {
+    let (describer, events) = (explorer.replay().machine.describer(), explorer.replay().events.clone());
+    let (record, events) = events.describing(|| {
+        explorer.step(|output| {
+            let reply = first_reply(output.reply)
+                .map(|reply| reply.map_or_else(|text| format!("({text})"), describer.reply));
+            let command = reply.as_ref().map(|_| (describer.command)(output.command));
+            RecordText { index: output.index, time: output.time, command, reply, events: Vec::new() }
+        })
+    });
+    Ok(HistoryReply::Record(RecordText { events, ..record? }))
+}
+
+fn digest(mut at: u64, last: u64) -> Job<HistoryReply> {
+    let mut hasher = Hasher::default();
+    Box::new(move |explorer| {
+        if !explorer.seek(at, Visit::PassThrough)? {
+            return Ok(None);
+        }
+        while at < last && !explorer.must_pause() {
+            explorer.step(|output| {
+                [&output.index.to_le_bytes(), output.reply, output.events]
+                    .into_iter()
+                    .for_each(|part| hasher.add(part))
+            })?;
+            at += 1;
+        }
+        Ok((at >= last).then(|| HistoryReply::Digest(hasher.digest())))
+    })
+}
+
+/// Returns a batch of outputs that begins with the record `next`, and the log index after it. The batch ends at about `bytes_max` bytes,
+/// or with the last applied record.
+pub(crate) fn outputs(mut next: u64, bytes_max: usize) -> Job<(Bytes, u64)> {
+    let mut batch = BytesMut::new();
+    Box::new(move |explorer| {
+        if !explorer.seek(next - 1, Visit::PassThrough)? {
+            return Ok(None);
+        }
+        let last = explorer.source.past.last_index();
+        while batch.is_empty() || (next <= last && batch.len() < bytes_max && !explorer.must_pause()) {
+            explorer.step(|output| output.push(&mut batch))?;
+            next += 1;
+        }
+        Ok(Some((std::mem::take(&mut batch).freeze(), next)))
+    })
+}
+
+/// Finds the last record that has changed an answer. An answer can change back, so a bisection would be wrong. The search asks the query
+/// after each record. It takes the stretches between the snapshots one by one, the newest first.
+struct Blame {
+    query: Bytes,
+    /// The answer does not change after this log index.
+    last: u64,
+    stretch: Option<Stretch>,
+}
+
+struct Stretch {
+    first: u64,
+    at: u64,
+    /// The answer at `at`. `None` before the first one.
+    answer: Option<Bytes>,
+    changed: Option<u64>,
+}
+
+impl Blame {
+    fn search(&mut self, explorer: &mut Explorer) -> Result<Option<HistoryReply>, ReplayError> {
+        let bases = explorer.source.past.bases();
+        let Some(base) = bases.iter().rfind(|base| base.index < self.last) else {
+            let is_kept = bases.first().is_some_and(|base| base.index <= self.last);
+            return if is_kept {
+                Ok(Some(HistoryReply::Blamed { index: None, first: self.last }))
+            } else {
+                Err(ReplayError::NotKept)
+            };
+        };
+        let stretch = self.stretch.get_or_insert(Stretch {
+            first: base.index,
+            at: base.index,
+            answer: None,
+            changed: None,
+        });
+        if !explorer.seek(stretch.at, Visit::PassThrough)? {
+            return Ok(None);
+        }
+        loop {
+            let Some(now) = answer(explorer, &self.query) else {
+                return Ok(Some(HistoryReply::Panicked(stretch.at)));
+            };
+            if stretch.answer.replace(now.clone()).is_some_and(|before| before != now) {
+                stretch.changed = Some(stretch.at);
+            }
+            if stretch.at == self.last {
+                break;
+            }
+            if explorer.must_pause() {
+                return Ok(None);
+            }
+            explorer.step(|_| ())?;
+            stretch.at += 1;
+        }
+        let changed = stretch.changed;
+        (self.last, self.stretch) = (stretch.first, None);
+        Ok(changed.map(|index| HistoryReply::Blamed { index: Some(index), first: bases[0].index }))
+    }
+}

@@ -1,0 +1,199 @@
+//! The past of a group. A snapshot and the log after it determine every later state. So a node can show any state since its oldest
+//! snapshot.
+//!
+//! A *replay* is a second state machine beside the live one. It begins at a snapshot, or at the initial state, and applies the committed
+//! records up to some log index. It needs no sessions, because a leader never lets a duplicate into the log. It changes nothing.
+//!
+//! | module | task |
+//! |---|---|
+//! | `replay` | applies one record after the other |
+//! | `explorer` | moves a replay to any log index, from the nearest place |
+//! | `jobs` | answers the questions: a query, a state, a record, a digest, the last change, outputs |
+//! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
+//! | `keep` | decides which snapshots and entries a node keeps |
+//! | `bookmarks` | stores the registered subscribers |
+//!
+//! [`Archive`] answers the same questions without a node, from a data directory or from an exported file.
+//!
+//! # Invariants
+//!
+//! 1. A replay reads only entries that the live replica has applied. So it never sees a record that could still be lost.
+//! 2. A record gets the same context in a replay as on the live replica.
+//! 3. A replay never stops its node, whatever the service does. Only its caller gets an error.
+//! 4. A node purges no entry after the oldest snapshot that it keeps on purpose. A snapshot from the leader is the one exception: it
+//!    replaces the whole history of its receiver.
+
+mod replay;
+mod explorer;
+pub(crate) mod jobs;
+mod pool;
+mod keep;
+pub(crate) mod bookmarks;
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use crate::format::directory::mix;
+use crate::format::entry::{Entry, EntryId};
+use crate::format::identity::{ClusterId, GroupId};
+use crate::ports::log_store::LogStore;
+use crate::ports::past::{Base, Past};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
+use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
+use crate::replica::Replica;
+use crate::service::Erased;
+use bookmarks::Bookmarks;
+use explorer::Explorer;
+use jobs::Job;
+pub use keep::Keep;
+pub(crate) use keep::{KeepSettings, Retention};
+pub use pool::ReplayLimits;
+pub(crate) use pool::ReplayPool;
+pub(crate) use replay::ReplayError;
+use replay::Source;
+
+/// Creates a service in its initial state.
+pub type MakeService = Arc<dyn Fn() -> Erased + Send + Sync>;
+
+/// The seed of the random numbers of a group. `origin` is the cluster's first id.
+pub(crate) fn origin_of(origin: ClusterId, group: GroupId) -> ClusterId {
+    // Otherwise all groups would draw the same random numbers. For group 0, this changes nothing.
+    ClusterId(origin.0 ^ mix(group.into()))
+}
+
+/// The parts that all groups of a node share.
+pub(crate) struct NodeHistory {
+    pub(crate) replays: Arc<ReplayPool>,
+    pub(crate) bookmarks: Bookmarks,
+}
+
+/// The history of one replica.
+pub(crate) struct History {
+    pub(crate) node: Arc<NodeHistory>,
+    pub(crate) retention: Retention,
+    pub(crate) past: Arc<LivePast>,
+    source: OnceLock<Arc<Source>>,
+}
+
+impl History {
+    pub(crate) fn new(node: Arc<NodeHistory>, past: LivePast, keep: KeepSettings) -> Self {
+        let past = Arc::new(past);
+        History {
+            retention: Retention::new(past.clone(), node.clone(), keep),
+            node,
+            past,
+            source: OnceLock::new(),
+        }
+    }
+
+    /// Allows replays. Only the first call counts.
+    pub(crate) fn replay_with(&self, make: MakeService) {
+        let (past, origin) = (self.past.clone(), self.past.replica.origin());
+        self.source.get_or_init(|| Arc::new(Source { past, origin, make }));
+    }
+
+    /// The lowest log index whose state a replay can compute.
+    pub(crate) fn first(&self) -> u64 {
+        self.past.bases().first().map_or_else(|| self.past.replica.snapshot_index(), |base| base.index)
+    }
+
+    pub(crate) fn status(&self) -> HistoryStatus {
+        let files = self.past.snapshots.list();
+        let first_entry = self.past.log.state().purged.map_or(0, |last| last.raft_index + 1);
+        let bytes =
+            self.past.log.bytes_from(first_entry) + files.iter().map(|file| file.file_bytes).sum::<u64>();
+        HistoryStatus { first: self.first(), snapshots: files.len() as u64, bytes }
+    }
+
+    /// Runs a job on a thread for replays. The job begins near the log index `near`. Calls `progress` with the replay's log index.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        near: u64,
+        job: Job<T>,
+        progress: impl Fn(u64),
+    ) -> Result<T, ReplayError> {
+        let no_service =
+            || ReplayError::failed("this node cannot create a second service: call `Node::replay_with`");
+        self.node.replays.run(self.source.get().ok_or_else(no_service)?, near, job, progress).await
+    }
+}
+
+/// The past of a running replica.
+#[derive(Clone)]
+pub(crate) struct LivePast {
+    pub(crate) log: Arc<dyn LogStore>,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) replica: Arc<Replica>,
+}
+
+impl Past for LivePast {
+    fn bases(&self) -> Vec<Base> {
+        Base::continued(self.snapshots.list(), self.log.state().purged)
+    }
+
+    fn last_index(&self) -> u64 {
+        self.replica.applied_index()
+    }
+
+    fn snapshot(&self, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>> {
+        self.snapshots.open(last)
+    }
+
+    fn entries(&self, from: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        // While a snapshot replaces the log, the log may still hold entries that were never committed.
+        let position = self.replica.position();
+        match position.last.filter(|last| self.log.numbering_at(last.raft_index) == Some(position.numbering))
+        {
+            Some(last) if from <= last.raft_index => self.log.read(from..last.raft_index + 1, bytes_max),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
+
+/// Answers questions about a [`Past`] without a node. It runs the service on the calling thread, which needs a large stack if the state
+/// is deeply nested.
+pub struct Archive {
+    explorer: Explorer,
+}
+
+impl std::fmt::Debug for Archive {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Archive").finish_non_exhaustive()
+    }
+}
+
+impl Archive {
+    /// Creates an archive of one group. `origin` is the first id of its cluster ([`Identity::origin`](crate::format::identity::Identity::origin)).
+    pub fn new(past: Arc<dyn Past>, origin: ClusterId, group: GroupId, make: MakeService) -> Archive {
+        let source = Source { past, origin: origin_of(origin, group), make };
+        Archive { explorer: Explorer::new(Arc::new(source), u64::MAX) }
+    }
+
+    /// The lowest and the highest log index whose state this archive can compute. `None` if it has no state from which to begin.
+    pub fn range(&self) -> Option<(u64, u64)> {
+        let past = &self.explorer.source.past;
+        Some((past.bases().first()?.index, past.last_index()))
+    }
+
+    /// Answers a question that needs a replay. Meanwhile, calls `progress` with the replay's log index.
+    pub fn ask(&mut self, question: &Question, mut progress: impl FnMut(u64)) -> HistoryReply {
+        let Some((needed, mut job)) = jobs::of(question) else {
+            return HistoryReply::Failed("only a running node can answer this".to_owned());
+        };
+        let (first, last) = self.range().unwrap_or_default();
+        if *needed.end() > last {
+            return HistoryReply::Failed(format!(
+                "there is no record {}: the last one is {last}",
+                needed.end()
+            ));
+        }
+        loop {
+            match self.explorer.work(&mut job) {
+                Ok(Some(reply)) => return reply,
+                Ok(None) => progress(self.explorer.index().unwrap_or(0)),
+                Err(ReplayError::NotKept) => return HistoryReply::NotKept { first, elsewhere: Vec::new() },
+                Err(error) => return HistoryReply::Failed(error.to_string()),
+            }
+        }
+    }
+}

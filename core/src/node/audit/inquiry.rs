@@ -1,0 +1,315 @@
+//! What a replica does when another one has a different digest: it finds the first record that differs, and who is wrong.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::{Audit, Auditor, alarm_subject};
+use crate::error::Stopped;
+use crate::format::entry::EntryKind;
+use crate::format::identity::{Membership, NodeId, RaftId};
+use crate::format::record::records_in;
+use crate::format::reply::{Reply, replies};
+use crate::monitoring::metrics;
+use crate::node::handler::Handler;
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::{Comparison, Divergence, EntryOutcomes, Probe, Proof, Testimony};
+
+/// After an inquiry, further differences from the same replica are only counted, for this many election timeouts.
+const PAUSE_ELECTIONS: u32 = 10;
+
+/// A replica remembers its first so many divergences.
+const DIVERGENCES_MAX: usize = 8;
+
+/// The node's reports show a divergence for this time, unless its replica has stopped.
+const WARNING_TIME: Duration = Duration::from_secs(3600);
+
+/// The digest of one replica.
+#[derive(Clone, Copy, Debug)]
+struct Ballot {
+    digest: u64,
+    /// Whether it may stop this replica.
+    counts: bool,
+}
+
+/// The result of a poll.
+#[derive(Debug, PartialEq, Eq)]
+struct Verdict {
+    /// The replicas that differ from a majority.
+    outvoted: BTreeSet<RaftId>,
+    /// Whether this replica must stop.
+    stops: bool,
+    /// Whether every voter has answered.
+    is_complete: bool,
+}
+
+/// Counts the ballots, which include that of the replica `own`.
+fn verdict(membership: &Membership, own: RaftId, ballots: &BTreeMap<RaftId, Ballot>) -> Verdict {
+    let has_majority = |digest: u64, must_count: bool| {
+        membership.is_majority(|id| {
+            ballots.get(&id).is_some_and(|ballot| ballot.digest == digest && (ballot.counts || !must_count))
+        })
+    };
+    let winner = ballots.values().map(|ballot| ballot.digest).find(|digest| has_majority(*digest, false));
+    let losers = ballots.iter().filter(|(_, ballot)| winner.is_some_and(|digest| digest != ballot.digest));
+    let outvoted: BTreeSet<RaftId> = losers.map(|(id, _)| *id).collect();
+    Verdict {
+        stops: outvoted.contains(&own) && winner.is_some_and(|digest| has_majority(digest, true)),
+        is_complete: membership.voters.iter().flatten().all(|id| ballots.contains_key(id)),
+        outvoted,
+    }
+}
+
+impl Auditor {
+    /// Called when the replica `found.to` has another digest for `found.probe`.
+    pub(super) async fn inquire(&self, handler: &Arc<Handler>, found: Comparison) {
+        let Handler { audit, replica, stop, identity, .. } = &**handler;
+        replica.telemetry().labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
+        let is_recent = |at: Instant| at.until(Instant::now()) < self.election * PAUSE_ELECTIONS;
+        if stop.get().is_some()
+            || audit.with_cursor(found.to, |cursor| cursor.inquired.is_some_and(is_recent))
+        {
+            return audit.with_cursor(found.to, |cursor| cursor.pass(found.probe));
+        }
+        let narrowed = self.bisect(handler, found).await;
+        let mut divergence = self.describe(handler, narrowed).await;
+        let Some(mut verdict) = self.poll(handler, narrowed).await else { return };
+        if verdict.stops && self.mode == Audit::Stop {
+            audit.is_accused.store(true, Ordering::SeqCst);
+            divergence.has_stopped = self.poll(handler, narrowed).await.is_some_and(|again| again.stops);
+            audit.is_accused.store(divergence.has_stopped, Ordering::SeqCst);
+            verdict.is_complete = false;
+        }
+        divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
+        // Without a verdict, the cursor stays. So the next round tries again.
+        if verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id)) {
+            audit.with_cursor(found.to, |cursor| {
+                cursor.pass(found.probe);
+                cursor.inquired = Some(Instant::now());
+            });
+        }
+        publish(handler, found.to, divergence);
+    }
+
+    async fn ask_replica(&self, comparison: Comparison) -> Option<(u64, Testimony)> {
+        let (build, mut testimonies) = self.ask(self.disk_of(comparison.to)?, vec![comparison]).await?;
+        Some((build, testimonies.pop()?))
+    }
+
+    /// Another replica's ballot for exactly this probe.
+    async fn ballot(&self, handler: &Handler, comparison: Comparison) -> Option<Ballot> {
+        match self.ask_replica(comparison).await? {
+            (build, Testimony { proof: Proof::Digest(probe, digest), may_outvote })
+                if probe == comparison.probe =>
+            {
+                Some(Ballot { digest, counts: may_outvote && build == handler.audit.build })
+            }
+            _ => None,
+        }
+    }
+
+    /// Narrows records that differ down to the first entry that differs. Ends early if the other replica does not answer.
+    async fn bisect(&self, handler: &Handler, found: Comparison) -> Comparison {
+        let (Probe::Outcomes { mut after, mut last }, Some(digests)) =
+            (found.probe, handler.replica.digests())
+        else {
+            return found;
+        };
+        while let Some(middle) = digests.between(after, last) {
+            let probe = Probe::Outcomes { after, last: middle };
+            let theirs = self.ballot(handler, Comparison { probe, ..found }).await;
+            match theirs.zip(digests.digest(probe)) {
+                Some((theirs, own)) if theirs.digest == own => after = middle,
+                Some(_) => last = middle,
+                None => break,
+            }
+        }
+        Comparison { probe: Probe::Outcomes { after, last }, ..found }
+    }
+
+    /// Asks all voters, and the replica that differs. `None` if this replica has forgotten its own digest.
+    async fn poll(&self, handler: &Handler, found: Comparison) -> Option<Verdict> {
+        let (own, membership) = (handler.identity.id, handler.consensus.membership());
+        let digest = handler.replica.digests()?.digest(found.probe)?;
+        let others: BTreeSet<RaftId> =
+            membership.voters.iter().flatten().copied().chain([found.to]).filter(|id| *id != own).collect();
+        let asked = others
+            .into_iter()
+            .map(|to| async move { Some((to, self.ballot(handler, Comparison { to, ..found }).await?)) });
+        let ballots =
+            join_all(asked).await.into_iter().flatten().chain([(own, Ballot { digest, counts: false })]);
+        Some(verdict(&membership, own, &ballots.collect()))
+    }
+
+    /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.
+    async fn describe(&self, handler: &Arc<Handler>, found: Comparison) -> Divergence {
+        let (first, last, is_of_state) = match found.probe {
+            Probe::Outcomes { after, last } => (after + 1, last, false),
+            Probe::State(index) | Probe::Entry(index) => (index, index, true),
+        };
+        let (node, other) = (handler.identity.id.node, found.to.node);
+        let rough = Divergence {
+            node,
+            other,
+            first,
+            last,
+            is_of_state,
+            outvoted: Vec::new(),
+            has_stopped: false,
+            command: None,
+            outcomes: None,
+        };
+        let digests = handler
+            .replica
+            .digests()
+            .filter(|digests| !is_of_state && digests.between(first - 1, last).is_none());
+        let Some(Proof::Entry(own)) = digests.map(|digests| digests.prove(Probe::Entry(last))) else {
+            return rough;
+        };
+        let Some((_, Testimony { proof: Proof::Entry(theirs), .. })) =
+            self.ask_replica(Comparison { probe: Probe::Entry(last), ..found }).await
+        else {
+            return rough;
+        };
+        let Some((index, outcomes)) = first_difference(first, last, [&own, &theirs]) else { return rough };
+        let handler = handler.clone();
+        let (command, outcomes) = runtime::blocking(move || {
+            let mut texts = (None, None);
+            runtime::on_large_stack(&mut || {
+                texts = (
+                    command_text(&handler, index),
+                    Some([&outcomes[0], &outcomes[1]].map(|outcome| outcome_text(&handler, outcome))),
+                );
+            });
+            texts
+        })
+        .await;
+        Divergence { first: index, last: index, command, outcomes, ..rough }
+    }
+}
+
+/// The reply and the events of one record.
+type Outcome = (Option<Reply>, Bytes);
+
+/// The first record of an entry whose outcomes differ. `None` if that lies in a part that was cut.
+fn first_difference(first: u64, last: u64, entries: [&EntryOutcomes; 2]) -> Option<(u64, [Outcome; 2])> {
+    let mut batches = entries.map(|entry| replies(entry.replies.clone()));
+    for index in first..=last {
+        let outcomes = [0, 1].map(|side| {
+            let events = &entries[side].events;
+            let place = events.binary_search_by_key(&index, |(at, _)| *at);
+            (batches[side].next(), place.map_or(Bytes::new(), |place| events[place].1.clone()))
+        });
+        let is_known = |side: usize| {
+            let has_events = entries[side].events.last().is_none_or(|(at, _)| *at >= index);
+            !entries[side].is_cut || (outcomes[side].0.is_some() && has_events)
+        };
+        if !is_known(0) || !is_known(1) {
+            return None;
+        }
+        if outcomes[0] != outcomes[1] {
+            return Some((index, outcomes));
+        }
+    }
+    None
+}
+
+/// Reads a command from the log. `None` for a wake.
+fn command_text(handler: &Handler, index: u64) -> Option<String> {
+    let raft_index = handler.log.find(index)?;
+    let entry = handler.log.read(raft_index..raft_index + 1, 0).ok()?.pop()?;
+    let record = records_in(&entry.body).nth(index.checked_sub(entry.header.first_index)? as usize)?.ok()?;
+    (entry.header.kind != EntryKind::Wake).then(|| (handler.replica.describer.command)(record.payload))
+}
+
+/// The node does not know the type of the events, so it shows their first bytes.
+fn outcome_text(handler: &Handler, (reply, events): &Outcome) -> String {
+    let reply = match reply {
+        Some(Reply::Reply(bytes)) => (handler.replica.describer.reply)(bytes),
+        Some(Reply::Undecodable(text)) => format!("({text})"),
+        None => "(a wake)".to_owned(),
+    };
+    let bytes = |event| {
+        if let Reply::Reply(bytes) = event {
+            bytes[..bytes.len().min(64)].escape_ascii().to_string()
+        } else {
+            "?".to_owned()
+        }
+    };
+    replies(events.clone())
+        .take(8)
+        .map(bytes)
+        .fold(reply, |text, event| format!("{text}, event b\"{event}\""))
+}
+
+/// Remembers a divergence, tells the operator, and stops the replica if it must. Texts for the log contain no user data.
+fn publish(handler: &Handler, other: RaftId, divergence: Divergence) {
+    let Divergence { first, last, has_stopped, .. } = divergence;
+    let (telemetry, text) = (handler.replica.telemetry(), warning(&divergence));
+    {
+        let known = &mut lock(&handler.audit.state).divergences;
+        known.retain(|(with, earlier)| (*with, earlier.last) != (other, last));
+        if known.len() < DIVERGENCES_MAX || has_stopped {
+            known.push((other, divergence));
+        }
+    }
+    if has_stopped {
+        telemetry.labels.gauge(metrics::DIVERGED).set(1);
+        telemetry.raise_alarm("audit", text, Duration::MAX);
+        handler.stop.set(Stopped::Diverged { index: first });
+    } else {
+        telemetry.raise_alarm(&alarm_subject(other), text, WARNING_TIME);
+    }
+}
+
+fn warning(divergence: &Divergence) -> String {
+    let Divergence { node, other, first, last, is_of_state, outvoted, has_stopped, .. } = divergence;
+    let place = match (is_of_state, first == last) {
+        (true, _) => format!("in the state at log index {last}"),
+        (false, true) => format!("at record {last}"),
+        (false, false) => format!("at one of the records {first} to {last}"),
+    };
+    let nodes = |ids: &[NodeId]| ids.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(" and ");
+    let finding = match outvoted.as_slice() {
+        _ if *has_stopped => {
+            format!("this node's replica differs from a majority {place}, and has stopped serving")
+        }
+        [] => format!("node {node} and node {other} differ {place}; no majority agrees, so both go on"),
+        [_] => format!("{} differs from a majority {place}", nodes(outvoted)),
+        _ => format!("{} differ from a majority {place}", nodes(outvoted)),
+    };
+    format!("{finding}: run `lovebird audit`")
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    /// The verdict of node 1 among three voters. A ballot is a digest, and whether it counts.
+    fn verdict_of(ballots: &[(u64, bool)]) -> (Vec<NodeId>, bool) {
+        let id = |node| RaftId::new(node, 7);
+        let membership = Membership { voters: vec![(1..=3).map(id).collect()], ..Membership::default() };
+        let ballots =
+            (1..).zip(ballots).map(|(node, &(digest, counts))| (id(node), Ballot { digest, counts }));
+        let verdict = verdict(&membership, id(1), &ballots.collect());
+        (verdict.outvoted.iter().map(|id| id.node).collect(), verdict.stops)
+    }
+
+    #[test]
+    fn only_a_majority_whose_ballots_all_count_stops_a_replica() {
+        assert_eq!(verdict_of(&[(5, false), (6, true), (6, true)]), (vec![1], true));
+        assert_eq!(verdict_of(&[(5, false), (6, true), (6, false)]), (vec![1], false));
+        assert_eq!(verdict_of(&[(5, false), (5, true), (6, true)]), (vec![3], false));
+        assert_eq!(verdict_of(&[(5, false), (6, true), (7, true)]), (vec![], false));
+        assert_eq!(verdict_of(&[(5, false), (6, true)]), (vec![], false));
+        assert_eq!(
+            verdict_of(&[(5, false), (6, true), (7, true), (6, true)]),
+            (vec![], false),
+            "a learner has no vote"
+        );
+    }
+}

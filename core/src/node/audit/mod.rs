@@ -1,0 +1,265 @@
+//! The audit: replicas compare what their records came to, while they serve.
+//!
+//! Twice in each election timeout, a node sends each other node one message. It asks for the digests of the records that have been
+//! applied since the last message, for all groups together ([`crate::replica::digests`]). A node without new records sends nothing. If a
+//! digest differs, the node finds the first record that differs, and asks all voters about it ([`inquiry`]).
+//!
+//! # Invariants
+//!
+//! 1. Only a replica stops itself. No message makes it stop.
+//! 2. It stops only if a majority of the voters agrees on another digest, and all of them run the same program as this node. So an upgrade
+//!    that changes a reply causes only warnings.
+//! 3. The audit never takes the majority from a group. A replica first marks itself as *accused*, and then asks the voters again. An
+//!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays.
+
+mod inquiry;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::handler::Handler;
+use crate::client::history::ask_node;
+use crate::format::directory::is_on_disk;
+use crate::format::identity::{ClusterName, RaftId};
+use crate::monitoring::metrics;
+use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::{
+    Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
+};
+
+/// A replica keeps the replies and events of its records for this many election timeouts, to show how they differ.
+const EVIDENCE_ELECTIONS: u32 = 8;
+
+/// After this many rounds without progress, a replica no longer waits for another one. It skips the records that it has applied so far.
+const ROUNDS_MAX: u32 = 12;
+
+/// What a node does about replicas that differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Audit {
+    /// The node computes no digests, and compares nothing.
+    Off,
+    /// The node only warns.
+    Warn,
+    /// A replica that a majority outvotes stops serving. This is the default.
+    #[default]
+    Stop,
+}
+
+/// Returns all replicas of a node, that of its first group first. Empty after the node has ended.
+pub(super) type Replicas = Arc<dyn Fn() -> Vec<Arc<Handler>> + Send + Sync>;
+
+/// The audit of one replica.
+#[derive(Default)]
+pub(crate) struct AuditRecord {
+    /// Identifies the node's program.
+    pub(super) build: u64,
+    is_accused: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    cursors: BTreeMap<RaftId, Cursor>,
+    /// The replica's last record and last mark, at a time when nothing was left to compare.
+    done_at: (u64, u64),
+    /// Each with the other replica.
+    divergences: Vec<(RaftId, Divergence)>,
+}
+
+/// How far this replica has compared itself with another one.
+#[derive(Clone, Copy, Default)]
+struct Cursor {
+    index: u64,
+    mark: u64,
+    rounds: u32,
+    /// The time of the last inquiry that has come to an end.
+    inquired: Option<Instant>,
+}
+
+impl Cursor {
+    fn pass(&mut self, probe: Probe) {
+        match probe {
+            Probe::Outcomes { last, .. } => self.index = self.index.max(last),
+            Probe::State(mark) => self.mark = self.mark.max(mark),
+            Probe::Entry(_) => {}
+        }
+        self.rounds = 0;
+    }
+}
+
+impl AuditRecord {
+    pub(super) fn new(build: u64) -> Self {
+        AuditRecord { build, ..AuditRecord::default() }
+    }
+
+    pub(super) fn divergences(&self) -> Vec<Divergence> {
+        lock(&self.state).divergences.iter().map(|(_, found)| found.clone()).collect()
+    }
+
+    fn with_cursor<T>(&self, other: RaftId, change: impl FnOnce(&mut Cursor) -> T) -> T {
+        change(lock(&self.state).cursors.entry(other).or_default())
+    }
+}
+
+/// A replica's answer to another one. `handler` is `None` if this node does not hold the group.
+pub(super) fn testify(handler: Option<&Handler>, comparison: &Comparison) -> Testimony {
+    let Some(handler) = handler.filter(|handler| handler.identity.id == comparison.to) else {
+        return Testimony { proof: Proof::Later, may_outvote: false };
+    };
+    Testimony {
+        proof: handler.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
+        may_outvote: !handler.audit.is_accused.load(Ordering::SeqCst) && handler.stop.get().is_none(),
+    }
+}
+
+/// Forgets the differences from replicas that are no members any more. So replacing the odd replica ends the warnings.
+fn forget_replaced(handler: &Handler) {
+    let divergences = &mut lock(&handler.audit.state).divergences;
+    let is_gone = |(other, _): &mut (RaftId, _)| !handler.consensus.membership().members.contains_key(other);
+    for (other, _) in divergences.extract_if(.., is_gone) {
+        handler.replica.telemetry().end_alarm(&alarm_subject(other));
+    }
+}
+
+fn alarm_subject(other: RaftId) -> String {
+    format!("audit of {other}")
+}
+
+/// The task of one node.
+pub(super) struct Auditor {
+    first: Arc<Handler>,
+    mode: Audit,
+    election: Duration,
+    /// For each other node, whether its last answer was a testimony.
+    answers: Mutex<BTreeMap<RaftId, bool>>,
+}
+
+/// The comparisons for one other node, each with this node's replica.
+type Batch = Vec<(Arc<Handler>, Comparison)>;
+
+impl Auditor {
+    pub(super) fn new(first: Arc<Handler>, mode: Audit, election: Duration) -> Self {
+        let labels = &first.replica.telemetry().labels;
+        // An alert works only if its metric was exported as 0 before.
+        labels.counter(metrics::AUDIT_MISMATCHES).increment(0);
+        labels.counter(metrics::AUDITED_RECORDS).increment(0);
+        labels.gauge(metrics::DIVERGED).set(0);
+        Auditor { first, mode, election, answers: Mutex::default() }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(self, replicas: Replicas) {
+        while self.mode != Audit::Off && self.first.stop.get().is_none() {
+            runtime::sleep(self.election / 2).await;
+            let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
+            for handler in replicas().into_iter().filter(|handler| handler.stop.get().is_none()) {
+                forget_replaced(&handler);
+                for comparison in self.due_comparisons(&handler) {
+                    match self.disk_of(comparison.to) {
+                        Some(disk) => batches.entry(disk).or_default().push((handler.clone(), comparison)),
+                        None => {
+                            handler.audit.with_cursor(comparison.to, |cursor| cursor.pass(comparison.probe))
+                        }
+                    }
+                }
+            }
+            let mismatches = join_all(batches.iter().map(|(disk, batch)| self.compare(*disk, batch))).await;
+            for (handler, comparison) in mismatches.into_iter().flatten() {
+                self.inquire(&handler, comparison).await;
+            }
+        }
+    }
+
+    /// The member of group 0 on which a replica lives.
+    fn disk_of(&self, replica: RaftId) -> Option<RaftId> {
+        self.first.consensus.membership().members.into_keys().find(|disk| is_on_disk(replica, *disk))
+    }
+
+    /// What a replica has not compared yet.
+    fn due_comparisons(&self, handler: &Handler) -> Vec<Comparison> {
+        let Some(digests) = handler.replica.digests() else { return Vec::new() };
+        let (progress @ (last, last_mark), mut due) =
+            (digests.progress(self.election * EVIDENCE_ELECTIONS), Vec::new());
+        let mut state = lock(&handler.audit.state);
+        if state.done_at == progress {
+            return due;
+        }
+        let members = handler.consensus.membership().members;
+        state.cursors.retain(|id, _| members.contains_key(id));
+        for to in members.into_keys().filter(|id| *id != handler.identity.id) {
+            let cursor = state.cursors.entry(to).or_default();
+            if cursor.rounds >= ROUNDS_MAX {
+                *cursor = Cursor { index: last, mark: last_mark, rounds: 0, ..*cursor };
+            }
+            // This replica may have begun later than the cursor, or have forgotten the oldest records by now.
+            let outcomes = match digests.prove(Probe::Outcomes { after: cursor.index, last }) {
+                Proof::Digest(known, _) => Some(known),
+                _ => None,
+            };
+            let (before, probes) =
+                (due.len(), outcomes.into_iter().chain(digests.mark_after(cursor.mark).map(Probe::State)));
+            due.extend(probes.map(|probe| Comparison { group: handler.group, to, probe }));
+            cursor.rounds += u32::from(due.len() > before);
+        }
+        if due.is_empty() {
+            state.done_at = progress;
+        }
+        due
+    }
+
+    /// Sends a batch, and moves the cursors over everything that is equal. Returns the comparisons that differ.
+    async fn compare(&self, disk: RaftId, batch: &Batch) -> Batch {
+        let asked = self.ask(disk, batch.iter().map(|(_, comparison)| *comparison).collect()).await;
+        let (mut mismatches, mut audited) = (Batch::new(), 0);
+        for ((handler, comparison), testimony) in
+            batch.iter().zip(asked.map(|(_, all)| all).unwrap_or_default())
+        {
+            let passed = match testimony.proof {
+                Proof::Later => continue,
+                Proof::Digest(probe, digest) => {
+                    match handler.replica.digests().and_then(|own| own.digest(probe)) {
+                        Some(own) if own != digest => {
+                            mismatches.push((handler.clone(), Comparison { probe, ..*comparison }));
+                            continue;
+                        }
+                        Some(_) => {
+                            crate::sometimes!("two replicas agree in an audit");
+                            audited +=
+                                if let Probe::Outcomes { after, last } = probe { last - after } else { 0 };
+                            probe
+                        }
+                        None => continue,
+                    }
+                }
+                Proof::Never | Proof::Entry(_) => comparison.probe,
+            };
+            handler.audit.with_cursor(comparison.to, |cursor| cursor.pass(passed));
+        }
+        self.first.replica.telemetry().labels.counter(metrics::AUDITED_RECORDS).increment(audited);
+        mismatches
+    }
+
+    /// Returns the build of another node, and its testimonies.
+    async fn ask(&self, disk: RaftId, comparisons: Vec<Comparison>) -> Option<(u64, Vec<Testimony>)> {
+        let (peers, membership) = (&self.first.peers, self.first.consensus.membership());
+        // An older build would count the unknown call as that of a broken client, and warn.
+        if lock(&self.answers).get(&disk) != Some(&true) {
+            peers.status(disk, &membership, self.election).await?.history?;
+        }
+        let question = Question::Compare { route: peers.route(disk), comparisons };
+        let request = HistoryRequest { cluster: ClusterName::default(), group: self.first.group, question };
+        let endpoint = peers.endpoint_of(disk, &membership);
+        let answer = match runtime::timeout(self.election, ask_node(&*endpoint, request, &|_| {})).await {
+            Ok(Ok(HistoryReply::Compared { build, testimonies })) => Some((build, testimonies)),
+            _ => None,
+        };
+        let mut answers = lock(&self.answers);
+        answers.retain(|other, _| membership.members.contains_key(other));
+        answers.insert(disk, answer.is_some());
+        answer
+    }
+}

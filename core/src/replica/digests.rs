@@ -1,0 +1,306 @@
+//! The digests with which a replica takes part in the audit (`node/audit`).
+//!
+//! The replica hashes the replies and events of each entry, and keeps a running sum of these hashes. The sum begins anywhere, because
+//! replicas start from different snapshots. But the *difference* of the sums at two log indexes is the same on all replicas. So the audit
+//! needs nothing in the log or in the snapshots.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::lock;
+use crate::format::directory::mix;
+use crate::planted::{self, Bug};
+use crate::ports::runtime::{self, Instant, Worker};
+use crate::ports::transport::{EntryOutcomes, Probe, Proof};
+use crate::service::machine::Machine;
+
+/// A replica keeps the sums of this many entries, and the digests of this many states.
+const SUMS_MAX: usize = 8192;
+const MARKS_MAX: usize = 16;
+
+/// A replica keeps this many bytes of the replies and events of one entry, and of all recent entries.
+const ENTRY_BYTES_MAX: usize = 256 << 10;
+const RECENT_BYTES_MAX: usize = 16 << 20;
+
+/// Memory of a kept entry, or of the events of a record, beside their bytes.
+const OVERHEAD_BYTES: usize = 128;
+
+/// The digests of one replica.
+#[derive(Debug)]
+pub(crate) struct Digests {
+    /// The distance between two marks, in records. `None` if the replica hashes no states.
+    mark_records: Option<u64>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The log index at the end of each recent entry, and the running sum there. Never empty.
+    sums: VecDeque<(u64, u64)>,
+    recent: VecDeque<RecentEntry>,
+    recent_bytes: usize,
+    /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
+    marks: VecDeque<(u64, Option<u64>)>,
+}
+
+#[derive(Debug)]
+struct RecentEntry {
+    last: u64,
+    at: Instant,
+    bytes: usize,
+    outcomes: EntryOutcomes,
+}
+
+/// The replies and events of the entry that is being applied.
+#[derive(Default)]
+pub(super) struct EntryDigest {
+    /// The result must not depend on where a job ends. So replies and events have a checksum each.
+    replies_crc: u32,
+    events_crc: u32,
+    replies: Vec<u8>,
+    events: Vec<(u64, Bytes)>,
+    event_bytes: usize,
+    is_cut: bool,
+}
+
+impl EntryDigest {
+    /// Adds the next replies.
+    pub(super) fn add_replies(&mut self, batch: &[u8]) {
+        self.replies_crc = crc32c::crc32c_append(self.replies_crc, batch);
+        let kept = batch.len().min(ENTRY_BYTES_MAX - self.replies.len());
+        self.replies.extend_from_slice(&batch[..kept]);
+        self.is_cut |= kept < batch.len();
+    }
+
+    /// Adds the events of the record `index`.
+    pub(super) fn add_events(&mut self, index: u64, batch: &Bytes) {
+        self.events_crc =
+            crc32c::crc32c_append(crc32c::crc32c_append(self.events_crc, &index.to_le_bytes()), batch);
+        self.event_bytes += OVERHEAD_BYTES + batch.len();
+        if self.event_bytes <= ENTRY_BYTES_MAX {
+            self.events.push((index, batch.clone()));
+        } else {
+            self.is_cut = true;
+        }
+    }
+}
+
+impl Digests {
+    pub(crate) fn new(mark_records: Option<u64>) -> Self {
+        let state =
+            State { sums: [(0, 0)].into(), recent: VecDeque::new(), recent_bytes: 0, marks: VecDeque::new() };
+        Digests { mark_records: mark_records.map(|records| records.max(1)), state: Mutex::new(state) }
+    }
+
+    /// Called when a snapshot has replaced the state. The replica knows nothing about the records that it has skipped.
+    pub(super) fn restart_at(&self, index: u64) {
+        let mut state = lock(&self.state);
+        let (_, sum) = state.last();
+        if !planted::is(Bug::AuditAcrossSnapshot) {
+            state.sums.clear();
+        }
+        state.sums.push_back((index, sum));
+    }
+
+    /// Adds an entry whose last record has the log index `last`.
+    pub(super) fn add(&self, last: u64, entry: EntryDigest) {
+        let hash = mix(mix(last) ^ (u64::from(entry.replies_crc) << 32 | u64::from(entry.events_crc)));
+        let bytes = OVERHEAD_BYTES + entry.replies.len() + entry.event_bytes.min(ENTRY_BYTES_MAX);
+        let outcomes =
+            EntryOutcomes { replies: entry.replies.into(), events: entry.events, is_cut: entry.is_cut };
+        let mut state = lock(&self.state);
+        let sum = state.last().1.wrapping_add(hash);
+        if state.sums.len() >= SUMS_MAX {
+            state.sums.pop_front();
+        }
+        state.sums.push_back((last, sum));
+        state.recent.push_back(RecentEntry { last, at: Instant::now(), bytes, outcomes });
+        state.recent_bytes += bytes;
+        state.forget_while(|state, _| state.recent_bytes > RECENT_BYTES_MAX);
+    }
+
+    /// Whether a mark lies after the record `after`, up to the record `last`. A mark is the end of the entry that passes a multiple of the
+    /// distance.
+    pub(super) fn has_mark(&self, after: u64, last: u64) -> bool {
+        self.mark_records.is_some_and(|records| after / records < last / records)
+    }
+
+    /// Captures the state at a mark, and hashes it on another thread. Skips the mark if the last one is not done.
+    pub(super) fn mark(self: &Arc<Self>, index: u64, machine: &dyn Machine, version: u32) {
+        if lock(&self.state).marks.back().is_some_and(|(_, digest)| digest.is_none()) {
+            return;
+        }
+        let failed = move |reason: String| crate::throttled!(warn, index, reason, "the audit skips a state");
+        let started = Worker::try_start("lovebird-audit").map_err(|error| error.to_string());
+        let Ok((worker, capture)) =
+            started.and_then(|worker| Ok((worker, machine.capture(version)?))).map_err(failed)
+        else {
+            return;
+        };
+        let mut state = lock(&self.state);
+        if state.marks.len() >= MARKS_MAX {
+            state.marks.pop_front();
+        }
+        state.marks.push_back((index, None));
+        drop(state);
+        let digests = self.clone();
+        worker.submit(move || {
+            runtime::give_way();
+            let mut hasher = Hasher::default();
+            let written = capture(&mut hasher).map_err(|error| failed(error.to_string()));
+            let marks = &mut lock(&digests.state).marks;
+            marks.pop_back();
+            marks.extend(written.ok().map(|_| (index, Some(hasher.digest()))));
+        });
+    }
+
+    /// The log index of the last record, and that of the last mark with a digest. Also drops the replies and events that are older than
+    /// `age`.
+    pub(crate) fn progress(&self, age: Duration) -> (u64, u64) {
+        let mut state = lock(&self.state);
+        state.forget_while(|_, oldest| oldest.at.until(Instant::now()) > age);
+        let mark = state.marks.iter().rev().find(|(_, digest)| digest.is_some());
+        (state.last().0, mark.map_or(0, |(index, _)| *index))
+    }
+
+    /// The first mark with a digest after this log index.
+    pub(crate) fn mark_after(&self, index: u64) -> Option<u64> {
+        lock(&self.state).marks.iter().find(|(at, digest)| *at > index && digest.is_some()).map(|(at, _)| *at)
+    }
+
+    /// The end of an entry about halfway between two log indexes. `None` if no entry ends between them.
+    pub(crate) fn between(&self, after: u64, last: u64) -> Option<u64> {
+        let sums = &lock(&self.state).sums;
+        let (from, to) =
+            (sums.partition_point(|sum| sum.0 <= after), sums.partition_point(|sum| sum.0 < last));
+        (from < to).then(|| sums[(from + to) / 2].0)
+    }
+
+    /// This replica's answer to a probe.
+    pub(crate) fn prove(&self, probe: Probe) -> Proof {
+        let state = lock(&self.state);
+        let missing = |index| if state.last().0 < index { Proof::Later } else { Proof::Never };
+        match probe {
+            Probe::Outcomes { after, last } => {
+                let sums = &state.sums;
+                let (from, to) =
+                    (sums.partition_point(|sum| sum.0 < after), sums.partition_point(|sum| sum.0 <= last));
+                if from + 1 >= to {
+                    return missing(last);
+                }
+                let ((after, before), (last, sum)) = (sums[from], sums[to - 1]);
+                Proof::Digest(Probe::Outcomes { after, last }, sum.wrapping_sub(before))
+            }
+            Probe::State(index) => match state.marks.iter().find(|(at, _)| *at == index) {
+                Some((_, digest)) => digest.map_or(Proof::Later, |digest| Proof::Digest(probe, digest)),
+                None => missing(index),
+            },
+            Probe::Entry(last) => match state.recent.binary_search_by_key(&last, |entry| entry.last) {
+                Ok(place) => Proof::Entry(state.recent[place].outcomes.clone()),
+                Err(_) => missing(last),
+            },
+        }
+    }
+
+    /// This replica's digest for exactly this probe.
+    pub(crate) fn digest(&self, probe: Probe) -> Option<u64> {
+        match self.prove(probe) {
+            Proof::Digest(proven, digest) if proven == probe => Some(digest),
+            _ => None,
+        }
+    }
+}
+
+impl State {
+    fn last(&self) -> (u64, u64) {
+        self.sums[self.sums.len() - 1]
+    }
+
+    fn forget_while(&mut self, is_outdated: impl Fn(&State, &RecentEntry) -> bool) {
+        while let Some(oldest) = self.recent.front().filter(|oldest| is_outdated(self, oldest)) {
+            self.recent_bytes -= oldest.bytes;
+            self.recent.pop_front();
+            if self.recent.is_empty() {
+                self.recent.shrink_to_fit();
+            }
+        }
+    }
+}
+
+/// Hashes the bytes that are written to it.
+#[derive(Default)]
+pub(crate) struct Hasher {
+    crc: u32,
+    bytes: u32,
+}
+
+impl Hasher {
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        self.crc = crc32c::crc32c_append(self.crc, bytes);
+        self.bytes = self.bytes.wrapping_add(bytes.len() as u32);
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        u64::from(self.bytes) << 32 | u64::from(self.crc)
+    }
+}
+
+impl Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.add(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    /// A replica that starts at the log index `start`, and applies entries of ten records up to `end`.
+    fn replica(start: u64, end: u64, reply: impl Fn(u64) -> u8) -> Digests {
+        let digests = Digests::new(None);
+        digests.restart_at(start);
+        for last in (start + 10..=end).step_by(10) {
+            let mut entry = EntryDigest::default();
+            (last - 9..=last).for_each(|index| entry.add_replies(&[reply(index)]));
+            digests.add(last, entry);
+        }
+        digests
+    }
+
+    #[test]
+    fn replicas_with_different_starts_agree_on_the_records_that_both_have_applied() {
+        let (early, late) = (replica(0, 100, |_| 1), replica(40, 80, |_| 1));
+        let common = Probe::Outcomes { after: 40, last: 80 };
+        assert_eq!(
+            late.prove(Probe::Outcomes { after: 0, last: 100 }),
+            Proof::Digest(common, early.digest(common).unwrap())
+        );
+        assert_eq!(late.prove(Probe::Outcomes { after: 80, last: 100 }), Proof::Later);
+        assert_eq!(late.prove(Probe::Outcomes { after: 0, last: 40 }), Proof::Never);
+    }
+
+    #[test]
+    fn one_wrong_reply_shows_in_each_range_that_holds_it() {
+        let (sound, wrong) =
+            (replica(0, 100, |_| 1), replica(0, 100, |index| if index == 55 { 3 } else { 1 }));
+        for (after, last) in
+            (0..10).flat_map(|after| (after + 1..=10).map(move |last| (after * 10, last * 10)))
+        {
+            let probe = Probe::Outcomes { after, last };
+            assert_eq!(sound.digest(probe) != wrong.digest(probe), after < 55 && 55 <= last, "{probe:?}");
+        }
+        assert_eq!(
+            [sound.between(0, 100), sound.between(40, 60), sound.between(50, 60)],
+            [Some(50), Some(50), None]
+        );
+    }
+}

@@ -1,0 +1,87 @@
+//! A client that looks at the past. It reads past states, and follows replies and events from a past record on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use lovebird_core::client::Client;
+use lovebird_core::error::{QueryError, SubscribeError};
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Read;
+
+use crate::check::{Checker, Invariant, ReceivedOutput};
+use crate::plan::Rng;
+use crate::service::{Answer, Query, Subject, encode, nanos};
+
+/// Timeout for one answer or output.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The client begins at most this many records before the end of the log. Some nodes keep that many, and others do not.
+const REACH: u64 = 120;
+
+pub(super) struct Historian<S: Subject> {
+    pub(super) id: u64,
+    pub(super) client: Client<S::Service>,
+    pub(super) checker: Checker,
+    pub(super) stop: Arc<AtomicBool>,
+    pub(super) rng: Rng,
+}
+
+impl<S: Subject> Historian<S> {
+    pub(super) async fn run(mut self) {
+        while !self.stop.load(Ordering::Relaxed) {
+            runtime::sleep(Duration::from_millis(self.rng.between(200, 3000))).await;
+            let index = self.checker.highest_observed().saturating_sub(self.rng.below(REACH));
+            if self.rng.coin_flip() { self.read_around(index).await } else { self.follow(index + 1).await }
+        }
+    }
+
+    /// Reads a state, and then some of its neighbours.
+    async fn read_around(&mut self, mut index: u64) {
+        for _ in 0..4 {
+            match self.client.with_timeout(TIMEOUT).query(Query::Digest, Read::AsOf(index)).await {
+                Ok(answered) => match answered.answer {
+                    Answer::Digest(found, digest) if answered.index == index => {
+                        self.checker.on_past_state(self.id, index, found, digest);
+                    }
+                    _ => return self.violation("got the answer to another query"),
+                },
+                Err(QueryError::NotKept { first, .. }) => {
+                    return self.checker.on_past_not_kept(self.id, index, first);
+                }
+                Err(QueryError::Unavailable { .. }) => return,
+                Err(error) => return self.violation(&error.to_string()),
+            }
+            index = (index + 3).saturating_sub(self.rng.below(12));
+        }
+    }
+
+    /// Follows the outputs, often until they come from the live replica.
+    async fn follow(&mut self, first: u64) {
+        let mut outputs = self.client.outputs::<u64>(first);
+        for next in first..first + self.rng.below(2 * REACH) {
+            let output = match runtime::timeout(TIMEOUT, outputs.next()).await {
+                Ok(Ok(output)) => output,
+                Ok(Err(SubscribeError::Purged { first, .. })) => {
+                    return self.checker.on_past_not_kept(self.id, next, first);
+                }
+                Ok(Err(error)) => return self.violation(&error.to_string()),
+                Err(_) => return,
+            };
+            let received = ReceivedOutput {
+                index: output.index,
+                term: output.term,
+                time: nanos(output.time),
+                command: output.command.as_ref().map_or_else(Bytes::new, encode),
+                reply: output.reply.as_ref().map_or_else(Bytes::new, encode),
+                events: output.events,
+            };
+            self.checker.on_output(self.id, next, &received);
+        }
+    }
+
+    fn violation(&self, text: &str) {
+        self.checker.violation(Invariant::History, format!("client {}, in the past: {text}", self.id));
+    }
+}

@@ -1,0 +1,163 @@
+//! Gets the answers for the debugger: from running nodes, or from files.
+
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lovebird_core::client::operator::Operator;
+use lovebird_core::error::QueryError;
+use lovebird_core::format::directory::{DIRECTORY_GROUP, Directory};
+use lovebird_core::format::identity::{ClusterId, GroupId};
+use lovebird_core::history::{Archive, MakeService};
+use lovebird_core::node::groups::read_directory;
+use lovebird_core::ports::limits::TIMEOUT_MAX;
+use lovebird_core::ports::transport::{HistoryReply, Question};
+use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::rescue::{StoredHistory, StoredPast};
+use lovebird_transport::Tls;
+use tokio::runtime::{Builder, Runtime};
+
+use super::arguments::Place;
+
+/// Answers questions about the states from `first` to `last`.
+pub(super) struct Origin {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    answers: Answers,
+}
+
+enum Answers {
+    Nodes(Runtime, Operator),
+    Files(Box<Archive>),
+}
+
+impl Origin {
+    pub(super) fn open(
+        place: Place,
+        group: Option<&str>,
+        tls: Option<[String; 3]>,
+        make: MakeService,
+    ) -> io::Result<Origin> {
+        let archive = match place {
+            Place::Nodes(nodes) => return Origin::connect(nodes, group, tls),
+            Place::Data(path) => open_directory(&path, group, make)?,
+            Place::File(_) if group.is_some() => {
+                return Err(io::Error::other("a file holds only one group: leave out --group"));
+            }
+            // Without records, the seed of the random numbers matters only to a query that draws some.
+            Place::File(path) => Archive::new(
+                Arc::new(StoredPast::of_file(Arc::new(ReadOnlyDisk), &path)?),
+                ClusterId::default(),
+                0,
+                make,
+            ),
+        };
+        let (first, last) = archive
+            .range()
+            .ok_or_else(|| io::Error::other("the directory has no usable snapshot, and its log is purged"))?;
+        Ok(Origin { first, last, answers: Answers::Files(Box::new(archive)) })
+    }
+
+    fn connect(nodes: Vec<String>, group: Option<&str>, tls: Option<[String; 3]>) -> io::Result<Origin> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let tls = tls
+            .map(|[ca, certificate, key]| Tls::from_files(ca, certificate, key))
+            .transpose()
+            .map_err(io::Error::other)?;
+        let connect = |nodes: Vec<String>| match &tls {
+            Some(tls) => crate::operate_tls(tls.clone(), nodes),
+            None => crate::operate(nodes),
+        };
+        let mut operator = connect(nodes.clone());
+        if let Some(label) = group {
+            let directory =
+                runtime.block_on(operator.directory()).map_err(io::Error::other)?.unwrap_or_default();
+            // The given nodes need not hold the group.
+            let others = directory
+                .nodes
+                .values()
+                .map(|node| node.address.clone())
+                .filter(|address| !nodes.contains(address));
+            operator =
+                connect(nodes.iter().cloned().chain(others).collect()).for_group(find(&directory, label)?);
+        }
+        let (mut range, mut reasons) = (None, Vec::new());
+        for (address, status) in runtime.block_on(operator.statuses()) {
+            match status.map(|status| Some((status.history?.first, status.applied))) {
+                Ok(Some((first, last))) => {
+                    range = Some(range.map_or((first, last), |(low, high)| (first.min(low), last.max(high))))
+                }
+                Ok(None) => {
+                    reasons.push(format!("the node at {address} runs an older build without a history"))
+                }
+                Err(error) => reasons.push(error.to_string()),
+            }
+        }
+        let (first, last) = range.ok_or_else(|| io::Error::other(reasons.join("; ")))?;
+        Ok(Origin { first, last, answers: Answers::Nodes(runtime, operator.with_timeout(TIMEOUT_MAX)) })
+    }
+
+    /// Returns the answer. Shows the progress of a long replay on a terminal. `index` is the lowest log index that the question needs.
+    pub(super) fn ask(&mut self, index: u64, question: Question) -> io::Result<HistoryReply> {
+        let has_shown = AtomicBool::new(false);
+        let progress = |reached: u64| {
+            if io::stderr().is_terminal() {
+                has_shown.store(true, Ordering::Relaxed);
+                eprint!("\rreplaying: at log index {reached}\x1b[K");
+            }
+        };
+        let reply = match &mut self.answers {
+            Answers::Nodes(runtime, operator) => {
+                runtime.block_on(operator.history(question, &progress)).map_err(io::Error::other)
+            }
+            Answers::Files(archive) => Ok(archive.ask(&question, progress)),
+        };
+        if has_shown.into_inner() {
+            eprint!("\r\x1b[K");
+        }
+        match reply? {
+            HistoryReply::NotKept { first, .. } if matches!(self.answers, Answers::Files(_)) => {
+                Err(io::Error::other(format!(
+                    "the state at log index {index} is not in these files: their history begins at {first}"
+                )))
+            }
+            HistoryReply::NotKept { first, elsewhere } => {
+                Err(io::Error::other(QueryError::NotKept { index, first, elsewhere }))
+            }
+            HistoryReply::Panicked(index) => {
+                Err(io::Error::other(format!("the service panics on this query, at log index {index}")))
+            }
+            HistoryReply::Failed(reason) => Err(io::Error::other(reason)),
+            reply => Ok(reply),
+        }
+    }
+}
+
+fn open_directory(path: &Path, label: Option<&str>, make: MakeService) -> io::Result<Archive> {
+    let stored = StoredHistory::open(Arc::new(ReadOnlyDisk), path)?;
+    let past = |group, what: &str| -> io::Result<Arc<StoredPast>> {
+        stored
+            .past(group)?
+            .map(Arc::new)
+            .ok_or_else(|| io::Error::other(format!("{} holds no {what}", path.display())))
+    };
+    let group = match label {
+        Some(label) => find(
+            &read_directory(past(DIRECTORY_GROUP, "groups with names")?).map_err(io::Error::other)?,
+            label,
+        )?,
+        None => 0,
+    };
+    let past = past(group, &format!("records of the group {}", label.unwrap_or("0")))?;
+    Ok(Archive::new(past, stored.identity.origin(), group, make))
+}
+
+fn find(directory: &Directory, label: &str) -> io::Result<GroupId> {
+    let unknown = || {
+        io::Error::other(format!(
+            "the cluster has no group `{label}`: expected NAME/NUMBER, such as orders/17"
+        ))
+    };
+    directory.find(label).filter(|group| *group != DIRECTORY_GROUP).ok_or_else(unknown)
+}

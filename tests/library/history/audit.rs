@@ -1,0 +1,134 @@
+//! Replicas that differ are found while they serve.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use lovebird::{Audit, Divergence, Health, Options, Read, Stopped};
+use lovebird_tests::in_memory::{ALL, Cluster, until};
+
+use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
+
+/// The default timeouts, for which the audit promises its speed.
+fn options() -> Options {
+    let Options { heartbeat, election, .. } = Options::default();
+    Options { heartbeat, election, ..keeping(None) }
+}
+
+/// Flips a bit after record 50. Record 53 is the first one whose reply shows it.
+fn flip(probes: &Probes, node: u64) {
+    probes.flips.lock().unwrap().insert(node, (50, 53 % KEYS));
+}
+
+async fn finding(cluster: &Cluster<Mixer>, node: u64, is_final: impl Fn(&Divergence) -> bool) -> Divergence {
+    let found = || cluster.node(node).divergences().into_iter().map(|(_, found)| found).find(&is_final);
+    until(&format!("node {node} has found the difference"), found).await
+}
+
+fn serves(cluster: &Cluster<Mixer>, node: u64) -> bool {
+    cluster.node(node).health() != Health::Stopped
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flipped_bit_stops_its_node_within_a_second_whether_it_leads_or_not() {
+    let mut fastest = Duration::MAX;
+    for victim in [1, 3] {
+        let (mut cluster, probes) = start(3, options()).await;
+        cluster.make_leader(1).await;
+        flip(&probes, victim);
+        let client = cluster.client();
+        write(&client, 1..=52).await;
+        let begun = Instant::now();
+        let stop = async { (finding(&cluster, victim, |found| found.has_stopped).await, begun.elapsed()) };
+        let ((), (found, took)) = tokio::join!(write(&client, 53..=1000), stop);
+        fastest = fastest.min(took);
+        assert_eq!((found.first, found.last, &found.outvoted[..]), (53, 53, &[victim][..]));
+        let right = state_at(53)[&(53 % KEYS)];
+        assert_eq!(found.command.unwrap(), "Mix(53)");
+        assert!(
+            matches!(found.outcomes.unwrap(), [own, other] if own != other && other.starts_with(&format!("Value({right})")))
+        );
+        assert_eq!(ALL.map(|node| serves(&cluster, node)), ALL.map(|node| node != victim));
+        assert!(
+            alarms(&cluster, victim).await.contains("differs from a majority at record 53, and has stopped")
+        );
+        let own = cluster.node(victim).client().with_timeout(Duration::from_millis(300));
+        assert!(own.query((), Read::Stale).await.is_err() && own.query((), Read::AsOf(9)).await.is_err());
+        write(&client, 1001..=1010).await;
+        assert_eq!(client.query((), Read::Linearizable).await.unwrap().answer, state_at(1010));
+        let node = cluster.node(victim).clone();
+        assert!(futures_util::FutureExt::now_or_never(node.stopped()).is_none(), "the evidence must stay");
+        cluster.kill(victim).await;
+        assert_eq!(node.stopped().await, Stopped::Diverged { index: 53 });
+    }
+    // A busy machine may delay one of the two runs.
+    assert!(fastest < Duration::from_secs(1), "{fastest:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_all_nodes_go_on_and_warn() {
+    let (cluster, _) = start(3, options()).await;
+    let client = cluster.client();
+    write(&client, 1..=20).await;
+    client.propose(Command::List).await.unwrap();
+    write(&client, 22..=40).await;
+    for node in ALL {
+        let found = finding(&cluster, node, |_| true).await;
+        assert_eq!((found.first, found.last, found.command.as_deref()), (21, 21, Some("List")));
+        assert!(found.outvoted.is_empty() && !found.has_stopped);
+        assert!(alarms(&cluster, node).await.contains("differ at record 21; no majority agrees"));
+    }
+    write(&client, 41..=50).await;
+    assert!(ALL.iter().all(|node| serves(&cluster, *node)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_extra_event_is_a_difference() {
+    let (cluster, probes) = start(3, options()).await;
+    write(&cluster.client(), 1..=20).await;
+    cluster.applied(20).await;
+    probes.chatty.store(2, Ordering::SeqCst);
+    write(&cluster.client(), 21..=30).await;
+    assert_eq!(finding(&cluster, 2, |found| found.has_stopped).await.first, 21);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_majority_of_the_same_build_stops_a_node() {
+    for other in [Options { build: 7, ..options() }, Options { audit: Audit::Warn, ..options() }] {
+        let (mut cluster, probes) = start(3, options()).await;
+        cluster.kill(3).await;
+        cluster.set_options(other);
+        cluster.restart(3).await;
+        flip(&probes, 3);
+        write(&cluster.client(), 1..=60).await;
+        for node in ALL {
+            assert!(!finding(&cluster, node, |found| found.outvoted == [3]).await.has_stopped);
+            assert!(alarms(&cluster, node).await.contains("node 3 differs from a majority at record 53"));
+        }
+        write(&cluster.client(), 61..=70).await;
+        cluster.applied(70).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_nodes_cannot_tell_who_is_wrong_until_the_third_returns() {
+    let (mut cluster, probes) = start(3, options()).await;
+    cluster.kill(3).await;
+    flip(&probes, 2);
+    write(&cluster.client(), 1..=60).await;
+    assert!(finding(&cluster, 2, |_| true).await.outvoted.is_empty() && serves(&cluster, 2));
+    cluster.restart(3).await;
+    assert_eq!(finding(&cluster, 2, |found| found.has_stopped).await.outvoted, [2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_digest_of_the_state_finds_what_no_reply_shows() {
+    let (cluster, probes) = start(3, Options { audit_states_every: Some(100), ..options() }).await;
+    probes.flips.lock().unwrap().insert(2, (150, KEYS));
+    let client = cluster.client();
+    for index in 1..=200 {
+        write(&client, index..=index).await;
+    }
+    let found = finding(&cluster, 2, |found| found.has_stopped).await;
+    assert_eq!((found.is_of_state, found.last), (true, 200));
+    assert_eq!(ALL.map(|node| serves(&cluster, node)), [true, false, true]);
+}

@@ -1,0 +1,125 @@
+//! The history that a node keeps on purpose, and its warnings of subscribers.
+
+use std::time::Duration;
+
+use lovebird::{Client, Keep, Read};
+use lovebird_core::ports::runtime;
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, restart_all, until};
+
+use super::service::{EVERYTHING, Mixer, alarms, first, keeping, snapshot, start, state_at, write};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Writes 100 records, and takes a snapshot, once for each of `rounds`.
+async fn stretches(cluster: &Cluster<Mixer>, client: &Client<Mixer>, rounds: std::ops::Range<u64>) {
+    for round in rounds {
+        write(client, round * 100 + 1..=round * 100 + 100).await;
+        snapshot(cluster, &cluster.ids(), round * 100 + 100).await;
+    }
+}
+
+async fn assert_history_begins(cluster: &Cluster<Mixer>, index: u64) {
+    until("the history is trimmed", || (first(cluster, 1) >= index).then_some(())).await;
+    assert_eq!(first(cluster, 1), index);
+    let client = cluster.client();
+    assert_eq!(client.query((), Read::AsOf(index)).await.unwrap().answer, state_at(index));
+    assert!(index == 0 || client.query((), Read::AsOf(index - 1)).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_records_stay_covered_also_after_a_restart() {
+    let (mut cluster, _) = start(1, keeping(Some(Keep { records: 250, ..EVERYTHING }))).await;
+    stretches(&cluster, &cluster.client(), 0..2).await;
+    assert_history_begins(&cluster, 0).await;
+    stretches(&cluster, &cluster.client(), 2..6).await;
+    assert_history_begins(&cluster, 300).await;
+    restart_all(&mut cluster).await;
+    assert_history_begins(&cluster, 300).await;
+    let status = || cluster.node(1).status();
+    until("only the needed snapshots stay", || (status().history.unwrap().snapshots == 4).then_some(()))
+        .await;
+    assert_eq!(status().first, 301);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_and_snapshots_together_stay_below_the_bytes() {
+    let bytes = 40_000;
+    let (cluster, _) = start(1, keeping(Some(Keep { bytes, ..EVERYTHING }))).await;
+    stretches(&cluster, &cluster.client(), 0..20).await;
+    let history = || cluster.node(1).status().history.unwrap();
+    until("the history is trimmed", || (history().bytes <= bytes).then_some(())).await;
+    assert!(history().bytes > bytes / 2 && history().first > 0, "{:?}", history());
+    assert_history_begins(&cluster, history().first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_history_goes_without_any_further_write() {
+    let (cluster, _) = start(1, keeping(Some(Keep { time: Duration::from_secs(2), ..EVERYTHING }))).await;
+    stretches(&cluster, &cluster.client(), 0..3).await;
+    assert_history_begins(&cluster, 300).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_timestamp_does_not_hasten_a_deletion() {
+    // First log time leaps, then the wall clock.
+    for is_of_log in [true, false] {
+        let (mut cluster, _) = start(3, keeping(Some(Keep { time: HOUR, ..EVERYTHING }))).await;
+        let client = cluster.client();
+        stretches(&cluster, &client, 0..2).await;
+        if is_of_log {
+            cluster.advance_time(HOUR * 1000).await;
+            stretches(&cluster, &client, 2..3).await;
+        } else {
+            cluster.make_leader(2).await;
+            stretches(&cluster, &client, 2..3).await;
+            cluster.set_clock(1, || runtime::unix_time() + (HOUR * 1000).as_nanos() as u64);
+        }
+        cluster.kill(1).await;
+        cluster.restart(1).await;
+        stretches(&cluster, &client, 3..4).await;
+        assert_eq!(first(&cluster, 1), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_is_behind_does_not_block_a_deletion() {
+    let (mut cluster, _) = start(1, keeping(Some(Keep { time: Duration::from_secs(2), ..EVERYTHING }))).await;
+    stretches(&cluster, &cluster.client(), 0..2).await;
+    cluster.set_clock(1, || runtime::unix_time() - (HOUR * 1000).as_nanos() as u64);
+    restart_all(&mut cluster).await;
+    assert_history_begins(&cluster, 200).await;
+}
+
+async fn wait_for_alarms(cluster: &Cluster<Mixer>, expected: &str) {
+    let all_nodes = async {
+        for node in ALL {
+            while alarms(cluster, node).await.lines().find(|line| line.contains("subscriber")).unwrap_or("")
+                != expected
+            {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    };
+    tokio::time::timeout(LONG, all_nodes).await.unwrap_or_else(|_| panic!("not all nodes say {expected:?}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_node_warns_before_it_deletes_what_a_registered_subscriber_needs() {
+    let (mut cluster, _) = start(3, keeping(Some(Keep { records: 400, ..EVERYTHING }))).await;
+    let client = cluster.client();
+    let mut subscription = client.subscribe(50);
+    assert!(subscription.register("no spaces").await.is_err());
+    subscription.register("billing").await.unwrap();
+    drop(subscription);
+    stretches(&cluster, &client, 0..3).await;
+    restart_all(&mut cluster).await;
+    wait_for_alarms(&cluster, "").await;
+    stretches(&cluster, &client, 3..4).await;
+    let soon = "the subscriber billing still needs records that this node will soon delete: let it catch up, or keep more history";
+    wait_for_alarms(&cluster, soon).await;
+    assert_eq!(ALL.map(|node| first(&cluster, node)), [0; 3]);
+    stretches(&cluster, &client, 4..5).await;
+    wait_for_alarms(&cluster, "the subscriber billing still needs records that this node has deleted").await;
+    client.unregister("billing").await.unwrap();
+    wait_for_alarms(&cluster, "").await;
+}

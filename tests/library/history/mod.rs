@@ -1,0 +1,8 @@
+//! Past states, the history that nodes keep, replies and events, and the audit.
+
+mod service;
+
+mod audit;
+mod keeping;
+mod outputs;
+mod past_states;

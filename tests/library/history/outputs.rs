@@ -1,0 +1,73 @@
+//! Subscriptions to replies and events.
+
+use std::sync::atomic::Ordering;
+
+use lovebird::{Outputs, SubscribeError};
+use lovebird_tests::in_memory::{ALL, LONG};
+
+use super::service::{Command, EVERYTHING, Mixer, Reply, keeping, mix, snapshot, start, state_at, write};
+
+/// Checks that exactly the outputs of these records come next.
+async fn expect(outputs: &mut Outputs<Mixer, u64>, indexes: std::ops::RangeInclusive<u64>) {
+    let mut state = state_at(indexes.start() - 1);
+    for index in indexes {
+        let output = tokio::time::timeout(LONG, outputs.next()).await.unwrap().unwrap();
+        let (value, events) = mix(&mut state, index);
+        assert_eq!(
+            (output.index, output.command, output.reply, output.events),
+            (index, Some(Command::Mix(index)), Some(Reply::Value(value)), events)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_past_comes_from_a_replay_and_the_present_from_the_replica() {
+    let (cluster, probes) = start(1, keeping(Some(EVERYTHING))).await;
+    let client = cluster.client();
+    write(&client, 1..=300).await;
+    snapshot(&cluster, &[1], 300).await;
+    write(&client, 301..=500).await;
+    let mut outputs = client.outputs(123);
+    tokio::join!(write(&client, 501..=2000), expect(&mut outputs, 123..=2000));
+    assert!(probes.replayed.swap(0, Ordering::SeqCst) >= 500);
+    tokio::join!(write(&client, 2001..=2500), expect(&mut outputs, 2001..=2500));
+    assert_eq!(probes.replayed.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outputs_have_no_gap_and_no_repeat_when_nodes_die() {
+    let (mut cluster, _) = start(3, keeping(Some(EVERYTHING))).await;
+    let client = cluster.client();
+    let mut outputs = client.outputs(1);
+    for (round, node) in (0..).zip(ALL) {
+        write(&client, round * 200 + 1..=round * 200 + 100).await;
+        expect(&mut outputs, round * 200 + 1..=round * 200 + 50).await;
+        cluster.kill(node).await;
+        write(&client, round * 200 + 101..=round * 200 + 200).await;
+        expect(&mut outputs, round * 200 + 51..=round * 200 + 200).await;
+        cluster.restart(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outputs_come_from_the_node_that_still_has_them_or_end_with_an_error() {
+    let (cluster, _) = start(3, keeping(None)).await;
+    let client = cluster.client();
+    write(&client, 1..=10).await;
+    snapshot(&cluster, &ALL, 10).await;
+    write(&client, 11..=20).await;
+    snapshot(&cluster, &[1, 2], 20).await;
+    write(&client, 21..=30).await;
+    expect(&mut cluster.node(1).client().outputs(11), 11..=30).await;
+    let error = client.outputs::<u64>(10).next().await.unwrap_err();
+    assert!(matches!(error, SubscribeError::Purged { first: 11, .. }), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_of_another_type_fail_only_their_own_record() {
+    let (cluster, _) = start(1, keeping(None)).await;
+    write(&cluster.client(), 1..=3).await;
+    let mut outputs = cluster.client().outputs::<(u64, u64)>(2);
+    assert!(matches!(outputs.next().await, Err(SubscribeError::Codec { index: 2, .. })));
+    assert_eq!(outputs.next().await.unwrap().index, 3);
+}
