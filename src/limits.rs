@@ -29,6 +29,9 @@
 //! | time that a command or a query waits in the queue | client | [`TIMEOUT_MAX`] | the node refuses the command or the query |
 //! | replies and answers that the caller has not read | client | memory | instead of further replies, the caller gets "unknown" or "try again later" |
 //! | records and state for subscribers | client | memory | the node sends more slowly; it drops a subscriber that reads nothing for 30 s |
+//! | [replays](crate::guide::history) | all | [`ReplayLimits`](crate::ReplayLimits), and one at a time for each connection; [`TIMEOUT_MAX`] each | the question waits; a larger state is refused |
+//! | a state as text | all | 16 MiB | the text is cut |
+//! | registered subscribers | client | [`SUBSCRIBERS_MAX`], with names of [`SUBSCRIBER_NAME_BYTES_MAX`] | new ones are refused |
 //! | a snapshot export | operator | memory, 2 MiB | the export is refused |
 //! | commands and bytes a second, state and sessions of a [name](crate::guide::groups) | client | [`GroupLimits`](crate::GroupLimits) | the leader refuses the command |
 //! | sessions and idempotency keys | client | [`lovebird_core::session`] | new ones are refused |
@@ -40,7 +43,8 @@
 
 pub use lovebird_core::ports::budget::EACH_BYTES;
 pub use lovebird_core::ports::limits::{
-    Limits, OPERATOR_HELD_BYTES, REQUEST_QUERIES_MAX, REQUEST_RECORDS_MAX, TIMEOUT_MAX,
+    Limits, OPERATOR_HELD_BYTES, REQUEST_QUERIES_MAX, REQUEST_RECORDS_MAX, SUBSCRIBER_NAME_BYTES_MAX,
+    SUBSCRIBERS_MAX, TIMEOUT_MAX,
 };
 pub use lovebird_transport::limits::{
     CALL_BYTES, CONNECTION_WINDOW_BYTES, FIRST_CALL_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL,

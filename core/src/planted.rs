@@ -237,8 +237,8 @@ bugs! {
 
     /// A warm replay answers for an earlier log index from its own, later state.
     ReplayStaysAhead = "replay-stays-ahead",
-    /// A subscriber's outputs skip the replay, and continue with the latest ones (breaks promise 11).
-    OutputsSkipReplay = "outputs-skip-replay",
+    /// A replay drops the events, so a subscriber gets only those of the latest records.
+    ReplayDropsEvents = "replay-drops-events",
     /// The audit counts the records that a snapshot has skipped as records without replies. So it accuses a sound replica.
     AuditAcrossSnapshot = "audit-across-snapshot",
 }

@@ -10,7 +10,7 @@ use lovebird_core::format::identity::{ClusterId, ClusterName, RaftId};
 use lovebird_core::format::query_batch::push_query;
 use lovebird_core::format::record::{Number, SEQUENCE_MAX, push_record};
 use lovebird_core::ports::log_store::Vote;
-use lovebird_core::ports::metadata_store::Run;
+use lovebird_core::ports::metadata_store::{Need, Run};
 use lovebird_core::ports::snapshot_store::SnapshotId;
 use lovebird_core::ports::transport::*;
 use lovebird_core::session::{Opening, Order};
@@ -94,7 +94,7 @@ impl Facts {
             6 => Question::Subscribers,
             7 => Question::Register {
                 name: input.mostly("fuzzer".to_owned(), Input::text),
-                next: input.yes().then_some(index),
+                need: input.yes().then(|| Need { next: index, with_outputs: input.yes() }),
                 incarnation: input.one_of(&[0, to.incarnation, last]),
             },
             _ => {

@@ -92,6 +92,9 @@
 //! *Log time* advances as fast as true time, even if wall clocks are wrong. If too many nodes restart at the same time, they may set log
 //! time again from their wall clocks. Then this check starts again.
 //!
+//! *History*: a replay applies each record as the replicas did. A past state, and the replies and events that a subscriber follows, are
+//! those of the replicas. The audit finds no difference between equal replicas.
+//!
 //! *Timers*: a wake is a record, so the rules for replicas, subscriptions and logs also hold for it. All replicas agree on the next wake.
 //! The log has a wake only where a timer is due. The first command of a leader does not overtake a due timer, and neither does the first
 //! command after a wake. The exception is a service whose wake leaves a timer due.

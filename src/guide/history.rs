@@ -8,11 +8,13 @@
 //! ```no_run
 //! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/jobs/service.rs"));
 //! # use std::time::Duration;
+//! # fn main() {
 //! // The first line of `main`. It gives your program the command `history`.
 //! lovebird::history::command(Jobs::default);
 //!
 //! // Keep a week of history, but no more than 10 GiB.
 //! let builder = lovebird::NodeBuilder::new(Jobs::default).keep(Duration::from_secs(7 * 24 * 3600), 10 << 30, u64::MAX);
+//! # }
 //! ```
 //!
 //! Without [`keep`](crate::NodeBuilder::keep), the history begins at a node's newest snapshot. On a busy cluster, that may be a second ago.
@@ -104,12 +106,32 @@
 //! {"index":3,"value":480}
 //! ```
 //!
+//! A node notes that a record is committed only with its next write. So `--data` may warn that it leaves out the last record.
+//!
 //! Nothing can change the past. Repair the damage with a new command, here `stock+=480`. [`history`](crate::history) lists all commands of
 //! the debugger.
 //!
 //! # The audit
 //!
-//! The next night is worse. A bit flips in the memory of node 3, in the variable `cents`. Nothing crashes, and the next command arrives:
+//! The next night is worse. A bit flips in the memory of node 3, in the variable `cents`. On Linux, you can do that yourself. Save this as
+//! `flip.py`, and run `sudo python3 flip.py PID` with the process id that the example has printed for node 3:
+//!
+//! ```python
+//! import sys
+//! old, new = (value.to_bytes(8, sys.byteorder) for value in (7300000100, 7300000108))
+//! memory = open(f"/proc/{sys.argv[1]}/mem", "r+b", buffering=0)
+//! for line in open(f"/proc/{sys.argv[1]}/maps"):
+//!     start, end = (int(address, 16) for address in line.split()[0].split("-"))
+//!     if " rw-p " in line and end - start <= 4 << 20:
+//!         memory.seek(start)
+//!         data = memory.read(end - start)
+//!         for place in range(0, len(data), 8):
+//!             if data[place:place + 8] == old:
+//!                 memory.seek(start + place)
+//!                 memory.write(new)
+//! ```
+//!
+//! Nothing crashes, and the next command arrives:
 //!
 //! ```text
 //! $ curl -d 'cents+=1' http://127.0.0.1:8001/
@@ -140,10 +162,11 @@
 //!  }
 //!
 //! Replays agree. So the live state was damaged, for example in memory, or `apply` is not always deterministic.
-//! Save this report. Then start each outvoted node on an empty directory, with --replace.
+//! Save this report. Then move the data directory of each outvoted node aside, and start that node with --replace.
 //! ```
 //!
-//! Do not just restart that node: its newest snapshot may contain the damage. [Replace its disk](super::members) instead.
+//! That node refuses to start from its directory again, because its newest snapshot may contain the damage.
+//! [Replace its disk](super::members), but keep the old directory until you understand the cause.
 //!
 //! | the audit finds | what happens |
 //! |---|---|
@@ -156,8 +179,14 @@
 //!   [`audit_states_every`](crate::NodeBuilder::audit_states_every).
 //! - **Equal replies must have equal bytes.** With a small `HashMap` in a reply, two replicas may agree by chance, and stop the third.
 //!   Use a `BTreeMap`. Until then, choose [`Audit::Warn`](crate::Audit::Warn).
+//! - **A snapshot copies damage.** If a damaged leader sends its snapshot before any reply has shown the damage, the two can outvote the
+//!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short. While a
+//!   warning shows, add and replace no node that was not outvoted.
+//! - A leader that [fetches its snapshots](super::large_states) may keep one from a damaged follower. It takes its own as soon as it knows
+//!   of a difference, but its past states between the two stay wrong.
+//! - A replica stops only if all groups keep a majority. If the first group stops, so does its whole node.
 //! - A node that is far behind, or that gets a snapshot, is not compared for the records in between.
-//! - A health check that restarts the stopped process destroys the evidence. The node's log still names the record.
+//! - A health check that ends the stopped process destroys the evidence in its memory. The node's log still names the record.
 //!
 //! # Replies and events
 //!
@@ -201,7 +230,8 @@
 //! # }
 //! ```
 //!
-//! Store the log index of the last handled record together with its effect, and continue after it. If you
+//! Store the log index of the last handled record together with its effect, and continue after it. **Use [`keep`](crate::NodeBuilder::keep)
+//! with outputs.** Without it, a subscriber that is away during a snapshot cannot continue. If you
 //! [register](crate::Subscription::register) a subscriber, each node warns before it deletes a record that this subscriber still needs.
 //! `lovebird history` shows the registered subscribers, and how much history each node has.
 //!

@@ -18,7 +18,8 @@ pub(super) enum Command {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Nodes(Vec<String>),
-    Data(PathBuf),
+    /// A data directory, and whether to read its log to the end.
+    Data(PathBuf, bool),
     File(PathBuf),
 }
 
@@ -32,7 +33,8 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    pub(super) fn parse(arguments: Vec<String>) -> Result<Arguments, String> {
+    pub(super) fn parse(mut arguments: Vec<String>) -> Result<Arguments, String> {
+        let whole_log = arguments.extract_if(.., |argument| argument == "--whole-log").count() > 0;
         let (mut words, mut nodes, mut places, mut group, mut tls) =
             (Vec::new(), Vec::new(), Vec::new(), None, [None, None, None]);
         let mut arguments = arguments.into_iter();
@@ -46,7 +48,7 @@ impl Arguments {
             let value = value.or_else(|| arguments.next()).ok_or_else(|| format!("--{name} needs a value"));
             match name {
                 "node" => nodes.push(value?),
-                "data" => places.push(Place::Data(value?.into())),
+                "data" => places.push(Place::Data(value?.into(), whole_log)),
                 "file" => places.push(Place::File(value?.into())),
                 "group" => group = Some(value?),
                 "tls-ca" => tls[0] = Some(value?),
@@ -61,6 +63,9 @@ impl Arguments {
             .pop()
             .filter(|_| places.is_empty())
             .ok_or("give exactly one of --node, --data and --file")?;
+        if whole_log && !matches!(place, Place::Data(..)) {
+            return Err("--whole-log needs --data".to_owned());
+        }
         let tls = match tls {
             [None, None, None] => None,
             [Some(ca), Some(certificate), Some(key)] => Some([ca, certificate, key]),

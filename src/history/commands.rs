@@ -109,9 +109,12 @@ impl Session<'_> {
     }
 
     fn step(&mut self, first: u64, last: u64) -> io::Result<()> {
-        if first == 0 || first > last {
+        if first == 0 {
+            return Err(io::Error::other("there is no record 0: the first record has the log index 1"));
+        }
+        if first > last {
             return Err(io::Error::other(format!(
-                "there are no records from {first} to {last}: the first record has the log index 1"
+                "record {first} comes after record {last}: name the earlier one first"
             )));
         }
         let mut before = self.state(first - 1)?;

@@ -41,7 +41,7 @@ impl Origin {
     ) -> io::Result<Origin> {
         let archive = match place {
             Place::Nodes(nodes) => return Origin::connect(nodes, group, tls),
-            Place::Data(path) => open_directory(&path, group, make)?,
+            Place::Data(path, whole_log) => open_directory(&path, group, whole_log, make)?,
             Place::File(_) if group.is_some() => {
                 return Err(io::Error::other("a file holds only one group: leave out --group"));
             }
@@ -70,17 +70,15 @@ impl Origin {
             None => crate::operate(nodes),
         };
         let mut operator = connect(nodes.clone());
-        if let Some(label) = group {
-            let directory =
-                runtime.block_on(operator.directory()).map_err(io::Error::other)?.unwrap_or_default();
+        let directory = runtime.block_on(operator.directory()).map_err(io::Error::other)?.unwrap_or_default();
+        if let group @ 1.. = find(&directory, group)? {
             // The given nodes need not hold the group.
             let others = directory
                 .nodes
                 .values()
                 .map(|node| node.address.clone())
                 .filter(|address| !nodes.contains(address));
-            operator =
-                connect(nodes.iter().cloned().chain(others).collect()).for_group(find(&directory, label)?);
+            operator = connect(nodes.iter().cloned().chain(others).collect()).for_group(group);
         }
         let (mut range, mut reasons) = (None, Vec::new());
         for (address, status) in runtime.block_on(operator.statuses()) {
@@ -134,30 +132,39 @@ impl Origin {
     }
 }
 
-fn open_directory(path: &Path, label: Option<&str>, make: MakeService) -> io::Result<Archive> {
+fn open_directory(
+    path: &Path,
+    label: Option<&str>,
+    whole_log: bool,
+    make: MakeService,
+) -> io::Result<Archive> {
     let stored = StoredHistory::open(Arc::new(ReadOnlyDisk), path)?;
-    let past = |group, what: &str| -> io::Result<Arc<StoredPast>> {
-        stored
-            .past(group)?
-            .map(Arc::new)
-            .ok_or_else(|| io::Error::other(format!("{} holds no {what}", path.display())))
-    };
-    let group = match label {
-        Some(label) => find(
-            &read_directory(past(DIRECTORY_GROUP, "groups with names")?).map_err(io::Error::other)?,
-            label,
-        )?,
-        None => 0,
-    };
-    let past = past(group, &format!("records of the group {}", label.unwrap_or("0")))?;
-    Ok(Archive::new(past, stored.identity.origin(), group, make))
+    // Names never change. So a name counts even if its record is not known to be committed.
+    let directory =
+        stored.past(DIRECTORY_GROUP)?.map(|past| read_directory(Arc::new(past.with_uncertain_records())));
+    let group = find(&directory.transpose().map_err(io::Error::other)?.unwrap_or_default(), label)?;
+    let missing = || format!("{} holds no records of the group {}", path.display(), label.unwrap_or("0"));
+    let past = stored.past(group)?.ok_or_else(|| io::Error::other(missing()))?;
+    let past = if whole_log { past.with_uncertain_records() } else { past };
+    if let count @ 1.. = past.uncertain_records() {
+        eprintln!(
+            "history: records at the end of the log that may or may not be committed: {count}. --whole-log includes them"
+        );
+    }
+    Ok(Archive::new(Arc::new(past), stored.identity.origin(), group, make))
 }
 
-fn find(directory: &Directory, label: &str) -> io::Result<GroupId> {
-    let unknown = || {
-        io::Error::other(format!(
-            "the cluster has no group `{label}`: expected NAME/NUMBER, such as orders/17"
-        ))
+/// The group that `--group` names. A cluster with many groups needs that option: its group 0 is often empty.
+fn find(directory: &Directory, label: Option<&str>) -> io::Result<GroupId> {
+    let reason = match (label, directory.names.keys().next()) {
+        (None, None) => return Ok(0),
+        (None, Some(name)) => format!(
+            "the cluster has many groups: name one, such as --group {name}/0, or --group 0 for the first state machine"
+        ),
+        (Some(label), _) => match directory.find(label) {
+            Some(group) if group != DIRECTORY_GROUP => return Ok(group),
+            _ => format!("the cluster has no group `{label}`: expected NAME/NUMBER, such as orders/17"),
+        },
     };
-    directory.find(label).filter(|group| *group != DIRECTORY_GROUP).ok_or_else(unknown)
+    Err(io::Error::other(reason))
 }

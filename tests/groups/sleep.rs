@@ -33,6 +33,10 @@ async fn quiet_groups_send_no_messages_even_with_subscribers() {
     let subscribers: Vec<_> = (0..40).map(subscribe).collect();
     cluster.until_asleep().await;
     sent.lock().unwrap().clear();
+    cluster
+        .until("the audit has compared the last records", || sent.lock().unwrap().get("pulse") >= Some(&36))
+        .await;
+    sent.lock().unwrap().clear();
     // Six streams carry three pulses a second. A subscriber's node would check its leader after three seconds.
     cluster
         .until("four seconds of pulses have passed", || sent.lock().unwrap().get("pulse") >= Some(&72))

@@ -769,7 +769,7 @@ pub struct SubscribeRequest {
 /// One message to a subscriber.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscribeReply {
-    #[prost(oneof = "subscribe_reply::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "subscribe_reply::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<subscribe_reply::Kind>,
 }
 /// Nested message and enum types in `SubscribeReply`.
@@ -792,6 +792,9 @@ pub mod subscribe_reply {
         /// Consecutive records with their replies and events, in Lovebird's own format. They may begin before the requested record.
         #[prost(bytes, tag = "5")]
         Outputs(::prost::bytes::Bytes),
+        /// The node cannot compute the next output, and a retry would not help. Holds the reason. This is the last message.
+        #[prost(string, tag = "6")]
+        Failed(::prost::alloc::string::String),
     }
 }
 /// A piece of the state, as the service writes it to a snapshot. Records follow, beginning with the next log index.

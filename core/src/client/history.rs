@@ -14,6 +14,7 @@ use super::operator::OperatorError;
 use crate::error::{Cause, QueryError};
 use crate::format::identity::NodeId;
 use crate::format::reply::{Reply, replies};
+use crate::ports::metadata_store::Need;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::request_stream::no_answer;
 use crate::ports::transport::{
@@ -170,10 +171,10 @@ pub(super) async fn query_as_of(
 pub(super) async fn register(
     nodes: &Nodes,
     name: &str,
-    next: Option<u64>,
+    need: Option<Need>,
     timeout: Duration,
 ) -> Result<HistoryReply, OperatorError> {
-    Ok(ask_as_client(nodes, Question::Register { name: name.to_owned(), next, incarnation: 0 }, timeout)
+    Ok(ask_as_client(nodes, Question::Register { name: name.to_owned(), need, incarnation: 0 }, timeout)
         .await?)
 }
 

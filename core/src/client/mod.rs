@@ -55,8 +55,6 @@ pub mod subscription;
 pub mod operator;
 pub(crate) mod queue;
 
-use crate::format::codec::Data;
-use operator::OperatorError;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -64,13 +62,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
-use subscription::Outputs;
 
 use bytes::Bytes;
 
-use crate::client::subscription::Subscription;
+use crate::client::operator::OperatorError;
+use crate::client::subscription::{Outputs, Subscription};
 use crate::error::{Cause, ProposeError};
-use crate::format::codec::{Bincode, Codec};
+use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::Instant;

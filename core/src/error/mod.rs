@@ -158,7 +158,7 @@ pub enum SubscribeError {
     Ended {
         /// The reason, as a sentence.
         reason: String,
-        /// Either [`Cause::Closed`] or [`Cause::Denied`].
+        /// [`Cause::Closed`] or [`Cause::Denied`]. [`Cause::Refused`] if no node can compute the next reply and events.
         cause: Cause,
     },
     /// The cluster was created again during the subscription: from a backup, from one node's disk, or without data. The log of the new
@@ -212,10 +212,11 @@ pub enum Stopped {
     #[error("{0}")]
     Removed(StartErrorText),
     /// A majority of the replicas has come to other results than this one, so its state is wrong. The node serves nothing any more. But
-    /// it still answers `lovebird audit`, until it is shut down.
+    /// it still answers `lovebird audit`, until it is shut down. It refuses to start from this directory again, unless the audit only warns.
     #[error(
-        "this replica differs from a majority of the replicas at record {index}. The log is not affected. Run `lovebird audit` \
-         while this node still runs. Then start it on an empty directory with --replace (`NodeBuilder::replace`)"
+        "this replica differs from a majority of the replicas at record {index}. The log is not affected. `lovebird audit` shows \
+         the difference until this process ends. Then move the data directory aside, and start the node with --replace \
+         (`NodeBuilder::replace`). To serve from this directory all the same, start it with `Audit::Warn`"
     )]
     Diverged {
         /// The log index of the first record that is known to differ.

@@ -130,7 +130,7 @@ impl SubscribeError {
     /// | `OtherCluster` | 410 | `FAILED_PRECONDITION` |
     /// | `Ended`, [`Cause::Closed`] | 503 | `UNAVAILABLE` |
     /// | `Ended`, [`Cause::Denied`] | 403 | `PERMISSION_DENIED` |
-    /// | `Codec` | 500 | `INTERNAL` |
+    /// | `Ended`, [`Cause::Refused`]; `Codec` | 500 | `INTERNAL` |
     pub fn is_retryable(&self) -> bool {
         false
     }
@@ -149,6 +149,7 @@ impl SubscribeError {
         match self {
             SubscribeError::Purged { .. } => Codes::OUT_OF_RANGE,
             SubscribeError::OtherCluster { .. } => Codes::GONE,
+            SubscribeError::Ended { cause: Cause::Refused, .. } => Codes::INTERNAL,
             SubscribeError::Ended { cause, .. } => Codes::without_effect(*cause),
             SubscribeError::Codec { .. } => Codes::INTERNAL,
         }

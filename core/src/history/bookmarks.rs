@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::format::identity::GroupId;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::limits::{SUBSCRIBER_NAME_BYTES_MAX, SUBSCRIBERS_MAX};
+use crate::ports::metadata_store::Need;
 use crate::ports::runtime::{Instant, Signal, lock};
 
 /// A running subscriber reports its place at this interval, if that has changed.
@@ -30,16 +31,29 @@ pub(crate) struct Bookmarks {
 }
 
 struct Bookmark {
-    next: u64,
+    need: Need,
     /// If the subscriber has moved: the time of its report, and the last applied log index then.
     moved: Option<(Instant, u64)>,
+    /// The time at which the node first saw that the subscriber lacks a record, since its last move.
+    behind_since: Option<Instant>,
+}
+
+/// What a subscriber probably needs now.
+pub(super) struct Estimate {
+    pub(super) name: String,
+    pub(super) need: Need,
+    /// Whether it lacks a record, and has not moved for some time.
+    pub(super) is_stalled: bool,
 }
 
 impl Bookmarks {
     pub(crate) async fn load(metadata: Arc<NodeMetadata>) -> Bookmarks {
         let lost = |error: &io::Error| tracing::warn!(%error, "the node has lost its registered subscribers; they must register again");
         let loaded = metadata.load_registrations().await.inspect_err(lost).unwrap_or_default();
-        let all = loaded.into_iter().map(|(key, next)| (key, Bookmark { next, moved: None })).collect();
+        let all = loaded
+            .into_iter()
+            .map(|(key, need)| (key, Bookmark { need, moved: None, behind_since: None }))
+            .collect();
         Bookmarks {
             metadata,
             all: Arc::new(Mutex::new(all)),
@@ -53,7 +67,7 @@ impl Bookmarks {
         &self,
         group: GroupId,
         name: &str,
-        next: Option<u64>,
+        need: Option<Need>,
         applied: u64,
     ) -> Result<bool, String> {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
@@ -64,21 +78,26 @@ impl Bookmarks {
         }
         let (key, mut all) = ((group, name.to_owned()), lock(&self.all));
         let is_known = all.contains_key(&key);
-        match next {
+        match need {
             Some(_) if !is_known && all.len() >= SUBSCRIBERS_MAX => {
                 return Err(format!(
                     "{SUBSCRIBERS_MAX} subscribers are registered, and no more fit: unregister some"
                 ));
             }
-            Some(next) => {
-                let has_moved = all.get(&key).is_some_and(|before| before.next < next);
-                all.insert(key, Bookmark { next, moved: has_moved.then(|| (Instant::now(), applied)) });
+            Some(need) => {
+                let before = all.get(&key);
+                let has_moved = before.is_some_and(|before| before.need.next < need.next);
+                let behind_since = before.and_then(|before| before.behind_since).filter(|_| !has_moved);
+                all.insert(
+                    key,
+                    Bookmark { need, moved: has_moved.then(|| (Instant::now(), applied)), behind_since },
+                );
                 self.additions.raise();
             }
             None => drop(all.remove(&key)),
         }
         self.is_saved.store(false, Ordering::SeqCst);
-        Ok(is_known != next.is_some())
+        Ok(is_known != need.is_some())
     }
 
     /// Saves the subscribers if they have changed.
@@ -89,7 +108,7 @@ impl Bookmarks {
     pub(crate) async fn save(&self) -> io::Result<()> {
         self.is_saved.store(true, Ordering::SeqCst);
         let all = self.all.clone();
-        let current = move || lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.next)).collect();
+        let current = move || lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.need)).collect();
         self.metadata
             .save_registrations(current)
             .await
@@ -102,20 +121,23 @@ impl Bookmarks {
 
     /// The subscribers of a group, each with the next record that it has reported.
     pub(crate) fn list(&self, group: GroupId) -> Vec<(String, u64)> {
-        self.of_group(group, |bookmark| bookmark.next)
+        self.of_group(group, |name, bookmark| (name, bookmark.need.next))
     }
 
-    /// The subscribers of a group, each with the next record that it probably needs now.
-    pub(super) fn needs(&self, group: GroupId, applied: u64) -> Vec<(String, u64)> {
-        self.of_group(group, |Bookmark { next, moved }| {
-            let fresh = moved.filter(|(at, _)| at.until(Instant::now()) < FRESH_FOR);
-            next.saturating_add(fresh.map_or(0, |(_, applied_then)| applied.saturating_sub(applied_then)))
+    /// The subscribers of a group whose last record has the log index `applied`.
+    pub(super) fn estimates(&self, group: GroupId, applied: u64) -> Vec<Estimate> {
+        let now = Instant::now();
+        self.of_group(group, |name, Bookmark { need, moved, behind_since }| {
+            let fresh = moved.filter(|(at, _)| at.until(now) < FRESH_FOR);
+            let next = need.next.saturating_add(fresh.map_or(0, |(_, then)| applied.saturating_sub(then)));
+            let is_stalled = need.next <= applied && behind_since.get_or_insert(now).until(now) >= FRESH_FOR;
+            Estimate { name, need: Need { next, ..*need }, is_stalled }
         })
     }
 
-    fn of_group(&self, group: GroupId, place: impl Fn(&Bookmark) -> u64) -> Vec<(String, u64)> {
-        let all = lock(&self.all);
-        let own = all.range((group, String::new())..).take_while(|((of, _), _)| *of == group);
-        own.map(|((_, name), bookmark)| (name.clone(), place(bookmark))).collect()
+    fn of_group<T>(&self, group: GroupId, look: impl Fn(String, &mut Bookmark) -> T) -> Vec<T> {
+        let mut all = lock(&self.all);
+        let own = all.range_mut((group, String::new())..).take_while(|((of, _), _)| *of == group);
+        own.map(|((_, name), bookmark)| look(name.clone(), bookmark)).collect()
     }
 }

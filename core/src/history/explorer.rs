@@ -95,12 +95,7 @@ impl Explorer {
         let place = bases.iter().rposition(|base| base.index <= target).ok_or(ReplayError::NotKept)?;
         let base = bases[place];
         let state_bytes = bases[place..].iter().take(2).map(|base| base.state_bytes).max().unwrap_or(0);
-        if state_bytes > self.bytes_max {
-            return Err(ReplayError::failed(format!(
-                "the state has about {state_bytes} bytes, but a replay may take only {}: raise the limit with `NodeBuilder::replays`",
-                self.bytes_max
-            )));
-        }
+        ReplayError::check_size(state_bytes, self.bytes_max)?;
         if planted::is(Bug::ReplayStaysAhead) && visit == Visit::Look && self.index() > Some(target) {
             return Ok(true);
         }

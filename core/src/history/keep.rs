@@ -8,14 +8,19 @@
 //! While the node runs, it measures ages with its monotonic clock, so no timestamp matters. After a start, it must estimate the ages of
 //! the snapshots that it finds. It has two estimates for each: by its own wall clock, and by the log time of its own last entry. It takes
 //! the lower one. So one wrong clock or timestamp cannot hasten a deletion. It cannot block one either, because every age grows from there.
+//!
+//! Both estimates are wrong if a whole cluster has started with a wrong clock, because log time then comes from that clock. So the node
+//! deletes nothing by age for a [short time](GRACE_MAX) after its start.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::bookmarks::Estimate;
 use super::{LivePast, NodeHistory};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
+use crate::ports::metadata_store::Need;
 use crate::ports::past::{Base, Past};
 use crate::ports::runtime::{self, Instant, lock};
 
@@ -24,6 +29,15 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A warning about a subscriber shows for this time after the last check that has confirmed it.
 const WARNING_TIME: Duration = Duration::from_secs(10);
+
+/// A snapshot from the leader adds a file at any time. So the node looks at its files at least this often.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// After a start, no snapshot is too old for this time, or for a quarter of the limit if that is less.
+const GRACE_MAX: Duration = Duration::from_secs(3600);
+
+/// The subject of that warning.
+const ALARM: &str = "subscribers";
 
 /// How much history a node keeps of each group. The node deletes the oldest history as soon as any one of these limits allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,14 +118,16 @@ impl Retention {
     /// Call this before consensus starts.
     pub(super) fn new(past: Arc<LivePast>, node: Arc<NodeHistory>, settings: KeepSettings) -> Self {
         let mut state = State::default();
-        if settings.keep.is_some() {
+        if let Some(Keep { time, .. }) = settings.keep {
+            let age_max = time - GRACE_MAX.min(time / 4);
             past.snapshots.keep_from(0);
             let (files, last) = (past.snapshots.list(), past.log.state().last);
             let in_log =
                 last.and_then(|last| past.log.numbering_at(last.raft_index)).map(|numbering| numbering.time);
             let last_time = in_log.max(files.last().map(|file| file.time)).unwrap_or(0);
-            let age =
-                |file: &Base| (Instant::now(), age_at_start(file.time, (settings.wall_clock)(), last_time));
+            let age = |file: &Base| {
+                (Instant::now(), age_at_start(file.time, (settings.wall_clock)(), last_time).min(age_max))
+            };
             state.ages = files.iter().filter_map(|file| Some((file.last?, age(file)))).collect();
         }
         Retention { past, node, settings, state: Mutex::new(state) }
@@ -155,9 +171,9 @@ impl Retention {
     /// The time after which [`Retention::trim`] has work, even without a new snapshot.
     pub(crate) fn next_trim(&self) -> Option<Duration> {
         let (keep, stretches) = (self.settings.keep?, self.stretches());
-        let left = keep.time.saturating_sub(stretches.get(1)?.age);
-        let is_due = self.oldest(keep, &stretches) != Some(stretches[0].base);
-        Some(if is_due { CHECK_INTERVAL_MIN } else { left.max(CHECK_INTERVAL_MIN) })
+        let left = stretches.get(1).map_or(Duration::MAX, |next| keep.time.saturating_sub(next.age));
+        let is_due = self.oldest(keep, &stretches) != stretches.first().map(|first| first.base);
+        Some(if is_due { CHECK_INTERVAL_MIN } else { left.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX) })
     }
 
     /// The log index of the last record that the node will soon delete: at its next snapshot, or when the last quarter of a limit is used.
@@ -172,32 +188,39 @@ impl Retention {
         self.oldest(keep.three_quarters(), &stretches).map_or(0, |base| base.index)
     }
 
-    /// Warns of each registered subscriber that needs an endangered record. Returns their number.
+    /// Warns if registered subscribers need an endangered record. Returns their number.
     pub(crate) fn warn_of_subscribers(&self) -> usize {
-        let needs = self.node.bookmarks.needs(self.settings.group, self.past.last_index());
-        if needs.is_empty() {
-            return 0;
+        let telemetry = self.past.replica.telemetry();
+        let mut subscribers = self.node.bookmarks.estimates(self.settings.group, self.past.last_index());
+        if !subscribers.is_empty() {
+            let (endangered, first) =
+                (self.last_endangered(), [self.past.log.state().first_index, self.past.first() + 1]);
+            let has_lost = |need: Need| need.next < first[usize::from(need.with_outputs)];
+            subscribers.retain(|Estimate { need, is_stalled, .. }| {
+                // Without `keep`, the next snapshot ends all earlier outputs.
+                has_lost(*need)
+                    || need.next <= endangered
+                    || (*is_stalled && need.with_outputs && !self.is_on())
+            });
+            if let Some(Estimate { name, need, .. }) =
+                subscribers.iter().min_by_key(|it| (!has_lost(it.need), it.need.next))
+            {
+                let fate = match has_lost(*need) {
+                    true => "has deleted",
+                    false => "will soon delete: let it catch up, or keep more history",
+                };
+                let others = if subscribers.len() > 1 {
+                    ". `lovebird history` shows more such subscribers"
+                } else {
+                    ""
+                };
+                let text = format!("the subscriber {name} still needs records that this node {fate}{others}");
+                telemetry.raise_alarm(ALARM, text, WARNING_TIME);
+                return subscribers.len();
+            }
         }
-        let (telemetry, endangered) = (self.past.replica.telemetry(), self.last_endangered());
-        let first = self.past.log.state().first_index;
-        let warn = |(name, next): &&(String, u64)| {
-            let subject = format!("subscriber {name}");
-            let text = match *next {
-                next if next < first => {
-                    format!("the {subject} still needs records that this node has deleted")
-                }
-                next if next <= endangered => format!(
-                    "the {subject} still needs records that this node will soon delete: let it catch up, or keep more history"
-                ),
-                _ => {
-                    telemetry.end_alarm(&subject);
-                    return false;
-                }
-            };
-            telemetry.raise_alarm(&subject, text, WARNING_TIME);
-            true
-        };
-        needs.iter().filter(warn).count()
+        telemetry.end_alarm(ALARM);
+        0
     }
 }
 

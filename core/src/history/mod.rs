@@ -31,13 +31,16 @@ mod keep;
 pub(crate) mod bookmarks;
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterId, GroupId};
 use crate::ports::log_store::LogStore;
 use crate::ports::past::{Base, Past};
+use crate::ports::runtime::lock;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
 use crate::replica::Replica;
@@ -72,7 +75,7 @@ pub(crate) struct History {
     pub(crate) node: Arc<NodeHistory>,
     pub(crate) retention: Retention,
     pub(crate) past: Arc<LivePast>,
-    source: OnceLock<Arc<Source>>,
+    source: Mutex<Option<Arc<Source>>>,
 }
 
 impl History {
@@ -82,19 +85,26 @@ impl History {
             retention: Retention::new(past.clone(), node.clone(), keep),
             node,
             past,
-            source: OnceLock::new(),
+            source: Mutex::default(),
         }
     }
 
     /// Allows replays. Only the first call counts.
     pub(crate) fn replay_with(&self, make: MakeService) {
         let (past, origin) = (self.past.clone(), self.past.replica.origin());
-        self.source.get_or_init(|| Arc::new(Source { past, origin, make }));
+        lock(&self.source).get_or_insert_with(|| Arc::new(Source { past, origin, make }));
+    }
+
+    /// Ends the replays of the whole node. Drops the user's function, because a handle may outlive the node.
+    pub(crate) fn close(&self) {
+        self.node.replays.close();
+        let source = lock(&self.source).take();
+        drop(source);
     }
 
     /// The lowest log index whose state a replay can compute.
     pub(crate) fn first(&self) -> u64 {
-        self.past.bases().first().map_or_else(|| self.past.replica.snapshot_index(), |base| base.index)
+        self.past.first()
     }
 
     pub(crate) fn status(&self) -> HistoryStatus {
@@ -103,6 +113,13 @@ impl History {
         let bytes =
             self.past.log.bytes_from(first_entry) + files.iter().map(|file| file.file_bytes).sum::<u64>();
         HistoryStatus { first: self.first(), snapshots: files.len() as u64, bytes }
+    }
+
+    /// Waits until the limits of replays allow a copy of the live state.
+    pub(crate) async fn turn_for_live_state(&self) -> Result<OwnedSemaphorePermit, ReplayError> {
+        let state_bytes = self.past.snapshots.list().last().map_or(0, |newest| newest.state_bytes);
+        ReplayError::check_size(state_bytes, self.node.replays.limits.state_bytes)?;
+        self.node.replays.turn().await
     }
 
     /// Runs a job on a thread for replays. The job begins near the log index `near`. Calls `progress` with the replay's log index.
@@ -114,7 +131,11 @@ impl History {
     ) -> Result<T, ReplayError> {
         let no_service =
             || ReplayError::failed("this node cannot create a second service: call `Node::replay_with`");
-        self.node.replays.run(self.source.get().ok_or_else(no_service)?, near, job, progress).await
+        let source = lock(&self.source).clone();
+        let source = source.ok_or_else(|| {
+            if self.past.replica.has_stopped() { ReplayError::Interrupted } else { no_service() }
+        })?;
+        self.node.replays.run(&source, near, job, progress).await
     }
 }
 
@@ -124,6 +145,12 @@ pub(crate) struct LivePast {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) replica: Arc<Replica>,
+}
+
+impl LivePast {
+    fn first(&self) -> u64 {
+        self.bases().first().map_or_else(|| self.replica.snapshot_index(), |base| base.index)
+    }
 }
 
 impl Past for LivePast {

@@ -35,7 +35,7 @@ impl Default for ReplayLimits {
 
 /// The threads for the replays of one node.
 pub(crate) struct ReplayPool {
-    limits: ReplayLimits,
+    pub(super) limits: ReplayLimits,
     turns: Arc<Semaphore>,
     /// The threads without a job, the longest idle first.
     idle: Mutex<Vec<Thread>>,
@@ -114,7 +114,7 @@ impl ReplayPool {
     }
 
     /// Waits until fewer jobs run than the limit allows.
-    pub(crate) async fn turn(&self) -> Result<OwnedSemaphorePermit, ReplayError> {
+    pub(super) async fn turn(&self) -> Result<OwnedSemaphorePermit, ReplayError> {
         if self.limits.count == 0 {
             return Err(ReplayError::failed("this node allows no replays: see `NodeBuilder::replays`"));
         }

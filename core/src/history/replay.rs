@@ -16,6 +16,7 @@ use crate::format::identity::ClusterId;
 use crate::format::output::RawOutput;
 use crate::format::record::{RECORD_HEADER_BYTES, records_in};
 use crate::format::versions::{VersionEntry, Versions, unsupported_reason};
+use crate::planted::{self, Bug};
 use crate::ports::past::{Base, Past};
 use crate::replica::push_skipped;
 use crate::service::context::Context;
@@ -51,6 +52,15 @@ pub(crate) enum ReplayError {
 impl ReplayError {
     pub(super) fn failed(summary: impl Into<String>) -> Self {
         ReplayError::Failed { summary: summary.into(), cause: None }
+    }
+
+    pub(super) fn check_size(state_bytes: u64, bytes_max: u64) -> Result<(), Self> {
+        if state_bytes <= bytes_max {
+            return Ok(());
+        }
+        Err(ReplayError::failed(format!(
+            "the state has about {state_bytes} bytes, but a replay may take only {bytes_max}: raise the limit with `NodeBuilder::replays`"
+        )))
     }
 
     pub(crate) fn caused(summary: impl Into<String>, cause: impl ToString) -> Self {
@@ -170,7 +180,8 @@ impl Replay {
             Err(error) if library == 0 => push_skipped(reply, &error),
             Err(error) => return Err(damaged(&error)),
         }
-        let (FenceState { term, time, .. }, events) = (place.numbering, events.take().unwrap_or_default());
+        let FenceState { term, time, .. } = place.numbering;
+        let events = events.take().filter(|_| !planted::is(Bug::ReplayDropsEvents)).unwrap_or_default();
         let (command, bytes) = (record.payload, RECORD_HEADER_BYTES + record.payload.len());
         let result = look(RawOutput { index, term, time, command, reply, events: &events });
         place.rest.advance(bytes);

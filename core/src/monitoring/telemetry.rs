@@ -56,8 +56,8 @@ pub(crate) struct Telemetry {
     pub(crate) summary: Mutex<Summary>,
 }
 
-/// The label of a group, and the subject of an alarm.
-type AlarmKey = (Option<String>, String);
+/// The subject of an alarm, and the label of its group. In this order, the alarms of the audit come before those of subscribers.
+type AlarmKey = (String, Option<String>);
 
 /// A trouble that another task than the monitor has found.
 #[derive(Debug)]
@@ -217,7 +217,7 @@ impl Telemetry {
 
     /// Shows a trouble in the node's reports for the time `lasts`. Announces it, unless the same text still shows for this subject.
     pub(crate) fn raise_alarm(&self, subject: &str, text: String, lasts: Duration) {
-        let (key, now) = ((self.group.clone(), subject.to_owned()), Instant::now());
+        let (key, now) = ((subject.to_owned(), self.group.clone()), Instant::now());
         let before = lock(&self.alarms).insert(key, Alarm { text: text.clone(), until: now + lasts });
         if before.is_none_or(|before| before.text != text || before.until < now) {
             self.announce(Severity::Warning, text);
@@ -225,14 +225,14 @@ impl Telemetry {
     }
 
     pub(crate) fn end_alarm(&self, subject: &str) {
-        lock(&self.alarms).remove(&(self.group.clone(), subject.to_owned()));
+        lock(&self.alarms).remove(&(subject.to_owned(), self.group.clone()));
     }
 
     /// The alarms of all groups of this node.
     pub(crate) fn alarms(&self) -> Vec<String> {
         let (mut alarms, now) = (lock(&self.alarms), Instant::now());
         alarms.retain(|_, alarm| alarm.until >= now);
-        let show = |((group, _), Alarm { text, .. }): (&AlarmKey, &Alarm)| {
+        let show = |((_, group), Alarm { text, .. }): (&AlarmKey, &Alarm)| {
             group.as_ref().map_or_else(|| text.clone(), |group| format!("{group}: {text}"))
         };
         let mut texts: Vec<String> = alarms.iter().take(ALARMS_SHOWN_MAX).map(show).collect();

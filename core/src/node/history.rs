@@ -60,6 +60,8 @@ impl Handler {
                 self.permissions.check(Action::Replicate)?;
                 return self.check_incarnation(*incarnation);
             }
+            // The live state costs the commands a pause, like a snapshot.
+            Question::State { index: None } => Action::Export,
             _ if self.permissions.caller.role == CallerRole::Operator => Action::Export,
             Question::Query { .. } | Question::Blame { .. } => Action::Query,
             _ => Action::Subscribe,

@@ -162,17 +162,17 @@ impl UntypedNode {
     }
 
     /// Starts the tasks that look at the history of all groups.
-    fn watch_history(&self, options: &Options) {
+    fn watch_history(&self, metadata: Arc<NodeMetadata>, options: &Options) {
         let first = &self.handler;
-        let auditor = Auditor::new(first.clone(), options.audit, options.election);
-        self.tasks.add(runtime::spawn(auditor.run(self.replicas())));
+        let auditor = Auditor::new(first.clone(), self.replicas(), metadata, options);
+        self.tasks.add(runtime::spawn(auditor.run()));
         self.tasks.add(runtime::spawn(watch_subscribers(first.clone(), self.replicas())));
         self.tasks.add(runtime::spawn(first.history.node.replays.clone().tidy()));
     }
 
     fn close(&self) {
         let reason = close(&self.handler, Some(&self.client), Stopped::Shutdown);
-        self.handler.history.node.replays.close();
+        self.handler.history.close();
         self.closed.raise();
         if let Some(groups) = &self.groups {
             groups.close(&reason);
@@ -243,7 +243,8 @@ async fn open(
     let mut node =
         UntypedNode { handler, client, groups: None, tasks, closed: Signal::default(), shutdown, _alive };
     if let Some((hosting, stores)) = hosting.zip(stores) {
-        match Groups::open(node.handler.clone(), hosting, stores, metadata, transport, options).await {
+        match Groups::open(node.handler.clone(), hosting, stores, metadata.clone(), transport, options).await
+        {
             Ok(groups) => node.groups = Some(groups),
             Err(error) => {
                 node.abort().await;
@@ -251,7 +252,7 @@ async fn open(
             }
         }
     }
-    node.watch_history(&options);
+    node.watch_history(metadata, &options);
     Ok(node)
 }
 

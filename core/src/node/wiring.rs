@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use tokio::sync::watch;
 
 use super::Options;
-use super::audit::AuditRecord;
+use super::audit::{AuditRecord, check_not_diverged};
 use crate::client::queue::Queue;
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity};
@@ -88,6 +88,7 @@ impl Foundation {
             replica,
             stop,
         } = self;
+        check_not_diverged(&metadata, group, identity.id, options.audit)?;
         let (if_empty, door, is_further) = match kind {
             GroupKind::First(if_empty) => (if_empty, None, false),
             GroupKind::Further(door) => (IfEmpty::Wait, door, true),

@@ -61,6 +61,8 @@ pub struct Metadata {
     /// The [index](crate::format::directory::Directory::index) of the directory from which the node has taken `replicas`. The node
     /// ignores older states of the directory. It is 1 if the node has only heard that the cluster has a directory.
     pub directory_index: u64,
+    /// The groups whose replica the audit has stopped, each with the incarnation of that replica and the log index of the difference.
+    pub diverged: BTreeMap<GroupId, (u64, u64)>,
 }
 
 impl Metadata {
@@ -81,8 +83,17 @@ impl Metadata {
     }
 }
 
-/// The registered subscribers of each group, by name, with the log index of the next record that each needs.
-pub type Registrations = BTreeMap<(GroupId, String), u64>;
+/// The records that a registered subscriber still needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Need {
+    /// The log index of the next one.
+    pub next: u64,
+    /// Whether it follows replies and events. Then it also needs a snapshot before that record.
+    pub with_outputs: bool,
+}
+
+/// The registered subscribers of each group, by name.
+pub type Registrations = BTreeMap<(GroupId, String), Need>;
 
 /// Stores a node's [`Metadata`], and its [`Registrations`].
 pub trait MetadataStore: Send + Sync + 'static {

@@ -36,12 +36,13 @@ pub(crate) fn serve(
         Question::Query { query, .. } | Question::Blame { query, .. } => query.len(),
         _ => 0,
     };
-    let held =
+    let mut held =
         account.hold(REQUEST_BYTES + query_bytes).ok_or_else(|| TransportError::Refused(account.refuse()))?;
     let (replies, outgoing) = mpsc::channel(1);
     runtime::spawn(async move {
         let reached = AtomicU64::new(0);
-        let mut answered = pin!(runtime::timeout(TIMEOUT_MAX, answer(&source, group, question, &reached)));
+        let mut answered =
+            pin!(runtime::timeout(TIMEOUT_MAX, answer(&source, group, &account, question, &reached)));
         let reply = loop {
             tokio::select! {
                 biased;
@@ -57,13 +58,12 @@ pub(crate) fn serve(
                 }
             }
         };
-        drop(held);
-        let held = account.hold(reply.as_ref().map_or(0, bytes_of));
-        let reply = reply.and_then(|reply| {
-            held.as_ref().map(|_| reply).ok_or_else(|| TransportError::Refused(account.refuse()))
-        });
+        held.shrink(usize::MAX);
+        let bytes = reply.as_ref().map_or(0, bytes_of);
+        let fits = held.grow(bytes) || held.grow_beyond_share(bytes);
+        let reply = if fits { reply } else { Err(TransportError::Refused(account.refuse())) };
         // An error means that the caller has disconnected.
-        let _ = replies.send((reply, held)).await;
+        let _ = replies.send((reply, Some(held))).await;
     });
     Ok(held_until_sent(outgoing).boxed())
 }
@@ -83,6 +83,7 @@ fn bytes_of(reply: &HistoryReply) -> usize {
 async fn answer(
     source: &Source,
     group: GroupId,
+    account: &Account,
     question: Question,
     reached: &AtomicU64,
 ) -> TransportResult<HistoryReply> {
@@ -95,12 +96,13 @@ async fn answer(
                     "there is no record {needed} yet: the last one here is {applied}"
                 )));
             }
+            let _turn = account.replay_turn().await;
             history.run(*needed.start(), job, |index| reached.store(index, Ordering::Relaxed)).await
         }
         (None, Question::Subscribers) => Ok(HistoryReply::Subscribers(history.node.bookmarks.list(group))),
-        (None, Question::Register { name, next, incarnation }) => {
+        (None, Question::Register { name, need, incarnation }) => {
             let bookmarks = &history.node.bookmarks;
-            match bookmarks.set(group, &name, next, replica.applied_index()) {
+            match bookmarks.set(group, &name, need, replica.applied_index()) {
                 Err(reason) => return Ok(HistoryReply::Failed(reason)),
                 // A new place can wait for the next regular save.
                 Ok(false) => {}
@@ -109,11 +111,11 @@ async fn answer(
                     .await
                     .map_err(|error| TransportError::refused("the subscriber cannot be stored", &error))?,
             }
-            if next.is_none() {
-                replica.telemetry().end_alarm(&format!("subscriber {name}"));
+            if need.is_none() {
+                history.retention.warn_of_subscribers();
             }
             Ok(HistoryReply::Registered(if incarnation == 0 {
-                others.register(&name, next).await
+                others.register(&name, need).await
             } else {
                 Vec::new()
             }))
@@ -127,27 +129,30 @@ async fn answer(
             let first = history.first();
             Ok(HistoryReply::NotKept { first, elsewhere: others.with_history_before(first).await })
         }
-        Err(error @ ReplayError::Interrupted) => Err(refusal(&error)),
+        Err(error @ ReplayError::Interrupted) => Err(TransportError::Refused(error.to_string())),
         Err(error) => Ok(HistoryReply::Failed(summary(&error))),
     }
 }
 
 /// The state of the live replica. Commands wait only while the service captures it.
 async fn own_state(source: &Source) -> Result<HistoryReply, ReplayError> {
-    let _turn = source.history.node.replays.turn().await?;
-    let capture =
-        |machine: &dyn Machine, context: &Context| (context.index(), machine.capture_text(context.version()));
-    let (index, captured) =
+    let turn = source.history.turn_for_live_state().await?;
+    // The turn travels with the job. So a caller that gives up cannot queue one capture after the other.
+    let capture = |machine: &dyn Machine, context: &Context| {
+        (context.index(), machine.capture_text(context.version()), turn)
+    };
+    let (index, captured, turn) =
         source.replica.with_state(JobSize::Large, capture).await.map_err(|_| ReplayError::Interrupted)?;
     let worker = Worker::try_start("lovebird-replay")
         .map_err(|error| ReplayError::caused("no thread can be started", error))?;
     let (done, described) = oneshot::channel();
-    worker.submit(move || drop((done.send(jobs::describe_state(index, captured)), _turn)));
+    worker.submit(runtime::give_way);
+    worker.submit(move || drop((done.send(jobs::describe_state(index, captured)), turn)));
     described.await.map_err(|_| ReplayError::Interrupted)?
 }
 
 /// The text of an error for callers on other machines. Logs the whole error.
-fn summary(error: &ReplayError) -> String {
+pub(super) fn summary(error: &ReplayError) -> String {
     match error {
         ReplayError::Failed { summary, cause: Some(_) } => {
             crate::throttled!(error, %error, "a replay has failed; the node continues");
@@ -155,8 +160,4 @@ fn summary(error: &ReplayError) -> String {
         }
         error => error.to_string(),
     }
-}
-
-pub(super) fn refusal(error: &ReplayError) -> TransportError {
-    TransportError::Refused(summary(error))
 }

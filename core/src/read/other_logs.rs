@@ -9,6 +9,7 @@ use crate::client::history::ask_node;
 use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::metadata_store::Need;
 use crate::ports::runtime;
 use crate::ports::transport::{
     Endpoint, HistoryReply, HistoryRequest, IfPurged, Question, Replies, Status, SubscribeReply,
@@ -72,10 +73,10 @@ impl OtherLogs {
     }
 
     /// Passes a registration on to all other members. Returns those that have not confirmed it.
-    pub(super) async fn register(&self, name: &str, next: Option<u64>) -> Vec<NodeId> {
+    pub(super) async fn register(&self, name: &str, need: Option<Need>) -> Vec<NodeId> {
         let membership = &self.consensus.membership();
         let asked = membership.members.keys().filter(|id| **id != self.peers.local()).map(|id| async move {
-            let question = Question::Register { name: name.to_owned(), next, incarnation: id.incarnation };
+            let question = Question::Register { name: name.to_owned(), need, incarnation: id.incarnation };
             let request = HistoryRequest { cluster: ClusterName::default(), group: self.group, question };
             let endpoint = self.peers.endpoint_of(*id, membership);
             let reply = runtime::timeout(REPLY_TIMEOUT, ask_node(&*endpoint, request, &|_| {})).await;

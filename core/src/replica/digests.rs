@@ -37,7 +37,7 @@ pub(crate) struct Digests {
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// The log index at the end of each recent entry, and the running sum there. Never empty.
     sums: VecDeque<(u64, u64)>,
@@ -45,6 +45,9 @@ struct State {
     recent_bytes: usize,
     /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
     marks: VecDeque<(u64, Option<u64>)>,
+    /// Whether this replica has fetched a snapshot from another one, and whether it knows of one that differs.
+    has_fetched: bool,
+    distrusts_others: bool,
 }
 
 #[derive(Debug)]
@@ -91,9 +94,22 @@ impl EntryDigest {
 
 impl Digests {
     pub(crate) fn new(mark_records: Option<u64>) -> Self {
-        let state =
-            State { sums: [(0, 0)].into(), recent: VecDeque::new(), recent_bytes: 0, marks: VecDeque::new() };
+        let state = State { sums: [(0, 0)].into(), ..State::default() };
         Digests { mark_records: mark_records.map(|records| records.max(1)), state: Mutex::new(state) }
+    }
+
+    /// Called before a leader fetches a snapshot from a follower. Returns `false` if it must not.
+    pub(crate) fn begin_fetch(&self) -> bool {
+        let mut state = lock(&self.state);
+        state.has_fetched |= !state.distrusts_others;
+        !state.distrusts_others
+    }
+
+    /// Called when another replica differs. Returns `true` once, if this replica may hold a snapshot from another one.
+    pub(crate) fn distrust_others(&self) -> bool {
+        let mut state = lock(&self.state);
+        state.distrusts_others = true;
+        std::mem::take(&mut state.has_fetched)
     }
 
     /// Called when a snapshot has replaced the state. The replica knows nothing about the records that it has skipped.

@@ -19,6 +19,7 @@
 //! | `peer` | the last run that this node has seen of another member: the member's id and incarnation, and the run's number and token |
 //! | `directory-index` | the index of the directory of groups from which this node has taken its `replica` lines; missing if it is 0 |
 //! | `replica` | a group that this node holds: the group's id, and the incarnation of the node's replica |
+//! | `diverged` | a replica that the audit has stopped: the group's id, the replica's incarnation, and the log index of the difference |
 //! | `checksum` | CRC-32C of all lines before it |
 //!
 //! Incarnations, tokens and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it. So this build
@@ -90,7 +91,8 @@ impl MetadataStore for MetadataFile {
 }
 
 fn encode(metadata: &Metadata) -> String {
-    let Metadata { runs, is_old_copy, peers, cluster_key, claim, replicas, directory_index } = metadata;
+    let Metadata { runs, is_old_copy, peers, cluster_key, claim, replicas, directory_index, diverged } =
+        metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{line}").expect("writing to a string cannot fail");
@@ -115,6 +117,9 @@ fn encode(metadata: &Metadata) -> String {
     }
     for (group, incarnation) in replicas {
         line(format_args!("replica {group} {incarnation:016x}"));
+    }
+    for (group, (incarnation, index)) in diverged {
+        line(format_args!("diverged {group} {incarnation:016x} {index}"));
     }
     text_file::seal(text)
 }
@@ -160,6 +165,9 @@ fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
         ["directory-index", index] => metadata.directory_index = decimal(index)?,
         ["replica", group, incarnation] => {
             metadata.replicas.insert(group.parse().ok()?, hexadecimal(incarnation)?);
+        }
+        ["diverged", group, incarnation, index] => {
+            metadata.diverged.insert(group.parse().ok()?, (hexadecimal(incarnation)?, decimal(index)?));
         }
         _ => return None,
     }

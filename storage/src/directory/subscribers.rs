@@ -1,8 +1,10 @@
-//! The file with the registered subscribers. It is text, with one line for each subscriber: its group, its name, and its next record.
+//! The file with the registered subscribers. It is text, with one line for each subscriber: its group, its name, its next record, and
+//! what it follows.
 //!
 //! ```text
 //! lovebird subscribers 1
-//! 0 billing 5210
+//! 0 billing 5210 records
+//! 0 shipping 5188 outputs
 //! checksum 5a1b0c2d
 //! ```
 //!
@@ -11,7 +13,7 @@
 use std::io;
 use std::path::Path;
 
-use lovebird_core::ports::metadata_store::Registrations;
+use lovebird_core::ports::metadata_store::{Need, Registrations};
 
 use super::text_file;
 use crate::disk::Disk;
@@ -28,7 +30,10 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Registrations> {
         return Ok(Registrations::new());
     }
     let line = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
-        [group, name, next] => Some(((group.parse().ok()?, name.to_owned()), next.parse().ok()?)),
+        [group, name, next, kind @ ("records" | "outputs")] => {
+            let need = Need { next: next.parse().ok()?, with_outputs: kind == "outputs" };
+            Some(((group.parse().ok()?, name.to_owned()), need))
+        }
         _ => None,
     };
     let sealed = text_file::read(disk, &path)?;
@@ -43,7 +48,9 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Registrations> {
 }
 
 pub(super) fn write(disk: &dyn Disk, dir: &Path, registrations: &Registrations) -> io::Result<()> {
-    let lines: String =
-        registrations.iter().map(|((group, name), next)| format!("{group} {name} {next}\n")).collect();
+    let line = |((group, name), Need { next, with_outputs }): (&(_, _), &Need)| {
+        format!("{group} {name} {next} {}\n", if *with_outputs { "outputs" } else { "records" })
+    };
+    let lines: String = registrations.iter().map(line).collect();
     text_file::replace(disk, dir, SUBSCRIBERS, &text_file::seal(format!("{TITLE}{lines}")))
 }

@@ -99,6 +99,20 @@ impl std::fmt::Debug for StoredPast {
 }
 
 impl StoredPast {
+    /// Number of records at the end of the log that the directory does not show to be committed. They may be committed all the same: a
+    /// node stores that fact only with its next write, or at a clean stop.
+    pub fn uncertain_records(&self) -> u64 {
+        self.log.as_ref().map_or(0, |log| log.state().last_index.saturating_sub(self.last_index))
+    }
+
+    /// Includes the [uncertain records](StoredPast::uncertain_records).
+    pub fn with_uncertain_records(self) -> StoredPast {
+        match self.log.as_ref().map(|log| log.state()).filter(|state| state.last_index > self.last_index) {
+            Some(state) => StoredPast { last: state.last, last_index: state.last_index, ..self },
+            None => self,
+        }
+    }
+
     /// The past that consists of one snapshot file, such as an exported one.
     ///
     /// # Errors

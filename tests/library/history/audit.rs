@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use lovebird::{Audit, Divergence, Health, Options, Read, Stopped};
-use lovebird_tests::in_memory::{ALL, Cluster, until};
+use lovebird::{Audit, Divergence, Health, Options, Read, StartError, Stopped};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 
-use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
+use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, snapshot, start, state_at, write};
 
 /// The default timeouts, for which the audit promises its speed.
 fn options() -> Options {
@@ -131,4 +132,49 @@ async fn a_digest_of_the_state_finds_what_no_reply_shows() {
     let found = finding(&cluster, 2, |found| found.has_stopped).await;
     assert_eq!((found.is_of_state, found.last), (true, 200));
     assert_eq!(ALL.map(|node| serves(&cluster, node)), [true, false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_the_damaged_leader_does_not_outvote_the_sound_replica() {
+    let (mut cluster, probes) = start(3, options()).await;
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    flip(&probes, 1);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=60).await;
+    finding(&cluster, 2, |_| true).await;
+    snapshot(&cluster, &[1, 2], 60).await;
+    until("the log is purged", || (cluster.node(1).status().first > 60).then_some(())).await;
+    cluster.restart(3).await;
+    cluster.applied(60).await;
+    write(&client, 61..=70).await;
+    let found = finding(&cluster, 2, |found| found.other == 3 || found.has_stopped).await;
+    assert!(found.outvoted.is_empty() && serves(&cluster, 2), "{found:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
+    let (mut cluster, probes) = start(3, options()).await;
+    flip(&probes, 3);
+    write(&cluster.client(), 1..=60).await;
+    finding(&cluster, 3, |found| found.has_stopped).await;
+    cluster.kill(3).await;
+    let refusal = cluster.start_again(3, IfEmpty::Form).await.unwrap_err();
+    assert!(matches!(refusal, StartError::Stopped(Stopped::Diverged { index: 53 })), "{refusal:?}");
+    cluster.set_options(Options { audit: Audit::Warn, ..options() });
+    cluster.restart(3).await;
+    cluster.applied(60).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follower() {
+    let (cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    cluster.make_leader(1).await;
+    flip(&probes, 2);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=51).await;
+    snapshot(&cluster, &[1], 51).await;
+    write(&client, 52..=60).await;
+    until("the leader has its own snapshot", || (cluster.node(1).status().snapshot > 51).then_some(())).await;
+    assert_eq!(cluster.node(1).client().query((), Read::AsOf(60)).await.unwrap().answer, state_at(60));
 }

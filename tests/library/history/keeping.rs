@@ -123,3 +123,32 @@ async fn each_node_warns_before_it_deletes_what_a_registered_subscriber_needs() 
     client.unregister("billing").await.unwrap();
     wait_for_alarms(&cluster, "").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscriber_of_outputs_needs_a_snapshot_and_many_subscribers_share_one_warning() {
+    let (cluster, _) = start(3, lovebird::Options { keep_records: 50, ..keeping(None) }).await;
+    let client = cluster.client();
+    write(&client, 1..=100).await;
+    client.subscribe(95).register("records").await.unwrap();
+    client.outputs::<u64>(95).register("outputs").await.unwrap();
+    snapshot(&cluster, &ALL, 100).await;
+    let warning = "the subscriber outputs still needs records that this node has deleted";
+    wait_for_alarms(&cluster, warning).await;
+    for number in 0..20 {
+        client.outputs::<u64>(99).register(&format!("late-{number}")).await.unwrap();
+    }
+    wait_for_alarms(&cluster, &format!("{warning}. `lovebird history` shows more such subscribers")).await;
+    assert_eq!(alarms(&cluster, 1).await.matches("still needs").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_deletes_nothing_by_age_even_if_both_clocks_are_wrong() {
+    let (mut cluster, _) = start(1, keeping(Some(Keep { time: HOUR, ..EVERYTHING }))).await;
+    stretches(&cluster, &cluster.client(), 0..2).await;
+    cluster.set_clock(1, || runtime::unix_time() + (HOUR * 1000).as_nanos() as u64);
+    for round in 2..4 {
+        restart_all(&mut cluster).await;
+        stretches(&cluster, &cluster.client(), round..round + 1).await;
+    }
+    assert_eq!(first(&cluster, 1), 0);
+}

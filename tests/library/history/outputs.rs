@@ -71,3 +71,14 @@ async fn events_of_another_type_fail_only_their_own_record() {
     assert!(matches!(outputs.next().await, Err(SubscribeError::Codec { index: 2, .. })));
     assert_eq!(outputs.next().await.unwrap().index, 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outputs_that_no_node_can_replay_end_with_an_error() {
+    let mut options = keeping(None);
+    options.replays.count = 0;
+    let (cluster, _) = start(3, options).await;
+    write(&cluster.client(), 1..=3).await;
+    let error =
+        tokio::time::timeout(LONG, cluster.client().outputs::<u64>(2).next()).await.unwrap().unwrap_err();
+    assert!(error.http_status() == 500 && error.to_string().contains("allows no replays"), "{error:?}");
+}

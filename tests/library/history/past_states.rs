@@ -1,14 +1,15 @@
 //! `Read::AsOf`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::{Cause, Change, Client, Options, QueryError, Read, ReplayLimits, Standing};
 use lovebird_core::ports::runtime::random_u64;
-use lovebird_tests::in_memory::{ALL, Cluster, operator, quick, until};
+use lovebird_core::ports::transport::Question;
+use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, operator, quick, until};
 
 use super::service::{Command, EVERYTHING, Mixer, State, keeping, mix, snapshot, start, state_at, write};
 
@@ -100,7 +101,7 @@ async fn the_error_names_the_earliest_index_and_who_has_more() {
     let one = cluster.client_at("reader", &[1]);
     let error = one.query((), Read::AsOf(5)).await.unwrap_err();
     assert!(matches!(error, QueryError::NotKept { index: 5, .. }) && !error.is_retryable(), "{error:?}");
-    let asked = lovebird_core::ports::transport::Question::State { index: Some(15) };
+    let asked = Question::State { index: Some(15) };
     let reply = operator(&cluster, &[1]).history(asked, &|_| {}).await.unwrap();
     assert_eq!(format!("{reply:?}"), "NotKept { first: 20, elsewhere: [(3, 10)] }");
     assert_eq!(at(&client, 15).await, state_at(15));
@@ -119,7 +120,7 @@ async fn stuck_replays_are_bounded_and_stop_neither_writes_nor_reads() {
     write(&client, 1..=10).await;
     let closed = probes.replays.close();
     let readers = (1..=8).map(|index| {
-        let client = client.clone();
+        let client = cluster.client_at(&format!("reader {index}"), &[1]);
         tokio::spawn(async move { assert_eq!(at(&client, index).await, state_at(index)) })
     });
     let (readers, count) = (readers.collect::<Vec<_>>(), ReplayLimits::default().count);
@@ -147,4 +148,39 @@ async fn a_replay_that_panics_or_is_too_large_fails_only_its_caller() {
     snapshot(&cluster, &[1], 100).await;
     assert!(refusal(100).await.contains("but a replay may take only 20"));
     write(&client, 101..=102).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_connection_takes_only_one_replay() {
+    let (cluster, probes) = start(1, keeping(None)).await;
+    write(&cluster.client(), 1..=10).await;
+    let closed = probes.replays.close();
+    let greedy = cluster.client_at("greedy", &[1]);
+    let asking = tokio::spawn(async move { join_all((1..=10).map(|index| at(&greedy, index))).await });
+    until("a replay is stuck", || (probes.replays.waiting() > 0).then_some(())).await;
+    assert_eq!(at(&cluster.client(), 0).await, State::new());
+    drop(closed);
+    asking.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_questions_for_the_live_state_do_not_pile_up() {
+    let (gate, captures) = (Gate::default(), Arc::new(AtomicU64::new(0)));
+    let (in_service, counter) = (gate.clone(), captures.clone());
+    let make = HookedSum::factory(move |_, call| {
+        if call == ServiceCall::Snapshot {
+            counter.fetch_add(1, Ordering::SeqCst);
+            in_service.pass();
+        }
+    });
+    let cluster = Cluster::start_with(1, keeping(None), make).await;
+    cluster.client().propose(1).await.unwrap();
+    let (closed, node) = (gate.close(), operator(&cluster, &[1]));
+    for _ in 0..20 {
+        let asked = node.history(Question::State { index: None }, &|_| {});
+        assert!(tokio::time::timeout(Duration::from_millis(10), asked).await.is_err());
+    }
+    drop(closed);
+    cluster.client().propose(1).await.unwrap();
+    assert!(captures.load(Ordering::SeqCst) <= ReplayLimits::default().count as u64 + 1);
 }

@@ -143,6 +143,7 @@ fn a_replica_of_one_group_is_stopped_and_named() {
     let data = cluster.nodes[0].data.display().to_string();
     for place in [node, format!("--data {data}")] {
         assert_eq!(debug(&format!("at 1 x --group {group} {place}")).done(), "73000001\n");
+        assert!(debug(&format!("blame x {place}")).refused().contains("such as --group variables/0"));
     }
 }
 
@@ -179,6 +180,15 @@ fn the_debugger_reads_a_stopped_node_and_an_exported_file() {
     run(&format!("snapshot {node}")).done();
     let reply = cluster.http(1).get("/variables/x?at=5").unwrap();
     assert_eq!((reply.status, reply.number("first")), (410, 10));
+
+    cluster.propose(1, "x*=0");
+    cluster.node(1).kill();
+    let output = debug(&format!("blame x {data}"));
+    assert!(
+        output.out.starts_with("record 11, ") || output.err.contains("committed: 1. --whole-log"),
+        "{output:?}"
+    );
+    assert!(debug(&format!("blame x --whole-log {data}")).done().starts_with("record 11, "));
 }
 
 /// Replies with a `HashMap` to the command `true`.
@@ -205,7 +215,11 @@ async fn replays_find_the_record_with_a_hash_map_even_if_the_nodes_do_not_audit(
     let (directory, addresses) =
         (tempfile::tempdir().unwrap(), [0; 3].map(|_| ports::free_address().to_string()));
     let start = async |id: u64| {
-        let builder = NodeBuilder::new(Unordered::default).cluster("unordered").id(id).audit(Audit::Off);
+        let builder = NodeBuilder::new(Unordered::default)
+            .cluster("unordered")
+            .id(id)
+            .audit(Audit::Off)
+            .build_id("one");
         let builder =
             (1..).zip(&addresses).fold(builder, |builder, (id, address)| builder.member(id, address));
         builder

@@ -52,6 +52,7 @@ impl Wire for SubscribeReply {
             }
             SubscribeReply::Purged { first } => subscribe_reply::Kind::Purged(proto::Purged { first }),
             SubscribeReply::Outputs(batch) => subscribe_reply::Kind::Outputs(batch),
+            SubscribeReply::Failed(reason) => subscribe_reply::Kind::Failed(reason),
             SubscribeReply::Idle => subscribe_reply::Kind::Idle(proto::Idle {}),
         };
         proto::SubscribeReply { kind: Some(kind) }
@@ -65,6 +66,7 @@ impl Wire for SubscribeReply {
             }
             subscribe_reply::Kind::Purged(proto::Purged { first }) => SubscribeReply::Purged { first },
             subscribe_reply::Kind::Outputs(batch) => SubscribeReply::Outputs(batch),
+            subscribe_reply::Kind::Failed(reason) => SubscribeReply::Failed(reason),
             subscribe_reply::Kind::Idle(proto::Idle {}) => SubscribeReply::Idle,
         })
     }

@@ -27,7 +27,7 @@ impl Operator {
     /// [`OperatorError::Unavailable`] if a member has not confirmed this.
     pub async fn unregister(&self, name: &str) -> Result<(), OperatorError> {
         all_confirmed(
-            self.history(Question::Register { name: name.to_owned(), next: None, incarnation: 0 }, &|_| {})
+            self.history(Question::Register { name: name.to_owned(), need: None, incarnation: 0 }, &|_| {})
                 .await?,
         )
     }

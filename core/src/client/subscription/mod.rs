@@ -127,6 +127,8 @@ pub struct Subscription<S: Service> {
     if_purged: IfPurged,
     with_outputs: bool,
     registration: Option<Registration>,
+    /// Number of times that a node could not compute the next output.
+    failures: usize,
     stream: Option<Replies<SubscribeReply>>,
     /// The value of `turn` that [`Nodes::preferred`] returned together with the current node.
     turn: usize,
@@ -177,6 +179,7 @@ impl<S: Service> Subscription<S> {
             if_purged: IfPurged::Tell,
             with_outputs: false,
             registration: None,
+            failures: 0,
             stream: None,
             turn: 0,
             last_reply: Instant::now(),
@@ -227,7 +230,7 @@ impl<S: Service> Subscription<S> {
                 registration.report(&self.nodes, self.next);
             }
             if let Some(arrived) = self.arrived.pop_front() {
-                self.next = arrived.index + 1;
+                (self.next, self.failures) = (arrived.index + 1, 0);
                 return Ok(Item::Record(arrived));
             }
             let Some(stream) = &mut self.stream else {
@@ -261,6 +264,7 @@ impl<S: Service> Subscription<S> {
                     self.stream = None;
                     return Err(SubscribeError::Purged { next: self.next, first });
                 }
+                Ok(Some(Ok(SubscribeReply::Failed(reason)))) => self.count_failure(reason).await?,
                 Ok(Some(Ok(SubscribeReply::Idle))) => {}
                 Ok(Some(Err(error))) => {
                     crate::sometimes!("a subscription breaks, and goes on at another node");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Item, ReceivedRecord, Subscription};
 use crate::client::operator::OperatorError;
-use crate::error::SubscribeError;
+use crate::error::{Cause, SubscribeError};
 use crate::format::codec::{Bincode, Codec, CodecError, Data};
 use crate::format::entry::EntryKind;
 use crate::format::output::{RawOutput, take_output};
@@ -74,6 +74,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
     ///
     /// # Errors
     /// The errors of [`Subscription::next`]. After [`SubscribeError::Purged`], no reachable node can compute the next output any more.
+    /// [`SubscribeError::Ended`] with [`Cause::Refused`] says that the replay fails on all nodes, for example because the state is too large.
     /// After [`SubscribeError::Codec`], the next call continues with the following record.
     pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
         let index = self.subscription.next;
@@ -103,6 +104,17 @@ impl<S: Service, E: Data> Outputs<S, E> {
 }
 
 impl<S: Service> Subscription<S> {
+    /// Called when a node cannot compute the next output. Gives up when each node has had its turn.
+    pub(super) async fn count_failure(&mut self, reason: String) -> Result<(), SubscribeError> {
+        self.failures += 1;
+        self.try_next_node().await;
+        if self.failures < self.nodes.all().len() {
+            return Ok(());
+        }
+        self.failures = 0;
+        Err(SubscribeError::Ended { reason, cause: Cause::Refused })
+    }
+
     /// Stores the new outputs of a batch. Returns `false` if the batch is damaged, or if earlier records are missing.
     pub(super) fn take_outputs(&mut self, mut batch: Bytes) -> bool {
         while !batch.is_empty() {

@@ -7,6 +7,7 @@ use super::Subscription;
 use crate::client::operator::OperatorError;
 use crate::client::{Nodes, history};
 use crate::history::bookmarks::REPORT_INTERVAL;
+use crate::ports::metadata_store::Need;
 use crate::ports::runtime::{self, Instant, Task};
 use crate::service::Service;
 
@@ -16,7 +17,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The name of a subscriber, and its last report.
 pub(super) struct Registration {
     name: String,
-    next: u64,
+    need: Need,
     at: Instant,
     sending: Option<Task>,
 }
@@ -25,13 +26,13 @@ impl Registration {
     /// Reports in the background that the subscriber needs the records from `next` on, if a report is due.
     pub(super) fn report(&mut self, nodes: &Arc<Nodes>, next: u64) {
         let now = Instant::now();
-        if self.at.until(now) < if next == self.next { REPEAT_INTERVAL } else { REPORT_INTERVAL } {
+        if self.at.until(now) < if next == self.need.next { REPEAT_INTERVAL } else { REPORT_INTERVAL } {
             return;
         }
-        (self.next, self.at) = (next, now);
-        let (nodes, name) = (nodes.clone(), self.name.clone());
+        (self.need.next, self.at) = (next, now);
+        let (nodes, name, need) = (nodes.clone(), self.name.clone(), self.need);
         self.sending = Some(runtime::spawn(async move {
-            if let Err(error) = history::register(&nodes, &name, Some(next), REPORT_INTERVAL).await {
+            if let Err(error) = history::register(&nodes, &name, Some(need), REPORT_INTERVAL).await {
                 tracing::debug!(%error, name, "cannot report the place of a subscriber");
             }
         }));
@@ -49,6 +50,9 @@ impl<S: Service> Subscription<S> {
     /// Registers this subscriber under a name. From now on, each node warns before it deletes a record that this subscriber still needs.
     /// The node deletes the record all the same.
     ///
+    /// The warning comes when three quarters of a limit of `NodeBuilder::keep` are used. Without `keep`, the next snapshot may delete the
+    /// record at any time, so the warning may come only afterwards.
+    ///
     /// A call of `next` says that you have handled all earlier records. The subscription reports its place every five seconds. The
     /// registration outlasts the subscription and restarts of the nodes, until [`Client::unregister`](crate::client::Client::unregister).
     /// A member that is down, or that joins later, learns of it with the next report.
@@ -57,10 +61,10 @@ impl<S: Service> Subscription<S> {
     /// - [`OperatorError::Refused`]: the name does not consist of 1 to 64 letters, digits, `.`, `_` and `-`, or too many are registered.
     /// - [`OperatorError::Unavailable`]: no node has answered within five seconds.
     pub async fn register(&mut self, name: &str) -> Result<(), OperatorError> {
-        let next = self.next.max(1);
-        history::register(&self.nodes, name, Some(next), REPORT_INTERVAL).await?;
+        let need = Need { next: self.next.max(1), with_outputs: self.with_outputs };
+        history::register(&self.nodes, name, Some(need), REPORT_INTERVAL).await?;
         self.registration =
-            Some(Registration { name: name.to_owned(), next, at: Instant::now(), sending: None });
+            Some(Registration { name: name.to_owned(), need, at: Instant::now(), sending: None });
         Ok(())
     }
 }

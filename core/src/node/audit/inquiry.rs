@@ -1,17 +1,20 @@
 //! What a replica does when another one has a different digest: it finds the first record that differs, and who is wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select};
 
-use super::{Audit, Auditor, alarm_subject};
+use super::verdict::{Ballot, Precedents, Verdict, verdict};
+use super::{Audit, AuditRecord, Auditor, alarm_subject};
 use crate::error::Stopped;
+use crate::format::directory::is_on_disk;
 use crate::format::entry::EntryKind;
-use crate::format::identity::{Membership, NodeId, RaftId};
+use crate::format::identity::{NodeId, RaftId};
 use crate::format::record::records_in;
 use crate::format::reply::{Reply, replies};
 use crate::monitoring::metrics;
@@ -28,46 +31,10 @@ const DIVERGENCES_MAX: usize = 8;
 /// The node's reports show a divergence for this time, unless its replica has stopped.
 const WARNING_TIME: Duration = Duration::from_secs(3600);
 
-/// The digest of one replica.
-#[derive(Clone, Copy, Debug)]
-struct Ballot {
-    digest: u64,
-    /// Whether it may stop this replica.
-    counts: bool,
-}
-
-/// The result of a poll.
-#[derive(Debug, PartialEq, Eq)]
-struct Verdict {
-    /// The replicas that differ from a majority.
-    outvoted: BTreeSet<RaftId>,
-    /// Whether this replica must stop.
-    stops: bool,
-    /// Whether every voter has answered.
-    is_complete: bool,
-}
-
-/// Counts the ballots, which include that of the replica `own`.
-fn verdict(membership: &Membership, own: RaftId, ballots: &BTreeMap<RaftId, Ballot>) -> Verdict {
-    let has_majority = |digest: u64, must_count: bool| {
-        membership.is_majority(|id| {
-            ballots.get(&id).is_some_and(|ballot| ballot.digest == digest && (ballot.counts || !must_count))
-        })
-    };
-    let winner = ballots.values().map(|ballot| ballot.digest).find(|digest| has_majority(*digest, false));
-    let losers = ballots.iter().filter(|(_, ballot)| winner.is_some_and(|digest| digest != ballot.digest));
-    let outvoted: BTreeSet<RaftId> = losers.map(|(id, _)| *id).collect();
-    Verdict {
-        stops: outvoted.contains(&own) && winner.is_some_and(|digest| has_majority(digest, true)),
-        is_complete: membership.voters.iter().flatten().all(|id| ballots.contains_key(id)),
-        outvoted,
-    }
-}
-
 impl Auditor {
     /// Called when the replica `found.to` has another digest for `found.probe`.
     pub(super) async fn inquire(&self, handler: &Arc<Handler>, found: Comparison) {
-        let Handler { audit, replica, stop, identity, .. } = &**handler;
+        let Handler { audit, replica, stop, .. } = &**handler;
         replica.telemetry().labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
         let is_recent = |at: Instant| at.until(Instant::now()) < self.election * PAUSE_ELECTIONS;
         if stop.get().is_some()
@@ -75,24 +42,49 @@ impl Auditor {
         {
             return audit.with_cursor(found.to, |cursor| cursor.pass(found.probe));
         }
-        let narrowed = self.bisect(handler, found).await;
-        let mut divergence = self.describe(handler, narrowed).await;
-        let Some(mut verdict) = self.poll(handler, narrowed).await else { return };
-        if verdict.stops && self.mode == Audit::Stop {
-            audit.is_accused.store(true, Ordering::SeqCst);
-            divergence.has_stopped = self.poll(handler, narrowed).await.is_some_and(|again| again.stops);
-            audit.is_accused.store(divergence.has_stopped, Ordering::SeqCst);
-            verdict.is_complete = false;
+        // A voter that was missing from an earlier poll may answer by now.
+        if let Some((earlier, divergence)) =
+            audit.undecided().filter(|(earlier, _)| first_index(earlier.probe) < first_index(found.probe))
+        {
+            self.judge(handler, earlier, divergence).await;
         }
-        divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
+        if stop.get().is_some() {
+            return;
+        }
+        let narrowed = self.bisect(handler, found).await;
+        let divergence = self.describe(handler, narrowed).await;
         // Without a verdict, the cursor stays. So the next round tries again.
-        if verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id)) {
+        if self.judge(handler, narrowed, divergence).await {
             audit.with_cursor(found.to, |cursor| {
                 cursor.pass(found.probe);
                 cursor.inquired = Some(Instant::now());
             });
         }
-        publish(handler, found.to, divergence);
+    }
+
+    /// Polls the voters about a difference, and publishes the result. Returns whether another poll would add nothing.
+    async fn judge(&self, handler: &Arc<Handler>, found: Comparison, mut divergence: Divergence) -> bool {
+        let Handler { audit, identity, group, .. } = &**handler;
+        let Some(mut verdict) = self.poll(handler, found).await else { return false };
+        if verdict.stops && self.mode == Audit::Stop {
+            audit.is_accused.store(true, Ordering::SeqCst);
+            divergence.has_stopped = self.poll(handler, found).await.is_some_and(|again| again.stops);
+            audit.is_accused.store(divergence.has_stopped, Ordering::SeqCst);
+            verdict.is_complete = false;
+        }
+        divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
+        if divergence.has_stopped {
+            let (group, stopped) = (*group, (identity.id.incarnation, divergence.first));
+            let saving = self.metadata.change(move |metadata| _ = metadata.diverged.insert(group, stopped));
+            // A slow disk must not keep the replica serving. The write continues after the timeout.
+            if let Ok(Err(error)) = runtime::timeout(self.election, saving).await {
+                tracing::error!(%error, "cannot store that this replica has diverged: do not restart it from this directory");
+            }
+        } else {
+            distrust_fetched_snapshots(handler);
+        }
+        publish(handler, found, divergence);
+        verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id))
     }
 
     async fn ask_replica(&self, comparison: Comparison) -> Option<(u64, Testimony)> {
@@ -140,9 +132,23 @@ impl Auditor {
         let asked = others
             .into_iter()
             .map(|to| async move { Some((to, self.ballot(handler, Comparison { to, ..found }).await?)) });
-        let ballots =
-            join_all(asked).await.into_iter().flatten().chain([(own, Ballot { digest, counts: false })]);
-        Some(verdict(&membership, own, &ballots.collect()))
+        let ballots: BTreeMap<RaftId, Ballot> = join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .chain([(own, Ballot { digest, counts: false })])
+            .collect();
+        let verdict =
+            verdict(&membership, own, &ballots, &handler.audit.precedents(own, first_index(found.probe)));
+        let stays = |id: RaftId| ballots.iter().any(|(disk, ballot)| ballot.counts && is_on_disk(id, *disk));
+        let is_needed = |other: &Arc<Handler>| {
+            other.stop.get().is_none() && !other.consensus.membership().is_majority(stays)
+        };
+        let ends_node = verdict.stops && handler.group == self.first.group;
+        Some(Verdict {
+            stops: verdict.stops && !(ends_node && (self.replicas)().iter().skip(1).any(is_needed)),
+            ..verdict
+        })
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.
@@ -189,6 +195,59 @@ impl Auditor {
         })
         .await;
         Divergence { first: index, last: index, command, outcomes, ..rough }
+    }
+}
+
+/// The first log index that a probe covers.
+fn first_index(probe: Probe) -> u64 {
+    match probe {
+        Probe::Outcomes { after, .. } => after + 1,
+        Probe::State(index) | Probe::Entry(index) => index,
+    }
+}
+
+impl AuditRecord {
+    /// The earliest difference that no majority has decided.
+    fn undecided(&self) -> Option<(Comparison, Divergence)> {
+        let known = &lock(&self.state).divergences;
+        known
+            .iter()
+            .filter(|(_, found)| found.outvoted.is_empty())
+            .min_by_key(|(_, found)| found.last)
+            .cloned()
+    }
+
+    /// What is known of the records before `index`.
+    fn precedents(&self, own: RaftId, index: u64) -> Precedents {
+        let known = &lock(&self.state).divergences;
+        let earlier = || known.iter().filter(|(found, _)| first_index(found.probe) < index);
+        // Once this replica was outvoted, nothing speaks for it any more.
+        if earlier().any(|(_, found)| found.outvoted.contains(&own.node)) {
+            return Precedents::default();
+        }
+        let first = earlier().map(|(found, _)| first_index(found.probe)).min();
+        let is_decided =
+            earlier().any(|(at, found)| Some(first_index(at.probe)) == first && !found.outvoted.is_empty());
+        let outvoted = earlier().filter(|(_, found)| found.outvoted.contains(&found.other));
+        Precedents {
+            is_undecided: first.is_some() && !is_decided,
+            outvoted: outvoted.map(|(at, _)| at.to).collect(),
+        }
+    }
+}
+
+/// A snapshot from a follower may contain that follower's damage. So a leader that has fetched one takes its own, and fetches no more.
+fn distrust_fetched_snapshots(handler: &Arc<Handler>) {
+    if handler.replica.digests().is_some_and(|digests| digests.distrust_others()) {
+        let handler = handler.clone();
+        runtime::spawn(async move {
+            let renew = async {
+                handler.replica.wait_index(handler.replica.snapshot_index() + 1).await;
+                // The snapshot manager reports its own failures.
+                drop(handler.source.snapshots.take_now().await);
+            };
+            select(pin!(renew), pin!(handler.stop.wait())).await;
+        });
     }
 }
 
@@ -247,14 +306,14 @@ fn outcome_text(handler: &Handler, (reply, events): &Outcome) -> String {
 }
 
 /// Remembers a divergence, tells the operator, and stops the replica if it must. Texts for the log contain no user data.
-fn publish(handler: &Handler, other: RaftId, divergence: Divergence) {
-    let Divergence { first, last, has_stopped, .. } = divergence;
+fn publish(handler: &Handler, found: Comparison, divergence: Divergence) {
+    let Divergence { first, has_stopped, .. } = divergence;
     let (telemetry, text) = (handler.replica.telemetry(), warning(&divergence));
     {
         let known = &mut lock(&handler.audit.state).divergences;
-        known.retain(|(with, earlier)| (*with, earlier.last) != (other, last));
+        known.retain(|(earlier, _)| *earlier != found);
         if known.len() < DIVERGENCES_MAX || has_stopped {
-            known.push((other, divergence));
+            known.push((found, divergence));
         }
     }
     if has_stopped {
@@ -262,7 +321,7 @@ fn publish(handler: &Handler, other: RaftId, divergence: Divergence) {
         telemetry.raise_alarm("audit", text, Duration::MAX);
         handler.stop.set(Stopped::Diverged { index: first });
     } else {
-        telemetry.raise_alarm(&alarm_subject(other), text, WARNING_TIME);
+        telemetry.raise_alarm(&alarm_subject(found.to), text, WARNING_TIME);
     }
 }
 
@@ -283,33 +342,4 @@ fn warning(divergence: &Divergence) -> String {
         _ => format!("{} differ from a majority {place}", nodes(outvoted)),
     };
     format!("{finding}: run `lovebird audit`")
-}
-
-#[cfg(all(test, not(madsim)))]
-mod tests {
-    use super::*;
-
-    /// The verdict of node 1 among three voters. A ballot is a digest, and whether it counts.
-    fn verdict_of(ballots: &[(u64, bool)]) -> (Vec<NodeId>, bool) {
-        let id = |node| RaftId::new(node, 7);
-        let membership = Membership { voters: vec![(1..=3).map(id).collect()], ..Membership::default() };
-        let ballots =
-            (1..).zip(ballots).map(|(node, &(digest, counts))| (id(node), Ballot { digest, counts }));
-        let verdict = verdict(&membership, id(1), &ballots.collect());
-        (verdict.outvoted.iter().map(|id| id.node).collect(), verdict.stops)
-    }
-
-    #[test]
-    fn only_a_majority_whose_ballots_all_count_stops_a_replica() {
-        assert_eq!(verdict_of(&[(5, false), (6, true), (6, true)]), (vec![1], true));
-        assert_eq!(verdict_of(&[(5, false), (6, true), (6, false)]), (vec![1], false));
-        assert_eq!(verdict_of(&[(5, false), (5, true), (6, true)]), (vec![3], false));
-        assert_eq!(verdict_of(&[(5, false), (6, true), (7, true)]), (vec![], false));
-        assert_eq!(verdict_of(&[(5, false), (6, true)]), (vec![], false));
-        assert_eq!(
-            verdict_of(&[(5, false), (6, true), (7, true), (6, true)]),
-            (vec![], false),
-            "a learner has no vote"
-        );
-    }
 }

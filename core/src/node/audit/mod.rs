@@ -10,9 +10,14 @@
 //! 2. It stops only if a majority of the voters agrees on another digest, and all of them run the same program as this node. So an upgrade
 //!    that changes a reply causes only warnings.
 //! 3. The audit never takes the majority from a group. A replica first marks itself as *accused*, and then asks the voters again. An
-//!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays.
+//!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays. If the first group
+//!    stops, so does its node. So its replica only warns while another group needs this node for its majority.
+//! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So a later majority
+//!    decides nothing while an earlier difference is undecided, or if it contains a replica that was outvoted before.
+//! 5. A replica that has stopped stays stopped after a restart, because its snapshot may contain the damage.
 
 mod inquiry;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +26,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::Options;
 use super::handler::Handler;
 use crate::client::history::ask_node;
+use crate::error::{StartError, Stopped};
 use crate::format::directory::is_on_disk;
-use crate::format::identity::{ClusterName, RaftId};
+use crate::format::identity::{ClusterName, GroupId, RaftId};
 use crate::monitoring::metrics;
+use crate::peers::metadata::NodeMetadata;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
@@ -66,8 +74,8 @@ struct State {
     cursors: BTreeMap<RaftId, Cursor>,
     /// The replica's last record and last mark, at a time when nothing was left to compare.
     done_at: (u64, u64),
-    /// Each with the other replica.
-    divergences: Vec<(RaftId, Divergence)>,
+    /// Each with the comparison that has shown it.
+    divergences: Vec<(Comparison, Divergence)>,
 }
 
 /// How far this replica has compared itself with another one.
@@ -116,12 +124,28 @@ pub(super) fn testify(handler: Option<&Handler>, comparison: &Comparison) -> Tes
     }
 }
 
+/// Refuses to start a replica that the audit has stopped in an earlier run.
+pub(super) fn check_not_diverged(
+    metadata: &NodeMetadata,
+    group: GroupId,
+    id: RaftId,
+    audit: Audit,
+) -> Result<(), StartError> {
+    match metadata.get().diverged.get(&group) {
+        Some(&(incarnation, index)) if incarnation == id.incarnation && audit == Audit::Stop => {
+            Err(StartError::Stopped(Stopped::Diverged { index }))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Forgets the differences from replicas that are no members any more. So replacing the odd replica ends the warnings.
 fn forget_replaced(handler: &Handler) {
     let divergences = &mut lock(&handler.audit.state).divergences;
-    let is_gone = |(other, _): &mut (RaftId, _)| !handler.consensus.membership().members.contains_key(other);
-    for (other, _) in divergences.extract_if(.., is_gone) {
-        handler.replica.telemetry().end_alarm(&alarm_subject(other));
+    let is_gone =
+        |(found, _): &mut (Comparison, _)| !handler.consensus.membership().members.contains_key(&found.to);
+    for (found, _) in divergences.extract_if(.., is_gone) {
+        handler.replica.telemetry().end_alarm(&alarm_subject(found.to));
     }
 }
 
@@ -132,6 +156,8 @@ fn alarm_subject(other: RaftId) -> String {
 /// The task of one node.
 pub(super) struct Auditor {
     first: Arc<Handler>,
+    replicas: Replicas,
+    metadata: Arc<NodeMetadata>,
     mode: Audit,
     election: Duration,
     /// For each other node, whether its last answer was a testimony.
@@ -142,21 +168,27 @@ pub(super) struct Auditor {
 type Batch = Vec<(Arc<Handler>, Comparison)>;
 
 impl Auditor {
-    pub(super) fn new(first: Arc<Handler>, mode: Audit, election: Duration) -> Self {
+    pub(super) fn new(
+        first: Arc<Handler>,
+        replicas: Replicas,
+        metadata: Arc<NodeMetadata>,
+        options: &Options,
+    ) -> Self {
+        let (mode, election) = (options.audit, options.election);
         let labels = &first.replica.telemetry().labels;
         // An alert works only if its metric was exported as 0 before.
         labels.counter(metrics::AUDIT_MISMATCHES).increment(0);
         labels.counter(metrics::AUDITED_RECORDS).increment(0);
         labels.gauge(metrics::DIVERGED).set(0);
-        Auditor { first, mode, election, answers: Mutex::default() }
+        Auditor { first, replicas, metadata, mode, election, answers: Mutex::default() }
     }
 
     /// Runs until the node stops.
-    pub(super) async fn run(self, replicas: Replicas) {
+    pub(super) async fn run(self) {
         while self.mode != Audit::Off && self.first.stop.get().is_none() {
             runtime::sleep(self.election / 2).await;
             let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
-            for handler in replicas().into_iter().filter(|handler| handler.stop.get().is_none()) {
+            for handler in (self.replicas)().into_iter().filter(|handler| handler.stop.get().is_none()) {
                 forget_replaced(&handler);
                 for comparison in self.due_comparisons(&handler) {
                     match self.disk_of(comparison.to) {

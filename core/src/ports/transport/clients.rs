@@ -251,6 +251,8 @@ pub enum SubscribeReply {
     /// Consecutive records with their replies and events, in the layout of [`crate::format::output`]. The batch may begin before the
     /// requested record.
     Outputs(Bytes),
+    /// The node cannot compute the next output, and a retry would not help. Holds the reason. This is the last reply.
+    Failed(String),
     /// A piece of the state, with the same bytes that the service has written to the snapshot. After the last piece, the node sends the
     /// records that follow the state.
     State {

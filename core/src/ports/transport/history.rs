@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Route;
 use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
+use crate::ports::metadata_store::Need;
 
 /// The history that one node keeps of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -72,8 +73,8 @@ pub enum Question {
     Register {
         /// The subscriber.
         name: String,
-        /// The log index of the next record that it needs. `None` removes it.
-        next: Option<u64>,
+        /// `None` removes it.
+        need: Option<Need>,
         /// If a node passes the request on, the incarnation for which it is meant. Otherwise 0.
         incarnation: u64,
     },

@@ -56,7 +56,7 @@ impl SnapshotFetcher {
         // The leader asks the same follower each time. So that follower needs no other snapshots between two requests.
         followers.sort_by_key(|id| self.failed.contains(id));
         for follower in followers {
-            if !self.leads() {
+            if !self.leads() || self.replica.digests().is_some_and(|digests| !digests.begin_fetch()) {
                 return None;
             }
             match self.fetch_from(follower, last).await {

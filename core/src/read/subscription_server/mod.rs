@@ -318,6 +318,10 @@ impl Feed {
                     self.subscriber.send_entries(entries).await?;
                 }
                 Ok(Some(Ok(SubscribeReply::Idle))) => {}
+                Ok(Some(Ok(failed @ SubscribeReply::Failed(_)))) => {
+                    self.subscriber.send_reply(failed).await?;
+                    return Err(End::Done);
+                }
                 // The other node has failed, or has also purged the next record.
                 _ => break,
             }

@@ -8,10 +8,9 @@ use bytes::Bytes;
 use super::{End, Feed, MESSAGE_BYTES_MAX, RETRY_INTERVAL};
 use crate::format::output::take_output;
 use crate::history::{ReplayError, jobs};
-use crate::planted::{self, Bug};
 use crate::ports::runtime;
 use crate::ports::transport::{IfPurged, SubscribeReply};
-use crate::read::history_server::refusal;
+use crate::read::history_server::summary;
 
 impl Feed {
     pub(super) async fn run_outputs(mut self, if_purged: IfPurged) -> Result<(), End> {
@@ -19,9 +18,7 @@ impl Feed {
         loop {
             self.subscriber.wait(source.wait_for_record(self.next)).await??;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?;
-            let wanted =
-                if planted::is(Bug::OutputsSkipReplay) { source.replica.reached() } else { self.next };
-            let (batch, next) = match tap.read(wanted, room.bytes()) {
+            let (batch, next) = match tap.read(self.next, room.bytes()) {
                 Some(latest) => latest,
                 None if self.next < self.first() => {
                     drop(room);
@@ -29,15 +26,22 @@ impl Feed {
                     continue;
                 }
                 None => {
-                    let replay =
-                        source.history.run(self.next - 1, jobs::outputs(self.next, room.bytes()), |_| {});
+                    let replay = async {
+                        let _turn = self.subscriber.account.replay_turn().await;
+                        source
+                            .history
+                            .run(self.next - 1, jobs::outputs(self.next, room.bytes()), |_| {})
+                            .await
+                    };
                     match self.subscriber.wait(replay).await? {
                         Ok(replayed) => replayed,
                         Err(ReplayError::NotKept | ReplayError::Interrupted) => {
                             runtime::sleep(RETRY_INTERVAL).await;
                             continue;
                         }
-                        Err(error) => return Err(refusal(&error).into()),
+                        Err(error) => {
+                            return self.subscriber.send_reply(SubscribeReply::Failed(summary(&error))).await;
+                        }
                     }
                 }
             };

@@ -154,7 +154,7 @@ impl Report {
             }
             None => {
                 "Replays agree. So the live state was damaged, for example in memory, or `apply` is not always deterministic.\n\
-                 Save this report. Then start each outvoted node on an empty directory, with --replace."
+                 Save this report. Then move the data directory of each outvoted node aside, and start that node with --replace."
             }
         };
         Some(text.to_owned())
