@@ -10,13 +10,19 @@ use lovebird_core::history::{Keep, ReplayLimits};
 use lovebird_core::node::Audit;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
-use lovebird_storage::{Disk, ReadOnlyDisk};
+use lovebird_storage::{Disk, LogOptions, ReadOnlyDisk};
 
 use super::NodeBuilder;
 
 /// The id of a build covers this many pieces of the executable, each of this size.
 const PIECES: u64 = 64;
 const PIECE_BYTES: usize = 4 << 10;
+
+/// The log may use this part of the files that the process may open.
+const FILES_DIVISOR: u64 = 6;
+
+/// A log that groups share may take this many times the size of its entries.
+const SHARED_LOG_FACTOR: u64 = 3;
 
 impl<S: Service> NodeBuilder<S> {
     /// Keeps old snapshots and the log between them, so that the node can show [past states](crate::guide::history). Without this, the
@@ -33,6 +39,12 @@ impl<S: Service> NodeBuilder<S> {
     /// The node checks `bytes` after each snapshot, and never deletes the newest one. So plan for one more snapshot, for the log until
     /// then, and for 192 MiB of log files that are partly used. `time` does not promise that old data is erased: a record stays until a
     /// later snapshot is that old. A node that gets a snapshot from its leader loses its earlier history.
+    ///
+    /// - A log that [groups](Self::groups) share may take three times the size of its entries.
+    /// - Each log file of 64 MiB stays open, and the log gets a sixth of the files that the process may open. So with `ulimit -n 1024`, the
+    ///   node keeps at most 10 GiB of log. It warns at its start if `bytes` is more than that.
+    /// - A node that was away gets the missing records instead of a snapshot, as long as its leader keeps them. That can take longer, but
+    ///   its history stays whole. A new node gets the whole log while the leader's history still begins with the first record.
     pub fn keep(mut self, time: Duration, bytes: u64, records: u64) -> Self {
         self.settings.options.keep = Some(Keep { time, bytes, records });
         self
@@ -69,6 +81,20 @@ impl<S: Service> NodeBuilder<S> {
         self.settings.options.build = hasher.finish().max(1);
         self
     }
+}
+
+/// The bytes of log that the history of one group may have. Warns if `keep` asks for more.
+pub(super) fn log_bytes_max(keep: Option<Keep>, further_groups: u64) -> u64 {
+    let files = lovebird_transport::files_max();
+    let all = (files as u64 / FILES_DIVISOR).saturating_mul(LogOptions::default().segment_bytes);
+    let bytes = all.checked_div(SHARED_LOG_FACTOR * further_groups).unwrap_or(all);
+    if keep.is_some_and(|keep| keep.bytes > bytes) {
+        tracing::warn!(
+            "this process may open only {files} files, so the history of a group keeps at most {} MiB of log: raise `ulimit -n` for more",
+            bytes >> 20
+        );
+    }
+    bytes
 }
 
 /// Identifies the running program. If it cannot be read, returns a random number, so that no node counts as the same build.

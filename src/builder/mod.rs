@@ -312,6 +312,9 @@ impl<S: Service> NodeBuilder<S> {
         }
         let security = self.settings.security();
         let (parts, hosting, listener) = self.settings.open(S::MODEL).await?;
+        let groups =
+            hosting.iter().flat_map(|hosting| &hosting.definitions).map(|name| u64::from(name.count.max(1)));
+        options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
         let node = Node::open_with((self.make)(), parts, options, hosting).await?;
         node.replay_with(move || (self.make)());
         let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));

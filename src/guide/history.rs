@@ -172,7 +172,7 @@
 //! |---|---|
 //! | a majority of the voters agrees, and runs the same build as the odd replica | the odd replica stops |
 //! | a majority agrees, but runs another build, as in an upgrade | all go on, and warn |
-//! | no majority agrees, for example because a reply contains a `HashMap` | all go on, and warn |
+//! | no majority agrees, for example because a reply contains a `HashMap` | all go on, and warn. Later differences only warn, too, until this one is decided or the nodes restart |
 //!
 //! - **The audit does not hold replies back.** A damaged replica may give wrong replies and answers until it is found.
 //! - **It sees damage only when a reply or an event shows it.** To compare the whole states, too, use
@@ -239,6 +239,7 @@
 //!
 //! - A node runs at most two replays at a time, on threads with a low priority. Each holds up to two copies of the state.
 //!   [`replays`](crate::NodeBuilder::replays) changes these limits.
+//! - A long `blame` keeps its replay for up to ten minutes. Other questions wait if no replay is free.
 //! - The first question loads a snapshot, and applies the records since. The replay then stays warm for at least 30 seconds. It reaches
 //!   later records directly, and the last thousand records from a copy.
 //! - A replay runs the code of the *present* build. If you have changed what an old command does, without a

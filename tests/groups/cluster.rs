@@ -47,6 +47,8 @@ pub struct Cluster {
     /// The definitions of each node's next start.
     pub define: Box<dyn Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync>,
     pub rebalances: bool,
+    /// The first state machine of this node begins with a wrong state.
+    pub damaged: Option<NodeId>,
     pub disks: BTreeMap<NodeId, MemoryDisk>,
     pub nodes: BTreeMap<NodeId, Node<Sum>>,
     pub stores: BTreeMap<NodeId, Arc<GroupFiles>>,
@@ -63,6 +65,7 @@ impl Cluster {
             options: Options { snapshot_records: 20, keep_records: 5, ..Options::default() },
             define: Box::new(define),
             rebalances: false,
+            damaged: None,
             disks: BTreeMap::new(),
             nodes: BTreeMap::new(),
             stores: BTreeMap::new(),
@@ -129,7 +132,9 @@ impl Cluster {
             stores: stores.clone(),
             rebalances: self.rebalances,
         });
-        let node = Node::open_with(Sum::default(), parts, self.options, hosting).await?;
+        let mut first = Sum::default();
+        lovebird::StateMachine::restore(&mut first, 1, u64::from(self.damaged == Some(id)));
+        let node = Node::open_with(first, parts, self.options, hosting).await?;
         self.network.register(&address(id), node.endpoint());
         self.stores.insert(id, stores);
         self.nodes.insert(id, node.clone());

@@ -1,14 +1,14 @@
-//! A name whose state machines are stuck holds up no other name.
+//! State machines that are stuck or damaged do no harm to the groups of another name.
 
 use std::sync::Arc;
 
-use lovebird::Role;
 use lovebird::directory::MOVES_AT_ONCE;
+use lovebird::{Health, Role};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
-use lovebird_tests::in_memory::Gate;
+use lovebird_tests::in_memory::{Gate, LONG};
 
-use crate::cluster::{Cluster, NAME, counts, keys, write_to_all};
+use crate::cluster::{Cluster, FIRST, NAME, counts, keys, write_to_all};
 use crate::service::{Count, Counts, count};
 
 /// This name comes first in the directory.
@@ -55,5 +55,27 @@ async fn stuck_groups_do_not_stop_the_repair_of_another_name() {
     };
     cluster.until("the healthy groups are repaired", || repaired() == 4).await;
     drop(closed);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_of_the_first_group_takes_no_majority_from_another_group() {
+    let mut cluster = Cluster::with_counts(5, 1, Some(3)).await;
+    let holders: Vec<u64> = cluster.directory().placements[&FIRST].voting_nodes().into_iter().collect();
+    let client = cluster.client().await;
+    cluster.kill(holders[1]).await;
+    cluster.damaged = Some(holders[1]);
+    cluster.start(holders[1]).await;
+    cluster.kill(holders[2]).await;
+    cluster.nodes[&holders[0]].client().with_timeout(LONG).propose(1).await.unwrap();
+    let damaged = cluster.nodes[&holders[1]].clone();
+    let is_outvoted = || damaged.divergences().iter().any(|(_, found)| found.outvoted == [holders[1]]);
+    cluster.until("the node knows that it is outvoted", is_outvoted).await;
+    write_to_all(&client, 1).await;
+    assert_ne!(damaged.health(), Health::Stopped);
+    cluster.start(holders[2]).await;
+    cluster
+        .until("the node stops, because the group can spare it", || damaged.health() == Health::Stopped)
+        .await;
     cluster.end().await;
 }

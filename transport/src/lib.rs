@@ -82,7 +82,7 @@ mod sync;
 mod wire;
 
 #[cfg(not(madsim))]
-pub use grpc::{GrpcTransport, serve};
+pub use grpc::{GrpcTransport, files_max, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};
 #[cfg(not(madsim))]
 pub use tls::{Security, Tls, TlsError, certificate_uri};

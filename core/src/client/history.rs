@@ -106,7 +106,8 @@ pub(super) async fn ask(
                 Err(_) if begun.until(deadline) < SILENCE_MAX / 2 => return outcome,
                 Err(_) => {
                     let reason =
-                        "timed out while the node was working; a retry continues the replay".to_owned();
+                        "timed out while the node was working; a retry of a query continues its replay"
+                            .to_owned();
                     return Err(Unanswered { reason, cause: Cause::Temporary });
                 }
             };

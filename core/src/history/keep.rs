@@ -58,15 +58,15 @@ struct Stretch {
 }
 
 impl Keep {
-    /// The position of the oldest stretch that stays. `log_bytes` returns the size of the entries after a base.
-    fn oldest(&self, stretches: &[Stretch], applied: u64, log_bytes: impl Fn(&Base) -> u64) -> usize {
+    /// The position of the oldest stretch that stays. `log_bytes` returns the size of the entries after a base, or `None` if they are too many.
+    fn oldest(&self, stretches: &[Stretch], applied: u64, log_bytes: impl Fn(&Base) -> Option<u64>) -> usize {
         let mut file_bytes: u64 = stretches.iter().map(|stretch| stretch.base.file_bytes).sum();
         let stays = |pair: &[Stretch]| {
             let (files, next) = (file_bytes, pair[1]);
             file_bytes -= pair[0].base.file_bytes;
             next.age < self.time
                 && applied.saturating_sub(next.base.index) < self.records
-                && files + log_bytes(&pair[0].base) <= self.bytes
+                && log_bytes(&pair[0].base).is_some_and(|log| files + log <= self.bytes)
         };
         stretches.windows(2).position(stays).unwrap_or(stretches.len().saturating_sub(1))
     }
@@ -93,6 +93,8 @@ pub(crate) struct KeepSettings {
     pub(crate) group: GroupId,
     /// `None` if the node keeps no history on purpose.
     pub(crate) keep: Option<Keep>,
+    /// A further limit, for the log alone.
+    pub(crate) log_bytes: u64,
     /// Number of records that the log keeps in any case.
     pub(crate) keep_records: u64,
     pub(crate) wall_clock: fn() -> u64,
@@ -148,9 +150,11 @@ impl Retention {
         bases.into_iter().filter(|base| base.next_entry() >= *first_entry).map(stretch).collect()
     }
 
-    fn oldest(&self, keep: Keep, stretches: &[Stretch]) -> Option<Base> {
-        let place = keep
-            .oldest(stretches, self.past.last_index(), |base| self.past.log.bytes_from(base.next_entry()));
+    fn oldest(&self, keep: Keep, log_bytes_max: u64, stretches: &[Stretch]) -> Option<Base> {
+        let log_bytes = |base: &Base| {
+            Some(self.past.log.bytes_from(base.next_entry())).filter(|bytes| *bytes <= log_bytes_max)
+        };
+        let place = keep.oldest(stretches, self.past.last_index(), log_bytes);
         stretches.get(place).map(|stretch| stretch.base)
     }
 
@@ -158,7 +162,7 @@ impl Retention {
     pub(crate) async fn trim(&self) -> Option<u64> {
         self.warn_of_subscribers();
         let Some(keep) = self.settings.keep else { return Some(u64::MAX) };
-        let oldest = self.oldest(keep, &self.stretches())?;
+        let oldest = self.oldest(keep, self.settings.log_bytes, &self.stretches())?;
         let last = oldest.last?.raft_index;
         if std::mem::replace(&mut lock(&self.state).first_entry, last + 1) <= last {
             crate::sometimes!("a node deletes its oldest history");
@@ -172,7 +176,8 @@ impl Retention {
     pub(crate) fn next_trim(&self) -> Option<Duration> {
         let (keep, stretches) = (self.settings.keep?, self.stretches());
         let left = stretches.get(1).map_or(Duration::MAX, |next| keep.time.saturating_sub(next.age));
-        let is_due = self.oldest(keep, &stretches) != stretches.first().map(|first| first.base);
+        let is_due = self.oldest(keep, self.settings.log_bytes, &stretches)
+            != stretches.first().map(|first| first.base);
         Some(if is_due { CHECK_INTERVAL_MIN } else { left.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX) })
     }
 
@@ -185,7 +190,8 @@ impl Retention {
         let next = Base { last: self.past.replica.position().last, index: applied, ..Base::default() };
         stretches.push(Stretch { base: next, age: Duration::ZERO });
         // A subscriber of outputs needs the snapshot, too. So the records that the log keeps anyway do not count here.
-        self.oldest(keep.three_quarters(), &stretches).map_or(0, |base| base.index)
+        self.oldest(keep.three_quarters(), self.settings.log_bytes / 4 * 3, &stretches)
+            .map_or(0, |base| base.index)
     }
 
     /// Warns if registered subscribers need an endangered record. Returns their number.
@@ -238,7 +244,7 @@ mod tests {
             age: HOUR * (4 - hour),
         };
         let stretches: Vec<Stretch> = (0..=4).map(stretch).collect();
-        stretches[keep.oldest(&stretches, 450, |base| 450 - base.index)].base.index
+        stretches[keep.oldest(&stretches, 450, |base| Some(450 - base.index))].base.index
     }
 
     #[test]

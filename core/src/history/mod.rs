@@ -47,11 +47,10 @@ use crate::replica::Replica;
 use crate::service::Erased;
 use bookmarks::Bookmarks;
 use explorer::Explorer;
-use jobs::Job;
 pub use keep::Keep;
 pub(crate) use keep::{KeepSettings, Retention};
 pub use pool::ReplayLimits;
-pub(crate) use pool::ReplayPool;
+pub(crate) use pool::{ReplayPool, Seat};
 pub(crate) use replay::ReplayError;
 use replay::Source;
 
@@ -122,20 +121,15 @@ impl History {
         self.node.replays.turn().await
     }
 
-    /// Runs a job on a thread for replays. The job begins near the log index `near`. Calls `progress` with the replay's log index.
-    pub(crate) async fn run<T: Send + 'static>(
-        &self,
-        near: u64,
-        job: Job<T>,
-        progress: impl Fn(u64),
-    ) -> Result<T, ReplayError> {
+    /// Waits for a replay that can run jobs. The first job begins near the log index `near`.
+    pub(crate) async fn replay(&self, near: u64) -> Result<Seat, ReplayError> {
         let no_service =
             || ReplayError::failed("this node cannot create a second service: call `Node::replay_with`");
         let source = lock(&self.source).clone();
         let source = source.ok_or_else(|| {
             if self.past.replica.has_stopped() { ReplayError::Interrupted } else { no_service() }
         })?;
-        self.node.replays.run(&source, near, job, progress).await
+        self.node.replays.enter(source, near).await
     }
 }
 

@@ -75,28 +75,29 @@ impl Drop for Lease {
     }
 }
 
-impl ReplayPool {
-    pub(crate) fn new(limits: ReplayLimits) -> Self {
-        let turns = Arc::new(Semaphore::new(limits.count.min(Semaphore::MAX_PERMITS)));
-        ReplayPool { limits, turns, idle: Mutex::default(), returns: Signal::default() }
-    }
+/// The right to run jobs on one replay. Nobody else uses that replay until this value is dropped.
+pub(crate) struct Seat {
+    lease: Lease,
+    worker: Worker,
+    source: Arc<Source>,
+}
 
-    /// Runs a job to its end. If you drop the future, the job ends after its current slice.
-    pub(super) async fn run<T: Send + 'static>(
-        self: &Arc<Self>,
-        source: &Arc<Source>,
-        near: u64,
+impl Seat {
+    /// Runs a job to its end. Calls `progress` with the replay's log index. If you drop the future, the job ends after its current slice.
+    pub(crate) async fn run<T: Send + 'static>(
+        self,
         mut job: Job<T>,
         progress: impl Fn(u64),
-    ) -> Result<T, ReplayError> {
-        let (mut lease, worker) = self.lease(source, near).await?;
-        while !self.turns.is_closed() {
-            let ((done, ended), source) = (oneshot::channel(), source.clone());
+    ) -> Result<(T, Seat), ReplayError> {
+        let Seat { mut lease, worker, source } = self;
+        while !lease.pool.turns.is_closed() {
+            let ((done, ended), own_source) = (oneshot::channel(), source.clone());
             worker.submit(move || {
                 let (bytes_max, thread) =
                     (lease.pool.limits.state_bytes, lease.thread.as_mut().expect("a lease has its thread"));
-                let own = thread.explorer.take().filter(|explorer| Arc::ptr_eq(&explorer.source, &source));
-                let mut explorer = own.unwrap_or_else(|| Explorer::new(source, bytes_max));
+                let own =
+                    thread.explorer.take().filter(|explorer| Arc::ptr_eq(&explorer.source, &own_source));
+                let mut explorer = own.unwrap_or_else(|| Explorer::new(own_source, bytes_max));
                 let (result, index) = (explorer.work(&mut job), explorer.index());
                 thread.explorer = Some(explorer);
                 // An error means that the caller has given up.
@@ -106,11 +107,24 @@ impl ReplayPool {
             (lease, job, result, index) =
                 ended.await.map_err(|_| ReplayError::failed("the replay has panicked"))?;
             match result? {
-                Some(result) => return Ok(result),
+                Some(result) => return Ok((result, Seat { lease, worker, source })),
                 None => progress(index.unwrap_or(0)),
             }
         }
         Err(ReplayError::Interrupted)
+    }
+}
+
+impl ReplayPool {
+    pub(crate) fn new(limits: ReplayLimits) -> Self {
+        let turns = Arc::new(Semaphore::new(limits.count.min(Semaphore::MAX_PERMITS)));
+        ReplayPool { limits, turns, idle: Mutex::default(), returns: Signal::default() }
+    }
+
+    /// Waits for a thread whose replay is near the log index `near`, or for any other.
+    pub(super) async fn enter(self: &Arc<Self>, source: Arc<Source>, near: u64) -> Result<Seat, ReplayError> {
+        let (lease, worker) = self.lease(&source, near).await?;
+        Ok(Seat { lease, worker, source })
     }
 
     /// Waits until fewer jobs run than the limit allows.

@@ -224,6 +224,12 @@ impl Telemetry {
         }
     }
 
+    /// Makes an alarm last from now on. Returns `false` if there is none.
+    pub(crate) fn prolong_alarm(&self, subject: &str, lasts: Duration) -> bool {
+        let key = (subject.to_owned(), self.group.clone());
+        lock(&self.alarms).get_mut(&key).map(|alarm| alarm.until = Instant::now() + lasts).is_some()
+    }
+
     pub(crate) fn end_alarm(&self, subject: &str) {
         lock(&self.alarms).remove(&(subject.to_owned(), self.group.clone()));
     }

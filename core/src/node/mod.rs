@@ -90,6 +90,9 @@ pub struct Options {
     /// The history that the node keeps of each group; see `lovebird::NodeBuilder::keep`. By default, the history begins at the newest
     /// snapshot.
     pub keep: Option<Keep>,
+    /// The history of one group never has more bytes of log than this, whatever `keep` says. `lovebird::NodeBuilder` sets it, because each
+    /// file of the log stays open.
+    pub history_log_bytes: u64,
     /// Limits on the replays that compute past states.
     pub replays: ReplayLimits,
     /// What the node does about replicas that differ.
@@ -137,6 +140,7 @@ impl Default for Options {
             catch_up_bytes: 4 << 30,
             move_bytes_per_second: 64 << 20,
             keep: None,
+            history_log_bytes: u64::MAX,
             replays: ReplayLimits::default(),
             audit: Audit::default(),
             audit_states_every: None,

@@ -96,7 +96,8 @@ impl Foundation {
         let Options { heartbeat, election, wall_clock, .. } = options;
         let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further };
         let past = LivePast { log: log.clone(), snapshots: snapshots.clone(), replica: replica.clone() };
-        let keep = KeepSettings { group, keep: options.keep, keep_records: options.keep_records, wall_clock };
+        let Options { keep, keep_records, history_log_bytes: log_bytes, .. } = options;
+        let keep = KeepSettings { group, keep, log_bytes, keep_records, wall_clock };
         let history = Arc::new(History::new(shared_history, past, keep));
         let name = identity.cluster_name.clone();
         let consensus = Consensus::start(

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, TryFutureExt};
 use tokio::sync::{mpsc, oneshot};
 
 use super::subscription_server::Source;
 use crate::format::identity::GroupId;
-use crate::history::{ReplayError, jobs};
+use crate::history::{ReplayError, Seat, jobs};
 use crate::ports::budget::{Account, held_until_sent};
 use crate::ports::limits::{REQUEST_BYTES, TIMEOUT_MAX};
 use crate::ports::runtime::{self, Worker};
@@ -97,7 +97,8 @@ async fn answer(
                 )));
             }
             let _turn = account.replay_turn().await;
-            history.run(*needed.start(), job, |index| reached.store(index, Ordering::Relaxed)).await
+            let run = |seat: Seat| seat.run(job, |index| reached.store(index, Ordering::Relaxed));
+            history.replay(*needed.start()).and_then(run).await.map(|(reply, _)| reply)
         }
         (None, Question::Subscribers) => Ok(HistoryReply::Subscribers(history.node.bookmarks.list(group))),
         (None, Question::Register { name, need, incarnation }) => {

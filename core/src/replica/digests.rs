@@ -45,6 +45,11 @@ struct State {
     recent_bytes: usize,
     /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
     marks: VecDeque<(u64, Option<u64>)>,
+    /// The digests that are in dispute. They stay when the sums and marks are forgotten.
+    pinned: VecDeque<(Probe, u64)>,
+    /// The replica hashes only each 2^`thinning`th mark, and has hashed `streak` of them since that has changed.
+    thinning: u32,
+    streak: u32,
     /// Whether this replica has fetched a snapshot from another one, and whether it knows of one that differs.
     has_fetched: bool,
     distrusts_others: bool,
@@ -145,9 +150,32 @@ impl Digests {
         self.mark_records.is_some_and(|records| after / records < last / records)
     }
 
-    /// Captures the state at a mark, and hashes it on another thread. Skips the mark if the last one is not done.
+    /// Whether to hash the state at this mark. If hashing takes too long, the replica takes only each second mark, then each fourth, and so
+    /// on. So all replicas still have marks in common, however fast each one is.
+    fn takes_mark(&self, index: u64) -> bool {
+        let (state, number) = (&mut *lock(&self.state), index / self.mark_records.unwrap_or(1));
+        if number.trailing_zeros() < state.thinning {
+            return false;
+        }
+        let is_busy = state.marks.back().is_some_and(|(_, digest)| digest.is_none());
+        if is_busy {
+            crate::throttled!(
+                warn,
+                index,
+                "hashing the state takes longer than the records between two marks: the audit skips some"
+            );
+            (state.thinning, state.streak) = (state.thinning + 1, 0);
+        } else if state.streak >= MARKS_MAX as u32 {
+            (state.thinning, state.streak) = (state.thinning.saturating_sub(1), 0);
+        } else {
+            state.streak += 1;
+        }
+        !is_busy
+    }
+
+    /// Captures the state at a mark, and hashes it on another thread.
     pub(super) fn mark(self: &Arc<Self>, index: u64, machine: &dyn Machine, version: u32) {
-        if lock(&self.state).marks.back().is_some_and(|(_, digest)| digest.is_none()) {
+        if !self.takes_mark(index) {
             return;
         }
         let failed = move |reason: String| crate::throttled!(warn, index, reason, "the audit skips a state");
@@ -199,6 +227,9 @@ impl Digests {
     /// This replica's answer to a probe.
     pub(crate) fn prove(&self, probe: Probe) -> Proof {
         let state = lock(&self.state);
+        if let Some((_, digest)) = state.pinned.iter().find(|(pinned, _)| *pinned == probe) {
+            return Proof::Digest(probe, *digest);
+        }
         let missing = |index| if state.last().0 < index { Proof::Later } else { Proof::Never };
         match probe {
             Probe::Outcomes { after, last } => {
@@ -220,6 +251,15 @@ impl Digests {
                 Err(_) => missing(last),
             },
         }
+    }
+
+    /// Keeps the digest for this probe, until many later ones were pinned.
+    pub(crate) fn pin(&self, probe: Probe) {
+        let Some(digest) = self.digest(probe) else { return };
+        let pinned = &mut lock(&self.state).pinned;
+        pinned.retain(|(other, _)| *other != probe);
+        pinned.push_front((probe, digest));
+        pinned.truncate(MARKS_MAX);
     }
 
     /// This replica's digest for exactly this probe.
@@ -302,6 +342,23 @@ mod tests {
         );
         assert_eq!(late.prove(Probe::Outcomes { after: 80, last: 100 }), Proof::Later);
         assert_eq!(late.prove(Probe::Outcomes { after: 0, last: 40 }), Proof::Never);
+    }
+
+    #[test]
+    fn replicas_that_hash_slowly_still_share_most_marks_of_the_slowest() {
+        let hashed = |marks_per_hash: u64| -> Vec<u64> {
+            let (digests, mut done_at) = (Digests::new(Some(1)), 0);
+            let takes = |mark: &u64| {
+                lock(&digests.state).marks = [(0, (*mark >= done_at).then_some(0))].into();
+                let takes = digests.takes_mark(*mark);
+                done_at = if takes { mark + marks_per_hash } else { done_at };
+                takes
+            };
+            (1..2000).filter(takes).collect()
+        };
+        let [fast, middle, slow] = [11, 14, 17].map(hashed);
+        let common = slow.iter().filter(|mark| fast.contains(mark) && middle.contains(mark)).count();
+        assert!(slow.len() > 40 && common > slow.len() * 3 / 4, "{common} of {}", slow.len());
     }
 
     #[test]

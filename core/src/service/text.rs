@@ -16,6 +16,9 @@ const VALUE_BYTES_MAX: usize = 4 << 10;
 /// Longest text of a state: 16 MiB.
 pub const STATE_TEXT_BYTES_MAX: usize = 16 << 20;
 
+/// Deepest nesting that is shown. A level of the user's type may count several times.
+const NESTING_MAX: usize = 1024;
+
 /// Returns a value in one line. Cuts it after 4 KiB.
 pub fn describe(value: &impl Serialize) -> String {
     let write = |out: &mut dyn Write| write_ron(value, out, PrettyConfig::new().depth_limit(0));
@@ -48,7 +51,10 @@ pub(super) fn write_lines(value: &impl Serialize, out: &mut dyn Write) -> io::Re
 }
 
 fn write_ron(value: &impl Serialize, out: &mut dyn Write, config: PrettyConfig) -> io::Result<()> {
-    ron::Options::default().to_io_writer_pretty(out, value, config).map_err(io::Error::other)
+    ron::Options::default()
+        .with_recursion_limit(NESTING_MAX)
+        .to_io_writer_pretty(out, value, config)
+        .map_err(io::Error::other)
 }
 
 /// Returns the text of a captured state, and whether it is cut.

@@ -117,6 +117,8 @@ async fn two_nodes_cannot_tell_who_is_wrong_until_the_third_returns() {
     flip(&probes, 2);
     write(&cluster.client(), 1..=60).await;
     assert!(finding(&cluster, 2, |_| true).await.outvoted.is_empty() && serves(&cluster, 2));
+    // After six election timeouts, the regular comparisons have given up on these records.
+    tokio::time::sleep(options().election * 10).await;
     cluster.restart(3).await;
     assert_eq!(finding(&cluster, 2, |found| found.has_stopped).await.outvoted, [2]);
 }

@@ -1,10 +1,11 @@
 //! The history that a node keeps on purpose, and its warnings of subscribers.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lovebird::{Client, Keep, Read};
+use lovebird::{Client, Keep, Options, Read};
 use lovebird_core::ports::runtime;
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, restart_all, until};
+use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, LONG, ServiceCall, restart_all, until};
 
 use super::service::{EVERYTHING, Mixer, alarms, first, keeping, snapshot, start, state_at, write};
 
@@ -126,7 +127,7 @@ async fn each_node_warns_before_it_deletes_what_a_registered_subscriber_needs() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_of_outputs_needs_a_snapshot_and_many_subscribers_share_one_warning() {
-    let (cluster, _) = start(3, lovebird::Options { keep_records: 50, ..keeping(None) }).await;
+    let (cluster, _) = start(3, Options { keep_records: 50, ..keeping(None) }).await;
     let client = cluster.client();
     write(&client, 1..=100).await;
     client.subscribe(95).register("records").await.unwrap();
@@ -151,4 +152,30 @@ async fn a_start_deletes_nothing_by_age_even_if_both_clocks_are_wrong() {
         stretches(&cluster, &cluster.client(), round..round + 1).await;
     }
     assert_eq!(first(&cluster, 1), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_has_a_limit_of_its_own() {
+    let (cluster, _) = start(1, Options { history_log_bytes: 1, ..keeping(Some(EVERYTHING)) }).await;
+    stretches(&cluster, &cluster.client(), 0..3).await;
+    assert_history_begins(&cluster, 300).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_history_goes_even_while_snapshots_fail() {
+    static FAILS: AtomicBool = AtomicBool::new(false);
+    let keep = Some(Keep { time: Duration::from_secs(2), ..EVERYTHING });
+    let make =
+        HookedSum::factory(|_, call| assert!(call != ServiceCall::Snapshot || !FAILS.load(Ordering::SeqCst)));
+    let cluster = Cluster::start_with(1, Options { snapshot_records: 10, ..keeping(keep) }, make).await;
+    let status = || cluster.node(1).status();
+    for fails in [false, true] {
+        FAILS.store(fails, Ordering::SeqCst);
+        for _ in 0..25 {
+            cluster.client().propose(1).await.unwrap();
+        }
+        until("there is a snapshot", || (status().snapshot > 0).then_some(())).await;
+    }
+    until("the history is trimmed", || (status().history.unwrap().first == status().snapshot).then_some(()))
+        .await;
 }

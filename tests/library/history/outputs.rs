@@ -82,3 +82,16 @@ async fn outputs_that_no_node_can_replay_end_with_an_error() {
         tokio::time::timeout(LONG, cluster.client().outputs::<u64>(2).next()).await.unwrap().unwrap_err();
     assert!(error.http_status() == 500 && error.to_string().contains("allows no replays"), "{error:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_subscribers_than_replays_catch_up_without_starting_over_for_each_batch() {
+    const RECORDS: u64 = 20_000;
+    let (cluster, probes) = start(1, keeping(None)).await;
+    write(&cluster.client(), 1..=RECORDS).await;
+    let follow = async |number| {
+        expect(&mut cluster.client_at(&format!("reader {number}"), &[1]).outputs(1), 1..=RECORDS).await
+    };
+    futures_util::future::join_all((0..4).map(follow)).await;
+    let replayed = probes.replayed.load(Ordering::SeqCst);
+    assert!(replayed <= 3 * 4 * RECORDS, "{replayed}");
+}

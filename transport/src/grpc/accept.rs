@@ -219,7 +219,7 @@ async fn identify(
 }
 
 /// Number of files that this process may open, sockets included.
-fn files_max() -> usize {
+pub fn files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }

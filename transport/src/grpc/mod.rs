@@ -13,5 +13,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use accept::files_max;
 pub use client::GrpcTransport;
 pub use server::serve;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, select};
 
 use super::verdict::{Ballot, Precedents, Verdict, verdict};
-use super::{Audit, AuditRecord, Auditor, alarm_subject};
+use super::{Audit, AuditRecord, Auditor, Finding, alarm_subject};
 use crate::error::Stopped;
 use crate::format::directory::is_on_disk;
 use crate::format::entry::EntryKind;
@@ -42,15 +42,6 @@ impl Auditor {
         {
             return audit.with_cursor(found.to, |cursor| cursor.pass(found.probe));
         }
-        // A voter that was missing from an earlier poll may answer by now.
-        if let Some((earlier, divergence)) =
-            audit.undecided().filter(|(earlier, _)| first_index(earlier.probe) < first_index(found.probe))
-        {
-            self.judge(handler, earlier, divergence).await;
-        }
-        if stop.get().is_some() {
-            return;
-        }
         let narrowed = self.bisect(handler, found).await;
         let divergence = self.describe(handler, narrowed).await;
         // Without a verdict, the cursor stays. So the next round tries again.
@@ -62,9 +53,23 @@ impl Auditor {
         }
     }
 
+    /// Polls again about the earliest difference that has no verdict yet. A voter that was missing may answer by now.
+    pub(super) async fn reopen(&self, handler: &Arc<Handler>) {
+        let open = lock(&handler.audit.state)
+            .findings
+            .iter()
+            .filter(|finding| finding.is_open)
+            .min_by_key(|finding| finding.divergence.last)
+            .cloned();
+        if let Some(Finding { comparison, divergence, .. }) = open {
+            self.judge(handler, comparison, divergence).await;
+        }
+    }
+
     /// Polls the voters about a difference, and publishes the result. Returns whether another poll would add nothing.
     async fn judge(&self, handler: &Arc<Handler>, found: Comparison, mut divergence: Divergence) -> bool {
         let Handler { audit, identity, group, .. } = &**handler;
+        handler.replica.digests().inspect(|digests| digests.pin(found.probe));
         let Some(mut verdict) = self.poll(handler, found).await else { return false };
         if verdict.stops && self.mode == Audit::Stop {
             audit.is_accused.store(true, Ordering::SeqCst);
@@ -83,8 +88,10 @@ impl Auditor {
         } else {
             distrust_fetched_snapshots(handler);
         }
-        publish(handler, found, divergence);
-        verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id))
+        let is_final =
+            verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id));
+        publish(handler, Finding { comparison: found, divergence, is_open: !is_final });
+        is_final
     }
 
     async fn ask_replica(&self, comparison: Comparison) -> Option<(u64, Testimony)> {
@@ -207,20 +214,11 @@ fn first_index(probe: Probe) -> u64 {
 }
 
 impl AuditRecord {
-    /// The earliest difference that no majority has decided.
-    fn undecided(&self) -> Option<(Comparison, Divergence)> {
-        let known = &lock(&self.state).divergences;
-        known
-            .iter()
-            .filter(|(_, found)| found.outvoted.is_empty())
-            .min_by_key(|(_, found)| found.last)
-            .cloned()
-    }
-
     /// What is known of the records before `index`.
     fn precedents(&self, own: RaftId, index: u64) -> Precedents {
-        let known = &lock(&self.state).divergences;
-        let earlier = || known.iter().filter(|(found, _)| first_index(found.probe) < index);
+        let known = &lock(&self.state).findings;
+        let all = || known.iter().map(|finding| (&finding.comparison, &finding.divergence));
+        let earlier = || all().filter(|(found, _)| first_index(found.probe) < index);
         // Once this replica was outvoted, nothing speaks for it any more.
         if earlier().any(|(_, found)| found.outvoted.contains(&own.node)) {
             return Precedents::default();
@@ -306,14 +304,21 @@ fn outcome_text(handler: &Handler, (reply, events): &Outcome) -> String {
 }
 
 /// Remembers a divergence, tells the operator, and stops the replica if it must. Texts for the log contain no user data.
-fn publish(handler: &Handler, found: Comparison, divergence: Divergence) {
-    let Divergence { first, has_stopped, .. } = divergence;
-    let (telemetry, text) = (handler.replica.telemetry(), warning(&divergence));
+fn publish(handler: &Handler, finding: Finding) {
+    let (found, Divergence { first, has_stopped, .. }) = (finding.comparison, &finding.divergence);
+    let (first, has_stopped) = (*first, *has_stopped);
+    let (telemetry, text) = (handler.replica.telemetry(), warning(&finding.divergence));
     {
-        let known = &mut lock(&handler.audit.state).divergences;
-        known.retain(|(earlier, _)| *earlier != found);
+        let known = &mut lock(&handler.audit.state).findings;
+        // A later difference must not take the place of the first one in the warning.
+        let is_first =
+            known.iter().all(|other| other.comparison.to != found.to || other.divergence.last >= first);
+        known.retain(|earlier| earlier.comparison != found);
         if known.len() < DIVERGENCES_MAX || has_stopped {
-            known.push((found, divergence));
+            known.push(finding);
+        }
+        if !is_first && !has_stopped && telemetry.prolong_alarm(&alarm_subject(found.to), WARNING_TIME) {
+            return;
         }
     }
     if has_stopped {

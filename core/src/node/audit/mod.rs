@@ -74,8 +74,16 @@ struct State {
     cursors: BTreeMap<RaftId, Cursor>,
     /// The replica's last record and last mark, at a time when nothing was left to compare.
     done_at: (u64, u64),
-    /// Each with the comparison that has shown it.
-    divergences: Vec<(Comparison, Divergence)>,
+    findings: Vec<Finding>,
+}
+
+#[derive(Clone)]
+struct Finding {
+    /// The comparison that has shown the difference.
+    comparison: Comparison,
+    divergence: Divergence,
+    /// Whether another poll may change the verdict.
+    is_open: bool,
 }
 
 /// How far this replica has compared itself with another one.
@@ -105,7 +113,7 @@ impl AuditRecord {
     }
 
     pub(super) fn divergences(&self) -> Vec<Divergence> {
-        lock(&self.state).divergences.iter().map(|(_, found)| found.clone()).collect()
+        lock(&self.state).findings.iter().map(|finding| finding.divergence.clone()).collect()
     }
 
     fn with_cursor<T>(&self, other: RaftId, change: impl FnOnce(&mut Cursor) -> T) -> T {
@@ -141,11 +149,11 @@ pub(super) fn check_not_diverged(
 
 /// Forgets the differences from replicas that are no members any more. So replacing the odd replica ends the warnings.
 fn forget_replaced(handler: &Handler) {
-    let divergences = &mut lock(&handler.audit.state).divergences;
+    let findings = &mut lock(&handler.audit.state).findings;
     let is_gone =
-        |(found, _): &mut (Comparison, _)| !handler.consensus.membership().members.contains_key(&found.to);
-    for (found, _) in divergences.extract_if(.., is_gone) {
-        handler.replica.telemetry().end_alarm(&alarm_subject(found.to));
+        |finding: &mut Finding| !handler.consensus.membership().members.contains_key(&finding.comparison.to);
+    for finding in findings.extract_if(.., is_gone) {
+        handler.replica.telemetry().end_alarm(&alarm_subject(finding.comparison.to));
     }
 }
 
@@ -185,11 +193,17 @@ impl Auditor {
 
     /// Runs until the node stops.
     pub(super) async fn run(self) {
-        while self.mode != Audit::Off && self.first.stop.get().is_none() {
+        for round in
+            (0..usize::MAX).take_while(|_| self.mode != Audit::Off && self.first.stop.get().is_none())
+        {
             runtime::sleep(self.election / 2).await;
+            let mut open = Vec::new();
             let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
             for handler in (self.replicas)().into_iter().filter(|handler| handler.stop.get().is_none()) {
                 forget_replaced(&handler);
+                if lock(&handler.audit.state).findings.iter().any(|finding| finding.is_open) {
+                    open.push(handler.clone());
+                }
                 for comparison in self.due_comparisons(&handler) {
                     match self.disk_of(comparison.to) {
                         Some(disk) => batches.entry(disk).or_default().push((handler.clone(), comparison)),
@@ -202,6 +216,12 @@ impl Auditor {
             let mismatches = join_all(batches.iter().map(|(disk, batch)| self.compare(*disk, batch))).await;
             for (handler, comparison) in mismatches.into_iter().flatten() {
                 self.inquire(&handler, comparison).await;
+            }
+            // A poll may wait for a dead node. So the groups take turns.
+            if let Some(handler) =
+                open.get(round % open.len().max(1)).filter(|handler| handler.stop.get().is_none())
+            {
+                self.reopen(handler).await;
             }
         }
     }

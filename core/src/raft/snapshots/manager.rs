@@ -15,7 +15,8 @@
 //!
 //! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
 //!
-//! A node that keeps [history](crate::history) purges only up to the oldest snapshot that it keeps.
+//! A node that keeps [history](crate::history) purges only up to the oldest snapshot that it keeps. So a follower gets the log
+//! instead of a snapshot as long as its next entry is in that history.
 //!
 //! If the manager cannot take a snapshot, the node continues and keeps its log. The manager tries again later.
 
@@ -179,6 +180,10 @@ impl SnapshotManager {
                     for request in requests {
                         let refusal = "no snapshot could be taken; the log of this node says why".to_owned();
                         let _ = request.done.send(Err(TransportError::Refused(refusal)));
+                    }
+                    // Old history must still go. That may free the space for the next attempt.
+                    if self.history.retention.is_on() && self.purge().await.is_err() {
+                        return;
                     }
                 }
                 Err(Failure::Stopped) => return,

@@ -3,51 +3,81 @@
 //! The latest outputs come from the live replica, and all others from a replay. The feed has one cursor, and asks both for the record at
 //! this cursor. So it can change between them at any record, without a gap or a repeat.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{End, Feed, MESSAGE_BYTES_MAX, RETRY_INTERVAL};
 use crate::format::output::take_output;
 use crate::history::{ReplayError, jobs};
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{IfPurged, SubscribeReply};
 use crate::read::history_server::summary;
+use crate::replica::tap::OpenTap;
+
+/// A subscriber keeps its replay for this many times as long as its first batch has taken. If more subscribers catch up than there are
+/// replays, each would otherwise load a snapshot for each batch.
+const TENURE_FACTOR: u32 = 8;
+const TENURE_MIN: Duration = Duration::from_millis(500);
 
 impl Feed {
     pub(super) async fn run_outputs(mut self, if_purged: IfPurged) -> Result<(), End> {
         let (source, tap) = (self.source.clone(), self.source.replica.tap().open());
         loop {
             self.subscriber.wait(source.wait_for_record(self.next)).await??;
-            let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?;
-            let (batch, next) = match tap.read(self.next, room.bytes()) {
-                Some(latest) => latest,
-                None if self.next < self.first() => {
-                    drop(room);
-                    self.fill_gap(self.first(), if_purged).await?;
-                    continue;
-                }
-                None => {
-                    let replay = async {
-                        let _turn = self.subscriber.account.replay_turn().await;
-                        source
-                            .history
-                            .run(self.next - 1, jobs::outputs(self.next, room.bytes()), |_| {})
-                            .await
-                    };
-                    match self.subscriber.wait(replay).await? {
-                        Ok(replayed) => replayed,
-                        Err(ReplayError::NotKept | ReplayError::Interrupted) => {
-                            runtime::sleep(RETRY_INTERVAL).await;
-                            continue;
-                        }
-                        Err(error) => {
-                            return self.subscriber.send_reply(SubscribeReply::Failed(summary(&error))).await;
-                        }
+            let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?.bytes();
+            if let Some((batch, next)) = tap.read(self.next, room) {
+                self.next = next;
+                self.send_outputs(batch).await?;
+            } else if self.next < self.first() {
+                self.fill_gap(self.first(), if_purged).await?;
+            } else {
+                match self.send_replayed(&tap, room).await? {
+                    Ok(()) => {}
+                    Err(ReplayError::NotKept | ReplayError::Interrupted) => {
+                        runtime::sleep(RETRY_INTERVAL).await
+                    }
+                    Err(error) => {
+                        return self.subscriber.send_reply(SubscribeReply::Failed(summary(&error))).await;
                     }
                 }
+            }
+        }
+    }
+
+    /// Sends batches of at most about `room` bytes from one replay, until the live replica has the next output or the tenure is over.
+    async fn send_replayed(
+        &mut self,
+        tap: &OpenTap,
+        mut room: usize,
+    ) -> Result<Result<(), ReplayError>, End> {
+        let (source, account) = (self.source.clone(), self.subscriber.account.clone());
+        let entering = async { (account.replay_turn().await, source.history.replay(self.next - 1).await) };
+        let (turn, mut entered) = self.subscriber.wait(entering).await?;
+        let (begun, mut tenure) = (Instant::now(), None);
+        loop {
+            let replaying = async { entered?.run(jobs::outputs(self.next, room), |_| {}).await };
+            let ((batch, next), seat) = match self.subscriber.wait(replaying).await? {
+                Ok(replayed) => replayed,
+                Err(error) => return Ok(Err(error)),
             };
-            drop(room);
             self.next = next;
-            self.send_outputs(batch).await?;
+            let until = *tenure
+                .get_or_insert_with(|| begun + TENURE_MIN.max(begun.until(Instant::now()) * TENURE_FACTOR));
+            let mut sending = pin!(async {
+                self.send_outputs(batch).await?;
+                self.subscriber.reserve(MESSAGE_BYTES_MAX).await.map(|held| held.bytes())
+            });
+            let Ok(sent) = runtime::timeout(Instant::now().until(until), &mut sending).await else {
+                drop((seat, turn));
+                return sending.await.map(|_| Ok(()));
+            };
+            (room, entered) = (sent?, Ok(seat));
+            if next > source.replica.applied_index() || tap.read(next, 0).is_some() || Instant::now() >= until
+            {
+                return Ok(Ok(()));
+            }
         }
     }
 
