@@ -328,7 +328,14 @@ fn members_come_and_go_under_load(layout: Layout) {
         setting("LOVEBIRD_CHURN_SECONDS").unwrap_or(seconds)
     );
     let (snapshot, keep) = (layout.share_of(2000), layout.share_of(500));
-    let flags = layout.flags(&["--snapshot-records", &snapshot, "--keep-records", &keep]);
+    let flags = layout.flags(&[
+        "--snapshot-records",
+        &snapshot,
+        "--keep-records",
+        &keep,
+        "--audit-states-every",
+        &keep,
+    ]);
     let mut cluster = Cluster::start(3, &flags);
     while cluster.nodes.len() < NODES as usize {
         cluster.newcomer(&flags);
@@ -373,6 +380,19 @@ fn members_come_and_go_under_load(layout: Layout) {
     let histories = load.stop();
     scenario.wait_for_members_of_groups();
     histories.check(&scenario.cluster);
+    check_no_false_alarm(&scenario.cluster);
+}
+
+fn check_no_false_alarm(cluster: &Cluster) {
+    let audited =
+        || cluster.nodes.iter().filter_map(|node| node.metric("audited_records_total", "")).sum::<f64>();
+    let audited =
+        until("the audit has compared records", || Some(audited()).filter(|records| *records > 0.0));
+    println!("measured: the running nodes have audited {audited} records");
+    assert!(
+        cluster.nodes.iter().all(|node| !node.output().contains("lovebird audit")),
+        "the audit has raised an alarm"
+    );
 }
 
 #[test]

@@ -6,12 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lovebird::{Cause, Change, Client, Options, QueryError, Read, ReplayLimits, Standing};
+use lovebird::{Cause, Change, Client, NodeBuilder, Options, QueryError, Read, ReplayLimits, Standing};
 use lovebird_core::ports::runtime::random_u64;
 use lovebird_core::ports::transport::Question;
-use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, ServiceCall, operator, quick, until};
+use lovebird_tests::harness::ports;
+use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, operator, quick, until};
 
-use super::service::{Command, EVERYTHING, Mixer, State, keeping, mix, snapshot, start, state_at, write};
+use super::service::{
+    Command, EVERYTHING, Mixer, Probes, State, keeping, mix, snapshot, start, state_at, write,
+};
 
 async fn at(client: &Client<Mixer>, index: u64) -> State {
     let answered = client.query((), Read::AsOf(index)).await.unwrap();
@@ -120,7 +123,7 @@ async fn stuck_replays_are_bounded_and_stop_neither_writes_nor_reads() {
     write(&client, 1..=10).await;
     let closed = probes.replays.close();
     let readers = (1..=8).map(|index| {
-        let client = cluster.client_at(&format!("reader {index}"), &[1]);
+        let client = client.clone();
         tokio::spawn(async move { assert_eq!(at(&client, index).await, state_at(index)) })
     });
     let (readers, count) = (readers.collect::<Vec<_>>(), ReplayLimits::default().count);
@@ -152,15 +155,20 @@ async fn a_replay_that_panics_or_is_too_large_fails_only_its_caller() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_connection_takes_only_one_replay() {
-    let (cluster, probes) = start(1, keeping(None)).await;
-    write(&cluster.client(), 1..=10).await;
+    let (directory, address, probes) =
+        (tempfile::tempdir().unwrap(), ports::free_address(), Arc::<Probes>::default());
+    let shared = probes.clone();
+    let builder = NodeBuilder::new(move || Mixer::new(1, &shared)).cluster("past").id(1).member(1, &address);
+    let node = builder.listen(&address).data_dir(directory.path()).start().await.unwrap();
+    let [greedy, modest] = [0; 2].map(|_| lovebird::connect::<Mixer>("past", [&address]).with_timeout(LONG));
+    write(&modest, 1..=10).await;
     let closed = probes.replays.close();
-    let greedy = cluster.client_at("greedy", &[1]);
     let asking = tokio::spawn(async move { join_all((1..=10).map(|index| at(&greedy, index))).await });
     until("a replay is stuck", || (probes.replays.waiting() > 0).then_some(())).await;
-    assert_eq!(at(&cluster.client(), 0).await, State::new());
+    assert_eq!(at(&modest, 0).await, State::new());
     drop(closed);
     asking.await.unwrap();
+    node.abort().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -50,6 +50,12 @@ pub struct Mixer {
     probes: Arc<Probes>,
 }
 
+impl Mixer {
+    pub fn new(node: u64, probes: &Arc<Probes>) -> Mixer {
+        Mixer { state: State::new(), node, probes: probes.clone() }
+    }
+}
+
 /// Returns the reply and the events.
 pub fn mix(state: &mut State, number: u64) -> (u64, Vec<u64>) {
     let value = state.entry(number % KEYS).or_default();
@@ -106,7 +112,7 @@ pub fn keeping(keep: Option<Keep>) -> Options {
 pub async fn start(size: u64, options: Options) -> (Cluster<Mixer>, Arc<Probes>) {
     let probes = Arc::new(Probes::default());
     let shared = probes.clone();
-    let make = move |node| Mixer { state: State::new(), node, probes: shared.clone() };
+    let make = move |node| Mixer::new(node, &shared);
     let cluster = Cluster::start_with(size, options, make).await;
     cluster.leader().await;
     (cluster, probes)
