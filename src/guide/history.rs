@@ -172,7 +172,8 @@
 //! |---|---|
 //! | a majority of the voters agrees, and runs the same build as the odd replica | the odd replica stops |
 //! | a majority agrees, but runs another build, as in an upgrade | all go on, and warn |
-//! | no majority agrees, for example because a reply contains a `HashMap` | all go on, and warn. Later differences only warn, too, until this one is decided or the nodes restart |
+//! | no majority agrees, for example because a reply contains a `HashMap` | all go on, and warn |
+//! | a majority needs a replica that has loaded a snapshot since an earlier difference | all go on, and warn, because that replica may be a copy |
 //!
 //! - **The audit does not hold replies back.** A damaged replica may give wrong replies and answers until it is found.
 //! - **It sees damage only when a reply or an event shows it.** To compare the whole states, too, use
@@ -184,7 +185,7 @@
 //!   warning shows, add and replace no node that was not outvoted.
 //! - A leader that [fetches its snapshots](super::large_states) may keep one from a damaged follower. It takes its own as soon as it knows
 //!   of a difference, but its past states between the two stay wrong.
-//! - A replica stops only if all groups keep a majority. If the first group stops, so does its whole node.
+//! - A replica stops only if all groups keep a majority. If the first group or the directory stops, so does its whole node.
 //! - A node that is far behind, or that gets a snapshot, is not compared for the records in between.
 //! - A health check that ends the stopped process destroys the evidence in its memory. The node's log still names the record.
 //!

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lovebird::directory::MOVES_AT_ONCE;
-use lovebird::{Health, Role};
+use lovebird::{Health, ReplicaActivity, ReplicaStatus, Role};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{Gate, LONG};
@@ -77,5 +77,24 @@ async fn the_audit_of_the_first_group_takes_no_majority_from_another_group() {
     cluster
         .until("the node stops, because the group can spare it", || damaged.health() == Health::Stopped)
         .await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_has_stopped_does_not_count_as_one_that_stays() {
+    let define = |node| {
+        let hook = Arc::new(move |_: &Count| assert_ne!(node, 2, "a planted panic"));
+        vec![GroupDefinition::new(NAME, 1, move |group| Counts::hooked(group, hook.clone()))]
+    };
+    let cluster = Cluster { damaged: Some(3), ..Cluster::new(3, define) }.started().await;
+    let client = cluster.client().await;
+    write_to_all(&client, 1).await;
+    let has_stopped = |replica: &ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
+    cluster.until("the replica on node 2 has stopped", || cluster.replicas(2).iter().any(has_stopped)).await;
+    cluster.nodes[&1].client().with_timeout(LONG).propose(1).await.unwrap();
+    let is_outvoted = || cluster.nodes[&3].divergences().iter().any(|(_, found)| found.outvoted == [3]);
+    cluster.until("node 3 knows that it is outvoted", is_outvoted).await;
+    assert!(cluster.nodes[&3].divergences().iter().all(|(_, found)| !found.has_stopped));
+    write_to_all(&client, 2).await;
     cluster.end().await;
 }

@@ -45,6 +45,8 @@ struct State {
     recent_bytes: usize,
     /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
     marks: VecDeque<(u64, Option<u64>)>,
+    /// The log index of the last snapshot that has replaced the state.
+    restored_at: u64,
     /// The digests that are in dispute. They stay when the sums and marks are forgotten.
     pinned: VecDeque<(Probe, u64)>,
     /// The replica hashes only each 2^`thinning`th mark, and has hashed `streak` of them since that has changed.
@@ -125,6 +127,12 @@ impl Digests {
             state.sums.clear();
         }
         state.sums.push_back((index, sum));
+        state.restored_at = index;
+    }
+
+    /// The replica has applied all records after this log index itself.
+    pub(crate) fn restored_at(&self) -> u64 {
+        lock(&self.state).restored_at
     }
 
     /// Adds an entry whose last record has the log index `last`.

@@ -165,7 +165,11 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
     let ended = sound.clone().filter_map(|(at, survey)| Some((at, survey, survey.last?)));
     // If several surveys are equally good, choose the first of them. `max_by_key` would return the last of them, so the iterator is
     // reversed.
-    let best = ended.rev().max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at)));
+    let is_sound =
+        |survey: &Survey| survey.metadata.as_ref().is_none_or(|metadata| metadata.diverged.is_empty());
+    let best = ended
+        .rev()
+        .max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at), is_sound(survey)));
     let Some((chosen, best, last)) = best else { return Err(CompareError::Nothing) };
     // The chosen log contains every entry that an undamaged survivor reports as committed. A damaged survivor may report an entry that the
     // chosen log does not contain, so ignore damaged survivors.

@@ -151,11 +151,13 @@ fn plan(DirectoryState { survey, groups }: &DirectoryState, cluster: ClusterId) 
 
 /// The metadata after the rescue.
 fn metadata(survey: &Survey) -> Metadata {
-    let Metadata { mut replicas, directory_index, .. } = survey.metadata.clone().unwrap_or_default();
+    let Metadata { mut replicas, directory_index, diverged, .. } =
+        survey.metadata.clone().unwrap_or_default();
     replicas.retain(|group, _| survey.groups.contains_key(group));
     // A survivor may have only heard of the directory. The new cluster must then found its own.
     let directory_index = if survey.groups.contains_key(&DIRECTORY_GROUP) { directory_index } else { 0 };
-    Metadata { replicas, directory_index, ..Metadata::default() }
+    // A rescue does not repair a state that the audit has found to be wrong.
+    Metadata { replicas, directory_index, diverged, ..Metadata::default() }
 }
 
 /// Creates a vote and the next entry of a group. This entry makes `membership` the membership of the group. The returned error text

@@ -180,3 +180,17 @@ async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follo
     until("the leader has its own snapshot", || (cluster.node(1).status().snapshot > 51).then_some(())).await;
     assert_eq!(cluster.node(1).client().query((), Read::AsOf(60)).await.unwrap().answer, state_at(60));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_difference_that_nobody_can_decide_does_not_block_later_verdicts() {
+    let (cluster, probes) = start(3, options()).await;
+    cluster.client().propose(Command::List).await.unwrap();
+    finding(&cluster, 3, |found| found.last == 1).await;
+    probes.chatty.store(3, Ordering::SeqCst);
+    let client = cluster.client();
+    while serves(&cluster, 3) {
+        assert!(client.propose(Command::Mix(0)).await.unwrap().index < 1000, "node 3 still serves");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(serves(&cluster, 1) && serves(&cluster, 2));
+}

@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join_all, select};
 
-use super::verdict::{Ballot, Precedents, Verdict, verdict};
-use super::{Audit, AuditRecord, Auditor, Finding, alarm_subject};
+use super::verdict::{Ballot, Verdict, verdict};
+use super::{Audit, Auditor, Finding, alarm_subject};
 use crate::error::Stopped;
-use crate::format::directory::is_on_disk;
+use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::entry::EntryKind;
 use crate::format::identity::{NodeId, RaftId};
 use crate::format::record::records_in;
@@ -68,13 +68,11 @@ impl Auditor {
 
     /// Polls the voters about a difference, and publishes the result. Returns whether another poll would add nothing.
     async fn judge(&self, handler: &Arc<Handler>, found: Comparison, mut divergence: Divergence) -> bool {
-        let Handler { audit, identity, group, .. } = &**handler;
+        let Handler { identity, group, .. } = &**handler;
         handler.replica.digests().inspect(|digests| digests.pin(found.probe));
         let Some(mut verdict) = self.poll(handler, found).await else { return false };
         if verdict.stops && self.mode == Audit::Stop {
-            audit.is_accused.store(true, Ordering::SeqCst);
-            divergence.has_stopped = self.poll(handler, found).await.is_some_and(|again| again.stops);
-            audit.is_accused.store(divergence.has_stopped, Ordering::SeqCst);
+            divergence.has_stopped = self.may_stop(handler, found).await;
             verdict.is_complete = false;
         }
         divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
@@ -94,6 +92,49 @@ impl Auditor {
         is_final
     }
 
+    /// Marks this replica as accused, and polls again. If its stop would end the node, also checks that all other groups can spare it.
+    async fn may_stop(&self, handler: &Arc<Handler>, found: Comparison) -> bool {
+        let ends_node = [self.first.group, DIRECTORY_GROUP].contains(&handler.group);
+        let mut accused = if ends_node { (self.replicas)() } else { vec![handler.clone()] };
+        accused.retain(|replica| replica.stop.get().is_none());
+        let accuse = |is_accused| {
+            accused.iter().for_each(|replica| replica.audit.is_accused.store(is_accused, Ordering::SeqCst))
+        };
+        accuse(true);
+        let stops = self.poll(handler, found).await.is_some_and(|again| again.stops)
+            && (accused.len() == 1 || self.keep_their_majorities(&accused).await);
+        accuse(stops);
+        stops
+    }
+
+    /// Whether each of these groups has a majority of other replicas that run and are not accused.
+    async fn keep_their_majorities(&self, own: &[Arc<Handler>]) -> bool {
+        let mut batches: BTreeMap<RaftId, Vec<Comparison>> = BTreeMap::new();
+        for handler in own {
+            for to in
+                handler.consensus.membership().members.into_keys().filter(|id| *id != handler.identity.id)
+            {
+                // Only the testimony matters, not its proof.
+                let comparison = Comparison { group: handler.group, to, probe: Probe::State(0) };
+                self.disk_of(to)
+                    .into_iter()
+                    .for_each(|disk| batches.entry(disk).or_default().push(comparison));
+            }
+        }
+        let staying = batches.into_iter().map(|(disk, batch)| async move {
+            let testimonies = self.ask(disk, batch.clone()).await.map(|(_, all)| all).unwrap_or_default();
+            batch
+                .into_iter()
+                .zip(testimonies)
+                .filter(|(_, testimony)| testimony.may_outvote)
+                .map(|(asked, _)| (asked.group, asked.to))
+        });
+        let staying: BTreeSet<_> = join_all(staying).await.into_iter().flatten().collect();
+        own.iter().all(|handler| {
+            handler.consensus.membership().is_majority(|id| staying.contains(&(handler.group, id)))
+        })
+    }
+
     async fn ask_replica(&self, comparison: Comparison) -> Option<(u64, Testimony)> {
         let (build, mut testimonies) = self.ask(self.disk_of(comparison.to)?, vec![comparison]).await?;
         Some((build, testimonies.pop()?))
@@ -102,10 +143,11 @@ impl Auditor {
     /// Another replica's ballot for exactly this probe.
     async fn ballot(&self, handler: &Handler, comparison: Comparison) -> Option<Ballot> {
         match self.ask_replica(comparison).await? {
-            (build, Testimony { proof: Proof::Digest(probe, digest), may_outvote })
+            (build, Testimony { proof: Proof::Digest(probe, digest), may_outvote, restored_at })
                 if probe == comparison.probe =>
             {
-                Some(Ballot { digest, counts: may_outvote && build == handler.audit.build })
+                let may_be_copy = may_be_copy(handler, restored_at, probe);
+                Some(Ballot { digest, counts: may_outvote && build == handler.audit.build, may_be_copy })
             }
             _ => None,
         }
@@ -133,7 +175,9 @@ impl Auditor {
     /// Asks all voters, and the replica that differs. `None` if this replica has forgotten its own digest.
     async fn poll(&self, handler: &Handler, found: Comparison) -> Option<Verdict> {
         let (own, membership) = (handler.identity.id, handler.consensus.membership());
-        let digest = handler.replica.digests()?.digest(found.probe)?;
+        let digests = handler.replica.digests()?;
+        let (digest, may_be_copy) =
+            (digests.digest(found.probe)?, may_be_copy(handler, digests.restored_at(), found.probe));
         let others: BTreeSet<RaftId> =
             membership.voters.iter().flatten().copied().chain([found.to]).filter(|id| *id != own).collect();
         let asked = others
@@ -143,19 +187,9 @@ impl Auditor {
             .await
             .into_iter()
             .flatten()
-            .chain([(own, Ballot { digest, counts: false })])
+            .chain([(own, Ballot { digest, counts: false, may_be_copy })])
             .collect();
-        let verdict =
-            verdict(&membership, own, &ballots, &handler.audit.precedents(own, first_index(found.probe)));
-        let stays = |id: RaftId| ballots.iter().any(|(disk, ballot)| ballot.counts && is_on_disk(id, *disk));
-        let is_needed = |other: &Arc<Handler>| {
-            other.stop.get().is_none() && !other.consensus.membership().is_majority(stays)
-        };
-        let ends_node = verdict.stops && handler.group == self.first.group;
-        Some(Verdict {
-            stops: verdict.stops && !(ends_node && (self.replicas)().iter().skip(1).any(is_needed)),
-            ..verdict
-        })
+        Some(verdict(&membership, own, &ballots))
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.
@@ -213,25 +247,14 @@ fn first_index(probe: Probe) -> u64 {
     }
 }
 
-impl AuditRecord {
-    /// What is known of the records before `index`.
-    fn precedents(&self, own: RaftId, index: u64) -> Precedents {
-        let known = &lock(&self.state).findings;
-        let all = || known.iter().map(|finding| (&finding.comparison, &finding.divergence));
-        let earlier = || all().filter(|(found, _)| first_index(found.probe) < index);
-        // Once this replica was outvoted, nothing speaks for it any more.
-        if earlier().any(|(_, found)| found.outvoted.contains(&own.node)) {
-            return Precedents::default();
-        }
-        let first = earlier().map(|(found, _)| first_index(found.probe)).min();
-        let is_decided =
-            earlier().any(|(at, found)| Some(first_index(at.probe)) == first && !found.outvoted.is_empty());
-        let outvoted = earlier().filter(|(_, found)| found.outvoted.contains(&found.other));
-        Precedents {
-            is_undecided: first.is_some() && !is_decided,
-            outvoted: outvoted.map(|(at, _)| at.to).collect(),
-        }
-    }
+/// Whether a replica has loaded its snapshot only after a difference that this replica has found before the records of `probe`.
+fn may_be_copy(handler: &Handler, restored_at: u64, probe: Probe) -> bool {
+    let findings = &lock(&handler.audit.state).findings;
+    let mut earlier =
+        findings.iter().filter(|finding| first_index(finding.comparison.probe) < first_index(probe));
+    // Once this replica was outvoted, nothing speaks for it any more.
+    !earlier.clone().any(|finding| finding.divergence.outvoted.contains(&handler.identity.id.node))
+        && earlier.any(|finding| finding.divergence.first <= restored_at)
 }
 
 /// A snapshot from a follower may contain that follower's damage. So a leader that has fetched one takes its own, and fetches no more.

@@ -11,9 +11,9 @@
 //!    that changes a reply causes only warnings.
 //! 3. The audit never takes the majority from a group. A replica first marks itself as *accused*, and then asks the voters again. An
 //!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays. If the first group
-//!    stops, so does its node. So its replica only warns while another group needs this node for its majority.
-//! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So a later majority
-//!    decides nothing while an earlier difference is undecided, or if it contains a replica that was outvoted before.
+//!    or the directory stops, so does its node. So then all replicas of the node count as accused, and each group must have such a majority.
+//! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So once a difference
+//!    is known, a later majority must consist of replicas that have applied the disputed record themselves.
 //! 5. A replica that has stopped stays stopped after a restart, because its snapshot may contain the damage.
 
 mod inquiry;
@@ -38,6 +38,7 @@ use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
 };
+use crate::replica::digests::Digests;
 
 /// A replica keeps the replies and events of its records for this many election timeouts, to show how they differ.
 const EVIDENCE_ELECTIONS: u32 = 8;
@@ -124,11 +125,12 @@ impl AuditRecord {
 /// A replica's answer to another one. `handler` is `None` if this node does not hold the group.
 pub(super) fn testify(handler: Option<&Handler>, comparison: &Comparison) -> Testimony {
     let Some(handler) = handler.filter(|handler| handler.identity.id == comparison.to) else {
-        return Testimony { proof: Proof::Later, may_outvote: false };
+        return Testimony { proof: Proof::Later, may_outvote: false, restored_at: 0 };
     };
     Testimony {
         proof: handler.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
         may_outvote: !handler.audit.is_accused.load(Ordering::SeqCst) && handler.stop.get().is_none(),
+        restored_at: handler.replica.digests().map_or(0, Digests::restored_at),
     }
 }
 

@@ -10,15 +10,8 @@ pub(super) struct Ballot {
     pub(super) digest: u64,
     /// Whether it may stop this replica.
     pub(super) counts: bool,
-}
-
-/// What this replica knows of earlier records.
-#[derive(Debug, Default)]
-pub(super) struct Precedents {
-    /// Whether it has differed from another replica, and no majority has decided that.
-    pub(super) is_undecided: bool,
-    /// The other replicas that were outvoted.
-    pub(super) outvoted: BTreeSet<RaftId>,
+    /// Whether the replica may have got its state from a replica that differed earlier.
+    pub(super) may_be_copy: bool,
 }
 
 /// The result of a poll.
@@ -33,23 +26,14 @@ pub(super) struct Verdict {
 }
 
 /// Counts the ballots, which include that of the replica `own`.
-pub(super) fn verdict(
-    membership: &Membership,
-    own: RaftId,
-    ballots: &BTreeMap<RaftId, Ballot>,
-    before: &Precedents,
-) -> Verdict {
+pub(super) fn verdict(membership: &Membership, own: RaftId, ballots: &BTreeMap<RaftId, Ballot>) -> Verdict {
     let has_majority = |digest: u64, must_count: bool| {
-        membership.is_majority(|id| {
-            ballots.get(&id).is_some_and(|ballot| ballot.digest == digest && (ballot.counts || !must_count))
-        })
-    };
-    let may_be_copied = |digest: u64| {
-        before.is_undecided
-            || ballots.iter().any(|(id, ballot)| ballot.digest == digest && before.outvoted.contains(id))
+        let supports = |ballot: &Ballot| {
+            ballot.digest == digest && !ballot.may_be_copy && (ballot.counts || !must_count)
+        };
+        membership.is_majority(|id| ballots.get(&id).is_some_and(supports))
     };
     let winner = ballots.values().map(|ballot| ballot.digest).find(|digest| has_majority(*digest, false));
-    let winner = winner.filter(|digest| !may_be_copied(*digest));
     let losers = ballots.iter().filter(|(_, ballot)| winner.is_some_and(|digest| digest != ballot.digest));
     let outvoted: BTreeSet<RaftId> = losers.map(|(id, _)| *id).collect();
     Verdict {
@@ -69,17 +53,18 @@ mod tests {
     }
 
     /// The verdict of node 1 among three voters. A ballot is a digest, and whether it counts.
-    fn verdict_after(before: &Precedents, ballots: &[(u64, bool)]) -> (Vec<NodeId>, bool) {
+    fn verdict_with_copy(copy: NodeId, ballots: &[(u64, bool)]) -> (Vec<NodeId>, bool) {
         let membership = Membership { voters: vec![(1..=3).map(id).collect()], ..Membership::default() };
-        let ballots =
-            (1..).zip(ballots).map(|(node, &(digest, counts))| (id(node), Ballot { digest, counts }));
-        let verdict = verdict(&membership, id(1), &ballots.collect(), before);
+        let ballots = (1..).zip(ballots).map(|(node, &(digest, counts))| {
+            (id(node), Ballot { digest, counts, may_be_copy: node == copy })
+        });
+        let verdict = verdict(&membership, id(1), &ballots.collect());
         (verdict.outvoted.iter().map(|id| id.node).collect(), verdict.stops)
     }
 
     #[test]
     fn only_a_majority_whose_ballots_all_count_stops_a_replica() {
-        let verdict_of = |ballots: &[_]| verdict_after(&Precedents::default(), ballots);
+        let verdict_of = |ballots: &[_]| verdict_with_copy(0, ballots);
         assert_eq!(verdict_of(&[(5, false), (6, true), (6, true)]), (vec![1], true));
         assert_eq!(verdict_of(&[(5, false), (6, true), (6, false)]), (vec![1], false));
         assert_eq!(verdict_of(&[(5, false), (5, true), (6, true)]), (vec![3], false));
@@ -94,12 +79,8 @@ mod tests {
 
     #[test]
     fn a_majority_that_may_consist_of_copies_decides_nothing() {
-        let undecided = Precedents { is_undecided: true, ..Precedents::default() };
-        let outvoted = Precedents { outvoted: [id(2)].into(), ..Precedents::default() };
-        for before in [&undecided, &outvoted] {
-            assert_eq!(verdict_after(before, &[(5, false), (6, true), (6, true)]), (vec![], false));
-        }
-        assert_eq!(verdict_after(&undecided, &[(5, false), (6, true), (5, true)]), (vec![], false));
-        assert_eq!(verdict_after(&outvoted, &[(5, false), (6, true), (5, true)]), (vec![2], false));
+        assert_eq!(verdict_with_copy(3, &[(5, false), (6, true), (6, true)]), (vec![], false));
+        assert_eq!(verdict_with_copy(3, &[(5, false), (6, true), (5, true)]), (vec![], false));
+        assert_eq!(verdict_with_copy(3, &[(5, false), (5, true), (6, true)]), (vec![3], false));
     }
 }

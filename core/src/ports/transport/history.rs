@@ -212,6 +212,8 @@ pub struct Testimony {
     pub proof: Proof,
     /// Whether the answer may outvote another replica. It may not if this replica has stopped, or is about to.
     pub may_outvote: bool,
+    /// The log index of the last snapshot that the replica has loaded. Its state up to there may be a copy of another replica.
+    pub restored_at: u64,
 }
 
 /// A replica's answer to a [`Probe`].

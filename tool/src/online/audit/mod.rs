@@ -51,8 +51,9 @@ pub(super) async fn run(cluster: &Cluster, is_one_group: bool, output: &mut Outp
     };
     report.replayed = replays.compare(&nodes, live.map(|found| found.last)).await.map_err(failed)?;
     report.stopped = known.iter().filter(|found| found.has_stopped).map(|found| found.node).collect();
-    // A later majority may consist of copies of the damaged replica. So only the verdict on the first difference counts.
-    let is_first = |found: &&Divergence| live.is_some_and(|live| found.first <= live.last);
+    // A later majority may consist of copies of the damaged replica. So only a stop, and the verdict on the first difference, count.
+    let is_first =
+        |found: &&Divergence| found.has_stopped || live.is_some_and(|live| found.first <= live.last);
     report.outvoted = known.iter().filter(is_first).flat_map(|found| found.outvoted.clone()).collect();
     if let Some([sound, suspect]) = report.pair() {
         report.states = Some(replays.states(sound, suspect).await);
