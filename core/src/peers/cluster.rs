@@ -37,6 +37,11 @@ impl Cluster {
         }
     }
 
+    /// The log time of the last entry that this node has applied in its first group.
+    pub(crate) fn last_time(&self) -> u64 {
+        self.replica.position().numbering.time
+    }
+
     /// Whether a node with this cluster id and this key belongs to another cluster.
     pub(crate) fn excludes(&self, id: ClusterId, key: u64) -> bool {
         let ours = self.key();

@@ -127,7 +127,8 @@ impl LogClock {
         peers: &Peers,
         membership: impl Fn() -> Membership,
     ) {
-        let mut begins = least;
+        // A group without a time in its log would otherwise believe one clock that is far behind, and leap forward later.
+        let mut begins = if least == 0 { peers.cluster().last_time() } else { least };
         if self.reading().log_time_ns.is_none() {
             let readings = self.ask(peers, membership).await;
             crate::sometimes!(
