@@ -7,7 +7,6 @@
 //!
 //! ```no_run
 //! # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/jobs/service.rs"));
-//! # use std::time::Duration;
 //! # fn main() {
 //! // The first line of `main`. It gives your program the command `history`.
 //! lovebird::history::command(Jobs::default);
