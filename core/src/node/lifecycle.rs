@@ -77,7 +77,11 @@ impl UntypedNode {
     pub(super) fn join(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
             let Handler { formation, peers, consensus, stop, .. } = &*self.handler;
-            formation.take_part(consensus, peers).await?;
+            // The node may stop meanwhile, for example because it learns of its removal. That reason says more than "raft stopped".
+            formation.take_part(consensus, peers).await.map_err(|error| match (error, stop.get()) {
+                (StartError::Internal(_), Some(reason)) => StartError::Stopped(reason),
+                (error, _) => error,
+            })?;
             self.tasks.add(runtime::spawn(formation.clone().run(
                 consensus.clone(),
                 peers.clone(),

@@ -114,7 +114,8 @@ async fn run_node<S: Subject>(env: &Arc<Environment>, state: &Arc<NodeState<S>>)
         }
         Err(error) => {
             env.checker.on_lifecycle(id, run, Transition::Refused, || error.to_string());
-            let removed = matches!(error, StartError::Removed { .. });
+            let removed =
+                matches!(error, StartError::Removed { .. } | StartError::Stopped(Stopped::Removed(_)));
             let outdated =
                 matches!(&error, StartError::Stopped(reason) if state.is_outdated(reason, &env.checker));
             if !state.is_removed(removed) && !state.may_stop() && !outdated {
