@@ -28,7 +28,11 @@ fn appends_do_not_wait_while_segments_are_removed() {
     let options = Options { drive: Drive::Thread, ..options() };
     let log = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap();
     let group = log.group(0);
-    append_batches(&*group, 200, 500);
+    // Wait for each append. Otherwise the writer may put all entries into one frame, and then a purge frees no segment.
+    append(&*group, barrier(1, 0));
+    for raft_index in 1..=200 {
+        append(&*group, commands(1, raft_index, raft_index, 1, 500));
+    }
     append(&*group, blank(1, 201));
     let before = segments(&disk);
 
