@@ -13,3 +13,4 @@ mod neighbours;
 mod readiness;
 mod restarts;
 mod sleep;
+mod unread_replies;

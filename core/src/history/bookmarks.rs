@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::format::identity::GroupId;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::limits::{SUBSCRIBER_NAME_BYTES_MAX, SUBSCRIBERS_MAX};
 use crate::ports::metadata_store::Need;
-use crate::ports::runtime::{Instant, Signal, lock};
+use crate::ports::runtime::{self, Instant, Signal, lock};
 
 /// A running subscriber reports its place at this interval, if that has changed.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,7 +25,10 @@ const FRESH_FOR: Duration = Duration::from_secs(15);
 pub(crate) struct Bookmarks {
     metadata: Arc<NodeMetadata>,
     all: Arc<Mutex<BTreeMap<(GroupId, String), Bookmark>>>,
-    is_saved: AtomicBool,
+    /// Counts the changes.
+    changes: Arc<AtomicU64>,
+    /// The number of changes that are on disk. Locked during each save.
+    saved: Arc<tokio::sync::Mutex<u64>>,
     /// Raised when a subscriber was added.
     pub(crate) additions: Signal,
 }
@@ -57,7 +60,8 @@ impl Bookmarks {
         Bookmarks {
             metadata,
             all: Arc::new(Mutex::new(all)),
-            is_saved: AtomicBool::new(true),
+            changes: Arc::default(),
+            saved: Arc::default(),
             additions: Signal::default(),
         }
     }
@@ -96,23 +100,25 @@ impl Bookmarks {
             }
             None => drop(all.remove(&key)),
         }
-        self.is_saved.store(false, Ordering::SeqCst);
+        self.changes.fetch_add(1, Ordering::SeqCst);
         Ok(is_known != need.is_some())
     }
 
-    /// Saves the subscribers if they have changed.
-    pub(crate) async fn save_changes(&self) -> io::Result<()> {
-        if self.is_saved.load(Ordering::SeqCst) { Ok(()) } else { self.save().await }
-    }
-
+    /// Returns when all changes so far are on disk. One write covers all callers that wait, and only one write runs at a time.
     pub(crate) async fn save(&self) -> io::Result<()> {
-        self.is_saved.store(true, Ordering::SeqCst);
-        let all = self.all.clone();
-        let current = move || lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.need)).collect();
-        self.metadata
-            .save_registrations(current)
-            .await
-            .inspect_err(|_| self.is_saved.store(false, Ordering::SeqCst))
+        let wanted = self.changes.load(Ordering::SeqCst);
+        let mut saved = self.saved.clone().lock_owned().await;
+        if *saved >= wanted {
+            return Ok(());
+        }
+        let (metadata, all, changes) = (self.metadata.clone(), self.all.clone(), self.changes.clone());
+        // The job owns the lock, because it continues when its caller gives up.
+        runtime::blocking(move || {
+            let covered = changes.load(Ordering::SeqCst);
+            let current = lock(&all).iter().map(|(key, bookmark)| (key.clone(), bookmark.need)).collect();
+            metadata.save_registrations(&current).map(|()| *saved = covered)
+        })
+        .await
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -44,6 +44,7 @@ use crate::ports::runtime::lock;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
 use crate::replica::Replica;
+use crate::replica::tap::Taps;
 use crate::service::Erased;
 use bookmarks::Bookmarks;
 use explorer::Explorer;
@@ -67,6 +68,7 @@ pub(crate) fn origin_of(origin: ClusterId, group: GroupId) -> ClusterId {
 pub(crate) struct NodeHistory {
     pub(crate) replays: Arc<ReplayPool>,
     pub(crate) bookmarks: Bookmarks,
+    pub(crate) taps: Arc<Taps>,
 }
 
 /// The history of one replica.

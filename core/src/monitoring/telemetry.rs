@@ -254,6 +254,10 @@ impl Telemetry {
         self.keep(severity, text);
     }
 
+    pub(crate) fn is_of_first_group(&self) -> bool {
+        self.group.is_none()
+    }
+
     pub(crate) fn log(&self, severity: Severity, text: &str) {
         let group = self.group.as_deref();
         match severity {

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 
-use super::audit::{Replicas, testify};
+use super::audit::{COMPARISONS_MAX, Replicas, testify};
 use super::handler::Handler;
 use super::permissions::Origin;
 use crate::error::Stopped;
-use crate::format::directory::GROUPS_MAX;
 use crate::format::identity::GroupId;
 use crate::monitoring::metrics;
 use crate::ports::access::{Action, CallerRole};
@@ -83,7 +82,7 @@ impl Handler {
             return Err(TransportError::Refused("the message is meant for another node".to_owned()));
         }
         let has_entry = comparisons.iter().any(|comparison| matches!(comparison.probe, Probe::Entry(_)));
-        if comparisons.len() > if has_entry { 1 } else { 4 * (GROUPS_MAX as usize + 2) } {
+        if comparisons.len() > if has_entry { 1 } else { COMPARISONS_MAX } {
             return Err(TransportError::Malformed("the message has too many comparisons".to_owned()));
         }
         let testimonies =
@@ -106,7 +105,7 @@ pub(super) async fn watch_subscribers(first: Arc<Handler>, replicas: Replicas) {
                 as f64,
         );
         if check == 0
-            && let Err(error) = bookmarks.save_changes().await
+            && let Err(error) = bookmarks.save().await
         {
             crate::throttled!(warn, %error, "cannot save the places of the subscribers");
         }

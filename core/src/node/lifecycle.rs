@@ -234,7 +234,7 @@ async fn open(
         log,
         snapshots,
         metadata: metadata.clone(),
-        shared_history: Arc::new(NodeHistory { replays, bookmarks }),
+        shared_history: Arc::new(NodeHistory { replays, bookmarks, taps: Arc::default() }),
         peers,
         replica,
         stop,

@@ -71,21 +71,14 @@ impl NodeMetadata {
         runtime::blocking(move || store.load_registrations()).await
     }
 
-    /// Saves the result of `current`. Calls it when all earlier saves have ended, so that an older value never replaces a newer one.
-    pub(crate) async fn save_registrations(
-        self: &Arc<Self>,
-        current: impl FnOnce() -> Registrations + Send + 'static,
-    ) -> io::Result<()> {
-        let this = self.clone();
-        runtime::blocking(move || {
-            let is_open = lock(&this.is_open);
-            if *is_open {
-                this.store.save_registrations(&current())
-            } else {
-                Err(io::Error::other("the node has ended"))
-            }
-        })
-        .await
+    /// Blocks until the registrations are on disk.
+    pub(crate) fn save_registrations(&self, registrations: &Registrations) -> io::Result<()> {
+        let is_open = lock(&self.is_open);
+        if *is_open {
+            self.store.save_registrations(registrations)
+        } else {
+            Err(io::Error::other("the node has ended"))
+        }
     }
 
     /// Waits for a change in progress, and refuses all later changes. This is necessary because another node may soon use the directory.

@@ -40,6 +40,19 @@ pub struct Claim {
     pub incarnation: u64,
 }
 
+/// A difference between a replica of this node and another replica, which no majority has decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dispute {
+    /// The incarnation of this node's replica.
+    pub incarnation: u64,
+    /// Identifies the program of both replicas.
+    pub build: u64,
+    /// The other replica.
+    pub other: RaftId,
+    /// The log index of the difference.
+    pub index: u64,
+}
+
 /// The facts that a node stores beside its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
@@ -63,6 +76,8 @@ pub struct Metadata {
     pub directory_index: u64,
     /// The groups whose replica the audit has stopped, each with the incarnation of that replica and the log index of the difference.
     pub diverged: BTreeMap<GroupId, (u64, u64)>,
+    /// For each group, the first difference that the audit could not decide.
+    pub disputes: BTreeMap<GroupId, Dispute>,
 }
 
 impl Metadata {

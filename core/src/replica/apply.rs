@@ -326,12 +326,16 @@ fn take_version(applying: &AppliedState, entry: &Entry) -> VersionEntry {
         crate::sometimes!("a node meets a version that it does not support, and stops");
         halt(Stopped::Outdated(reason));
     }
-    tracing::info!(
-        library = version_entry.versions.library,
-        service = version_entry.versions.service,
-        hold = version_entry.hold,
-        "these versions are in force from here on"
-    );
+    // A node may hold thousands of groups, and one line for each would flood the log.
+    if applying.telemetry.is_of_first_group() {
+        let VersionEntry { versions, hold, .. } = version_entry;
+        tracing::info!(
+            library = versions.library,
+            service = versions.service,
+            hold,
+            "these versions are in force from here on"
+        );
+    }
     version_entry
 }
 

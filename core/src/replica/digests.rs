@@ -219,9 +219,14 @@ impl Digests {
         (state.last().0, mark.map_or(0, |(index, _)| *index))
     }
 
-    /// The first mark with a digest after this log index.
-    pub(crate) fn mark_after(&self, index: u64) -> Option<u64> {
-        lock(&self.state).marks.iter().find(|(at, digest)| *at > index && digest.is_some()).map(|(at, _)| *at)
+    /// The marks with a digest after this log index, oldest first.
+    pub(crate) fn marks_after(&self, index: u64) -> Vec<u64> {
+        lock(&self.state)
+            .marks
+            .iter()
+            .filter(|(at, digest)| *at > index && digest.is_some())
+            .map(|(at, _)| *at)
+            .collect()
     }
 
     /// The end of an entry about halfway between two log indexes. `None` if no entry ends between them.

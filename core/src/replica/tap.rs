@@ -13,6 +13,9 @@ use crate::format::output::RawOutput;
 /// Size of the outputs that stay. The simulator keeps few, so that subscribers often change between the replica and a replay.
 const BYTES_MAX: usize = if cfg!(madsim) { 2 << 10 } else { 8 << 20 };
 
+/// The taps of one node keep at most this many times [`BYTES_MAX`] together, plus the last batch of each.
+const FULL_TAPS_MAX: usize = 8;
+
 /// A batch is complete at this size.
 const BATCH_BYTES: usize = 32 << 10;
 
@@ -28,15 +31,59 @@ struct Recent {
     /// Batches of consecutive records, each with its log indexes.
     batches: VecDeque<(RangeInclusive<u64>, Bytes)>,
     bytes: usize,
+    /// This tap's share of the node's memory.
+    bytes_max: usize,
+}
+
+impl Recent {
+    fn clear(&mut self) {
+        (self.batches, self.bytes) = (VecDeque::new(), 0);
+    }
+
+    /// Drops the oldest batches until the rest fits. The last batch always stays.
+    fn trim(&mut self) {
+        while self.bytes > self.bytes_max && self.batches.len() > 1 {
+            self.bytes -= self.batches.pop_front().map_or(0, |(_, oldest)| oldest.len());
+        }
+    }
+}
+
+/// The open taps of one node. They share the memory evenly.
+#[derive(Debug, Default)]
+pub(crate) struct Taps(Mutex<Vec<Arc<Tap>>>);
+
+impl Taps {
+    /// Makes a replica keep its outputs until the result is dropped.
+    pub(crate) fn open(self: &Arc<Self>, tap: &Arc<Tap>) -> OpenTap {
+        self.change(|open| {
+            if tap.subscribers.fetch_add(1, Ordering::SeqCst) == 0 {
+                open.push(tap.clone());
+                lock(&tap.recent).bytes_max = share(open.len());
+            }
+        });
+        OpenTap { tap: tap.clone(), all: self.clone() }
+    }
+
+    /// Adds or removes a tap, and gives all others their new share.
+    fn change(&self, change: impl FnOnce(&mut Vec<Arc<Tap>>)) {
+        let open = &mut *lock(&self.0);
+        let before = share(open.len());
+        change(open);
+        let bytes_max = share(open.len());
+        for tap in open.iter().filter(|_| bytes_max != before) {
+            let mut recent = lock(&tap.recent);
+            recent.bytes_max = bytes_max;
+            recent.trim();
+        }
+    }
+}
+
+/// The bytes that each of so many taps may keep. It changes only when their number doubles.
+fn share(taps: usize) -> usize {
+    BYTES_MAX / taps.div_ceil(FULL_TAPS_MAX).next_power_of_two()
 }
 
 impl Tap {
-    /// Makes the replica keep its outputs until the result is dropped.
-    pub(crate) fn open(self: &Arc<Self>) -> OpenTap {
-        self.subscribers.fetch_add(1, Ordering::SeqCst);
-        OpenTap(self.clone())
-    }
-
     /// Returns a writer for the outputs from the log index `first` on. `None` if nobody follows them.
     pub(super) fn writer(&self, first: u64) -> Option<TapWriter<'_>> {
         let is_open = self.subscribers.load(Ordering::SeqCst) > 0;
@@ -69,15 +116,11 @@ impl TapWriter<'_> {
         }
         // A snapshot leaves a gap.
         if recent.batches.back().is_some_and(|(indexes, _)| indexes.end() + 1 != first) {
-            *recent = Recent::default();
-        }
-        while recent.bytes + batch.len() > BYTES_MAX
-            && let Some((_, oldest)) = recent.batches.pop_front()
-        {
-            recent.bytes -= oldest.len();
+            recent.clear();
         }
         recent.bytes += batch.len();
         recent.batches.push_back((first..=self.next - 1, batch.freeze()));
+        recent.trim();
     }
 }
 
@@ -88,13 +131,16 @@ impl Drop for TapWriter<'_> {
 }
 
 /// One subscriber's access to the latest outputs.
-pub(crate) struct OpenTap(Arc<Tap>);
+pub(crate) struct OpenTap {
+    tap: Arc<Tap>,
+    all: Arc<Taps>,
+}
 
 impl OpenTap {
     /// Returns outputs that include the record `index`, and the log index after them. They have at most `bytes_max` bytes, unless one
     /// batch is larger. `None` if that record is not among the latest ones.
     pub(crate) fn read(&self, index: u64, bytes_max: usize) -> Option<(Bytes, u64)> {
-        let recent = lock(&self.0.recent);
+        let recent = lock(&self.tap.recent);
         let mut batches =
             recent.batches.range(recent.batches.partition_point(|(indexes, _)| *indexes.end() < index)..);
         let (indexes, first) = batches.next().filter(|(indexes, _)| indexes.contains(&index))?;
@@ -114,9 +160,43 @@ impl OpenTap {
 
 impl Drop for OpenTap {
     fn drop(&mut self) {
-        let mut recent = lock(&self.0.recent);
-        if self.0.subscribers.fetch_sub(1, Ordering::SeqCst) == 1 {
-            *recent = Recent::default();
+        self.all.change(|open| {
+            let mut recent = lock(&self.tap.recent);
+            if self.tap.subscribers.fetch_sub(1, Ordering::SeqCst) == 1 {
+                recent.clear();
+                open.retain(|other| !Arc::ptr_eq(other, &self.tap));
+            }
+        });
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    /// Opens a tap, and gives it more outputs than any tap keeps.
+    fn filled(taps: &Arc<Taps>) -> OpenTap {
+        let (open, batch) = (taps.open(&Arc::default()), vec![0; BATCH_BYTES]);
+        for index in 1..=(BYTES_MAX / BATCH_BYTES) as u64 + 1 {
+            let mut writer = open.tap.writer(index).unwrap();
+            (writer.next, writer.batch) = (index + 1, batch[..].into());
         }
+        open
+    }
+
+    #[test]
+    fn the_taps_of_a_node_share_their_memory() {
+        let taps = Arc::default();
+        let bytes = |open: &OpenTap| lock(&open.tap.recent).bytes;
+        let mut open = Vec::new();
+        for count in 1..=40 {
+            open.push(filled(&taps));
+            assert!(open.iter().map(bytes).sum::<usize>() <= FULL_TAPS_MAX * BYTES_MAX, "{count} taps");
+            assert!(
+                open.iter().all(|tap| bytes(tap) >= BYTES_MAX.min(FULL_TAPS_MAX * BYTES_MAX / count / 2))
+            );
+        }
+        open.clear();
+        assert_eq!(bytes(&filled(&taps)), BYTES_MAX);
     }
 }

@@ -20,9 +20,10 @@
 //! | `directory-index` | the index of the directory of groups from which this node has taken its `replica` lines; missing if it is 0 |
 //! | `replica` | a group that this node holds: the group's id, and the incarnation of the node's replica |
 //! | `diverged` | a replica that the audit has stopped: the group's id, the replica's incarnation, and the log index of the difference |
+//! | `dispute` | a difference that the audit could not decide: the group's id, the replica's incarnation, its build, the other replica's id and incarnation, and the log index |
 //! | `checksum` | CRC-32C of all lines before it |
 //!
-//! Incarnations, tokens and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it. So this build
+//! Incarnations, tokens, builds and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it. So this build
 //! refuses the file.
 //!
 //! Old builds do not know this file. They ignore it and start from the directory as usual.
@@ -34,7 +35,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use lovebird_core::format::identity::RaftId;
-use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Registrations, Run};
+use lovebird_core::ports::metadata_store::{Claim, Dispute, Metadata, MetadataStore, Registrations, Run};
 
 use super::{subscribers, text_file};
 use crate::disk::Disk;
@@ -91,8 +92,17 @@ impl MetadataStore for MetadataFile {
 }
 
 fn encode(metadata: &Metadata) -> String {
-    let Metadata { runs, is_old_copy, peers, cluster_key, claim, replicas, directory_index, diverged } =
-        metadata;
+    let Metadata {
+        runs,
+        is_old_copy,
+        peers,
+        cluster_key,
+        claim,
+        replicas,
+        directory_index,
+        diverged,
+        disputes,
+    } = metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{line}").expect("writing to a string cannot fail");
@@ -120,6 +130,12 @@ fn encode(metadata: &Metadata) -> String {
     }
     for (group, (incarnation, index)) in diverged {
         line(format_args!("diverged {group} {incarnation:016x} {index}"));
+    }
+    for (group, Dispute { incarnation, build, other, index }) in disputes {
+        line(format_args!(
+            "dispute {group} {incarnation:016x} {build:016x} {} {:016x} {index}",
+            other.node, other.incarnation
+        ));
     }
     text_file::seal(text)
 }
@@ -168,6 +184,13 @@ fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
         }
         ["diverged", group, incarnation, index] => {
             metadata.diverged.insert(group.parse().ok()?, (hexadecimal(incarnation)?, decimal(index)?));
+        }
+        ["dispute", group, incarnation, build, node, other, index] => {
+            let (incarnation, build) = (hexadecimal(incarnation)?, hexadecimal(build)?);
+            let other = RaftId::new(decimal(node)?, hexadecimal(other)?);
+            metadata
+                .disputes
+                .insert(group.parse().ok()?, Dispute { incarnation, build, other, index: decimal(index)? });
         }
         _ => return None,
     }

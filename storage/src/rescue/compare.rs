@@ -6,8 +6,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, GroupId, RaftId};
+use lovebird_core::ports::metadata_store::Metadata;
 use lovebird_core::service::Model;
 use thiserror::Error;
 
@@ -36,6 +38,9 @@ pub struct Comparison {
     pub voters_missing: BTreeSet<RaftId>,
     /// Nodes that do not count as present. The directory of such a node is an older copy, or its metadata file is damaged.
     pub not_counted: BTreeSet<RaftId>,
+    /// Nodes with a replica that the audit has stopped. If that replica belongs to group 0 or to the directory, the node cannot start, and
+    /// does not count as present.
+    pub diverged: BTreeSet<RaftId>,
     /// Whether `voters_present` are a majority. If they are, no acknowledged data is lost. These voters can elect a leader, so no rescue is
     /// necessary.
     pub is_majority: bool,
@@ -159,14 +164,19 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         let selected = sound.clone().filter(|(_, survey)| is_current(survey, surveys) == may_vote);
         selected.map(|(_, survey)| survey.identity.id).collect::<BTreeSet<RaftId>>()
     };
-    let (here, not_counted) = (ids(true), ids(false));
+    let diverged = |last_group: GroupId| -> BTreeSet<RaftId> {
+        let has_diverged = |metadata: &Metadata| metadata.diverged.range(..=last_group).next().is_some();
+        let selected = sound.clone().filter(|(_, survey)| survey.metadata.as_ref().is_some_and(has_diverged));
+        selected.map(|(_, survey)| survey.identity.id).collect()
+    };
+    let (here, not_counted) = (&ids(true) - &diverged(DIRECTORY_GROUP), ids(false));
+    let diverged = diverged(GroupId::MAX);
     let groups = compare_groups::compare(surveys, &here);
     let newest = |at| groups.values().filter(|group| group.standing(at) == Standing::Newest).count();
     let ended = sound.clone().filter_map(|(at, survey)| Some((at, survey, survey.last?)));
     // If several surveys are equally good, choose the first of them. `max_by_key` would return the last of them, so the iterator is
     // reversed.
-    let is_sound =
-        |survey: &Survey| survey.metadata.as_ref().is_none_or(|metadata| metadata.diverged.is_empty());
+    let is_sound = |survey: &Survey| !diverged.contains(&survey.identity.id);
     let best = ended
         .rev()
         .max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at), is_sound(survey)));
@@ -185,6 +195,7 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         voters_present: voters.intersection(&here).copied().collect(),
         voters_missing: voters.difference(&here).copied().collect(),
         not_counted,
+        diverged,
         is_majority: best.membership.is_majority(|id| here.contains(&id)),
         groups,
     })
@@ -285,6 +296,13 @@ impl Comparison {
             write!(
                 f,
                 ". {node} is not counted: its directory is an older copy, or its metadata file is damaged"
+            )?;
+        }
+        for node in &self.diverged {
+            write!(
+                f,
+                ". The audit has stopped a replica of {node}: its state may be wrong, and it starts only with `Audit::Warn`, even after a \
+                 rescue"
             )?;
         }
         let Some(range) = self.in_doubt() else {

@@ -163,7 +163,7 @@ fn directories_that_do_not_belong_together_are_not_compared() {
 }
 
 #[test]
-fn older_copy_does_not_count_as_a_voter() {
+fn older_copy_or_diverged_node_does_not_count_as_a_voter() {
     let with_metadata = |node, metadata: Metadata| {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let path = PathBuf::from(format!("/data/{node}"));
@@ -183,6 +183,17 @@ fn older_copy_does_not_count_as_a_voter() {
     {
         assert_eq!(copy.lost_from(), Some(1));
         assert!(copy.to_string().contains("2#22 is not counted"), "{copy}");
+    }
+    // A node whose first group has diverged cannot start. A node with another diverged group can.
+    for (group, is_majority) in [(0, false), (7, true)] {
+        let metadata = Metadata {
+            runs: vec![first, second],
+            diverged: [(group, (22, 9))].into(),
+            ..Metadata::default()
+        };
+        let comparison = compare(&[with_metadata(2, metadata), witness.clone()]).unwrap();
+        assert_eq!((comparison.is_majority, comparison.chosen), (is_majority, 1));
+        assert!(comparison.to_string().contains("The audit has stopped a replica of 2#22"), "{comparison}");
     }
 }
 

@@ -5,27 +5,31 @@ use std::time::{Duration, Instant};
 
 use lovebird::{Audit, Divergence, Health, Options, Read, StartError, Stopped};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
+use lovebird_tests::in_memory::{ALL, Cluster, until};
 
-use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, snapshot, start, state_at, write};
+use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
 
 /// The default timeouts, for which the audit promises its speed.
-fn options() -> Options {
+pub(super) fn options() -> Options {
     let Options { heartbeat, election, .. } = Options::default();
     Options { heartbeat, election, ..keeping(None) }
 }
 
 /// Flips a bit after record 50. Record 53 is the first one whose reply shows it.
-fn flip(probes: &Probes, node: u64) {
+pub(super) fn flip(probes: &Probes, node: u64) {
     probes.flips.lock().unwrap().insert(node, (50, 53 % KEYS));
 }
 
-async fn finding(cluster: &Cluster<Mixer>, node: u64, is_final: impl Fn(&Divergence) -> bool) -> Divergence {
+pub(super) async fn finding(
+    cluster: &Cluster<Mixer>,
+    node: u64,
+    is_final: impl Fn(&Divergence) -> bool,
+) -> Divergence {
     let found = || cluster.node(node).divergences().into_iter().map(|(_, found)| found).find(&is_final);
     until(&format!("node {node} has found the difference"), found).await
 }
 
-fn serves(cluster: &Cluster<Mixer>, node: u64) -> bool {
+pub(super) fn serves(cluster: &Cluster<Mixer>, node: u64) -> bool {
     cluster.node(node).health() != Health::Stopped
 }
 
@@ -137,24 +141,6 @@ async fn a_digest_of_the_state_finds_what_no_reply_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_the_damaged_leader_does_not_outvote_the_sound_replica() {
-    let (mut cluster, probes) = start(3, options()).await;
-    cluster.make_leader(1).await;
-    cluster.kill(3).await;
-    flip(&probes, 1);
-    let client = cluster.client_at("writer", &[1]);
-    write(&client, 1..=60).await;
-    finding(&cluster, 2, |_| true).await;
-    snapshot(&cluster, &[1, 2], 60).await;
-    until("the log is purged", || (cluster.node(1).status().first > 60).then_some(())).await;
-    cluster.restart(3).await;
-    cluster.applied(60).await;
-    write(&client, 61..=70).await;
-    let found = finding(&cluster, 2, |found| found.other == 3 || found.has_stopped).await;
-    assert!(found.outvoted.is_empty() && serves(&cluster, 2), "{found:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
     let (mut cluster, probes) = start(3, options()).await;
     flip(&probes, 3);
@@ -169,16 +155,18 @@ async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follower() {
-    let (cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
-    cluster.make_leader(1).await;
-    flip(&probes, 2);
-    let client = cluster.client_at("writer", &[1]);
-    write(&client, 1..=51).await;
-    snapshot(&cluster, &[1], 51).await;
-    write(&client, 52..=60).await;
-    until("the leader has its own snapshot", || (cluster.node(1).status().snapshot > 51).then_some(())).await;
-    assert_eq!(cluster.node(1).client().query((), Read::AsOf(60)).await.unwrap().answer, state_at(60));
+async fn the_audit_keeps_up_with_marks_that_come_faster_than_its_rounds() {
+    let election = Duration::from_secs(4);
+    let (cluster, probes) = start(3, Options { audit_states_every: Some(1), election, ..options() }).await;
+    probes.flips.lock().unwrap().insert(2, (15, KEYS));
+    let client = cluster.client();
+    for index in 1..=16 {
+        write(&client, index..=index).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let begun = Instant::now();
+    finding(&cluster, 2, |found| found.has_stopped).await;
+    assert!(begun.elapsed() < election * 2, "{:?}", begun.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]

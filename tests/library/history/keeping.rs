@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lovebird::{Client, Keep, Options, Read};
 use lovebird_core::ports::runtime;
+use lovebird_storage::disk::Call;
 use lovebird_tests::in_memory::{ALL, Cluster, HookedSum, LONG, ServiceCall, restart_all, until};
 
 use super::service::{EVERYTHING, Mixer, alarms, first, keeping, snapshot, start, state_at, write};
@@ -178,4 +179,34 @@ async fn old_history_goes_even_while_snapshots_fail() {
     }
     until("the history is trimmed", || (status().history.unwrap().first == status().snapshot).then_some(()))
         .await;
+}
+
+#[test]
+fn abandoned_registrations_leave_threads_for_other_work() {
+    const THREADS: usize = 16;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .max_blocking_threads(THREADS)
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let (cluster, _) = start(1, keeping(None)).await;
+        let (resume, resumed) = std::sync::mpsc::channel::<()>();
+        let resumed = std::sync::Mutex::new(resumed);
+        cluster.disk(1).on_call(move |call| {
+            if matches!(call, Call::Sync(path) if path.to_string_lossy().contains("subscribers")) {
+                // Blocks until the test drops the sender.
+                let _ = resumed.lock().unwrap().recv();
+            }
+        });
+        let client = cluster.client();
+        for number in 0..2 * THREADS {
+            let (mut subscription, name) = (client.subscribe(1), format!("gone-{number}"));
+            tokio::time::timeout(Duration::from_millis(20), subscription.register(&name)).await.unwrap_err();
+        }
+        let other_work = tokio::time::timeout(LONG, tokio::task::spawn_blocking(|| ())).await;
+        drop(resume);
+        assert!(other_work.is_ok(), "all threads wait for the file of the subscribers");
+        client.subscribe(1).register("patient").await.unwrap();
+    });
 }

@@ -3,6 +3,7 @@
 mod service;
 
 mod audit;
+mod disputes;
 mod keeping;
 mod outputs;
 mod past_states;

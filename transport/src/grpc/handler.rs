@@ -7,7 +7,6 @@ use futures_util::stream::{BoxStream, StreamExt};
 use lovebird_core::ports::transport::{Endpoint, Replies, TransportResult};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::connection_limit::Call;
 use super::status::{from_request_status, to_status};
 use crate::proto::clients_server::Clients;
 use crate::proto::operators_server::Operators;
@@ -37,19 +36,13 @@ impl Handler {
     }
 }
 
-/// Takes the call's handle out of the request. The call counts as open until the handle is dropped.
-fn take_call<T>(request: &mut Request<T>) -> Option<Arc<Call>> {
-    request.extensions_mut().remove()
-}
-
 /// Handles a single request. If the caller gives up, the future of this function is dropped, and the node stops handling the request.
-async fn call<Q, R, F>(mut request: Request<Q::Proto>, handle: impl FnOnce(Q) -> F) -> GrpcResult<R::Proto>
+async fn call<Q, R, F>(request: Request<Q::Proto>, handle: impl FnOnce(Q) -> F) -> GrpcResult<R::Proto>
 where
     Q: Wire,
     R: Wire,
     F: Future<Output = TransportResult<R>>,
 {
-    let _call = take_call(&mut request);
     let request = Q::from_proto(request.into_inner()).map_err(to_status)?;
     let reply = handle(request).await.map_err(to_status)?;
     check_and_convert(reply).map(Response::new)
@@ -57,7 +50,7 @@ where
 
 /// Handles a single request with a stream of replies. If the caller gives up, the future or the replies are dropped.
 async fn server_stream<Q, R, F>(
-    mut request: Request<Q::Proto>,
+    request: Request<Q::Proto>,
     handle: impl FnOnce(Q) -> F,
 ) -> GrpcResult<ReplyStream<R::Proto>>
 where
@@ -65,18 +58,17 @@ where
     R: Wire,
     F: Future<Output = TransportResult<Replies<R>>>,
 {
-    let call = take_call(&mut request);
     let request = Q::from_proto(request.into_inner()).map_err(to_status)?;
     let replies = handle(request).await.map_err(to_status)?;
     // The caller sends a single request, not a stream. So there is no stream error to report.
-    Ok(Response::new(encode_replies(ErrorSlot::default(), call, replies)))
+    Ok(Response::new(encode_replies(ErrorSlot::default(), replies)))
 }
 
 /// Handles a stream of requests. If the caller gives up, the replies are dropped and the requests end.
 ///
 /// The server sends the response headers when the node has accepted the stream. The caller waits for these headers.
 async fn serve<O, M, P, R, F>(
-    mut requests: Request<Streaming<P>>,
+    requests: Request<Streaming<P>>,
     handle: impl FnOnce(O, BoxStream<'static, M>) -> F,
 ) -> GrpcResult<ReplyStream<R::Proto>>
 where
@@ -87,21 +79,15 @@ where
     R: Wire,
     F: Future<Output = TransportResult<Replies<R>>>,
 {
-    let call = take_call(&mut requests);
     let frames = requests.into_inner().map(|frame| frame.map_err(|status| from_request_status(&status)));
     let (open, messages, error_slot) = incoming(frames).await.map_err(to_status)?;
     let replies = handle(open, messages).await.map_err(to_status)?;
-    Ok(Response::new(encode_replies(error_slot, call, replies)))
+    Ok(Response::new(encode_replies(error_slot, replies)))
 }
 
-/// Encodes the replies. If the requests ended with an error, this error becomes the last reply. The call counts as open until the replies
-/// end.
-fn encode_replies<R: Wire>(
-    error_slot: ErrorSlot,
-    call: Option<Arc<Call>>,
-    replies: Replies<R>,
-) -> ReplyStream<R::Proto> {
-    end_with_error(error_slot, call, replies)
+/// Encodes the replies. If the requests ended with an error, this error becomes the last reply.
+fn encode_replies<R: Wire>(error_slot: ErrorSlot, replies: Replies<R>) -> ReplyStream<R::Proto> {
+    end_with_error(error_slot, (), replies)
         .map(|reply| reply.map_err(to_status).and_then(check_and_convert))
         .boxed()
 }

@@ -8,6 +8,7 @@ pub mod fuzzing;
 mod handler;
 mod router;
 mod connection_limit;
+mod unsent_body;
 mod server;
 mod status;
 #[cfg(test)]

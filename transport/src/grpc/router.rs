@@ -18,6 +18,7 @@ use super::connection_limit::{Call, Remote};
 use super::counted_body::CountedBody;
 use super::handler::Handler;
 use super::status::to_status;
+use super::unsent_body::UnsentBody;
 use crate::limits::{MESSAGE_BYTES_MAX, OPERATOR_MESSAGE_BYTES_MAX};
 use crate::proto::clients_server::ClientsServer;
 use crate::proto::operators_server::OperatorsServer;
@@ -75,18 +76,25 @@ impl Service<Request<Body>> for Router {
             Ok(call) => call,
             Err(refusal) => return Box::pin(ready(Ok(refusal.into_http()))),
         };
-        let mut request = request.map(|body| Body::new(CountedBody::new(body, &remote.account)));
-        request.extensions_mut().insert(call);
+        let request = request.map(|body| Body::new(CountedBody::new(body, &remote.account)));
         let response = remote.services.clone().call(request);
-        Box::pin(response.inspect_ok(move |response| {
-            let code = response.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
-            if let Some(Code::InvalidArgument | Code::OutOfRange | Code::Internal) = code {
+        Box::pin(response.map_ok(move |response| {
+            if blames_the_request(&response) {
                 remote
                     .endpoint
                     .count_rejection(Rejection::Malformed, "its request is too large or cannot be decoded");
             }
+            response.map(|body| Body::new(UnsentBody::new(body, remote.account.clone(), call)))
         }))
     }
+}
+
+/// Whether a call has failed because its request is malformed.
+fn blames_the_request(response: &Response<Body>) -> bool {
+    let Some(status) = tonic::Status::from_header_map(response.headers()) else { return false };
+    // tonic gives this error if a caller gives up before it has sent its request. Honest callers do that on a busy machine.
+    let was_cancelled = status.message() == "Missing request message.";
+    matches!(status.code(), Code::InvalidArgument | Code::OutOfRange | Code::Internal) && !was_cancelled
 }
 
 fn admit(remote: &Arc<Remote>, action: Action) -> TransportResult<Arc<Call>> {
@@ -124,6 +132,22 @@ impl Services {
             self.operators.call(request)
         } else {
             self.clients.call(request)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::{Behavior, ScriptedNode};
+
+    #[tokio::test]
+    async fn a_cancelled_call_is_not_malformed() {
+        let mut services = Services::new(ScriptedNode::new(Behavior::Answer).0);
+        for (body, is_malformed) in [("", false), ("\0\0\0\0\u{1}\u{7}", true)] {
+            let request =
+                Request::post("/lovebird.v1.Clients/Status").body(Body::new(body.to_owned())).unwrap();
+            assert_eq!(blames_the_request(&services.call(request).await.unwrap()), is_malformed);
         }
     }
 }

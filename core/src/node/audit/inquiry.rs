@@ -29,7 +29,10 @@ const PAUSE_ELECTIONS: u32 = 10;
 const DIVERGENCES_MAX: usize = 8;
 
 /// The node's reports show a divergence for this time, unless its replica has stopped.
-const WARNING_TIME: Duration = Duration::from_secs(3600);
+pub(super) const WARNING_TIME: Duration = Duration::from_secs(3600);
+
+/// Pause after a failed attempt to replace a fetched snapshot.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
 
 impl Auditor {
     /// Called when the replica `found.to` has another digest for `found.probe`.
@@ -70,7 +73,7 @@ impl Auditor {
     async fn judge(&self, handler: &Arc<Handler>, found: Comparison, mut divergence: Divergence) -> bool {
         let Handler { identity, group, .. } = &**handler;
         handler.replica.digests().inspect(|digests| digests.pin(found.probe));
-        let Some(mut verdict) = self.poll(handler, found).await else { return false };
+        let Some((mut verdict, is_same_build)) = self.poll(handler, found).await else { return false };
         if verdict.stops && self.mode == Audit::Stop {
             divergence.has_stopped = self.may_stop(handler, found).await;
             verdict.is_complete = false;
@@ -78,13 +81,12 @@ impl Auditor {
         divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
         if divergence.has_stopped {
             let (group, stopped) = (*group, (identity.id.incarnation, divergence.first));
-            let saving = self.metadata.change(move |metadata| _ = metadata.diverged.insert(group, stopped));
-            // A slow disk must not keep the replica serving. The write continues after the timeout.
-            if let Ok(Err(error)) = runtime::timeout(self.election, saving).await {
-                tracing::error!(%error, "cannot store that this replica has diverged: do not restart it from this directory");
-            }
+            self.store(move |metadata| _ = metadata.diverged.insert(group, stopped)).await;
         } else {
             distrust_fetched_snapshots(handler);
+            if verdict.outvoted.is_empty() && is_same_build {
+                self.store_dispute(handler, found.to, divergence.first).await;
+            }
         }
         let is_final =
             verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id));
@@ -101,7 +103,7 @@ impl Auditor {
             accused.iter().for_each(|replica| replica.audit.is_accused.store(is_accused, Ordering::SeqCst))
         };
         accuse(true);
-        let stops = self.poll(handler, found).await.is_some_and(|again| again.stops)
+        let stops = self.poll(handler, found).await.is_some_and(|(again, _)| again.stops)
             && (accused.len() == 1 || self.keep_their_majorities(&accused).await);
         accuse(stops);
         stops
@@ -140,19 +142,6 @@ impl Auditor {
         Some((build, testimonies.pop()?))
     }
 
-    /// Another replica's ballot for exactly this probe.
-    async fn ballot(&self, handler: &Handler, comparison: Comparison) -> Option<Ballot> {
-        match self.ask_replica(comparison).await? {
-            (build, Testimony { proof: Proof::Digest(probe, digest), may_outvote, restored_at })
-                if probe == comparison.probe =>
-            {
-                let may_be_copy = may_be_copy(handler, restored_at, probe);
-                Some(Ballot { digest, counts: may_outvote && build == handler.audit.build, may_be_copy })
-            }
-            _ => None,
-        }
-    }
-
     /// Narrows records that differ down to the first entry that differs. Ends early if the other replica does not answer.
     async fn bisect(&self, handler: &Handler, found: Comparison) -> Comparison {
         let (Probe::Outcomes { mut after, mut last }, Some(digests)) =
@@ -162,9 +151,12 @@ impl Auditor {
         };
         while let Some(middle) = digests.between(after, last) {
             let probe = Probe::Outcomes { after, last: middle };
-            let theirs = self.ballot(handler, Comparison { probe, ..found }).await;
+            let theirs = self
+                .ask_replica(Comparison { probe, ..found })
+                .await
+                .and_then(|(_, testimony)| digest_in(&testimony, probe));
             match theirs.zip(digests.digest(probe)) {
-                Some((theirs, own)) if theirs.digest == own => after = middle,
+                Some((theirs, own)) if theirs == own => after = middle,
                 Some(_) => last = middle,
                 None => break,
             }
@@ -172,24 +164,39 @@ impl Auditor {
         Comparison { probe: Probe::Outcomes { after, last }, ..found }
     }
 
-    /// Asks all voters, and the replica that differs. `None` if this replica has forgotten its own digest.
-    async fn poll(&self, handler: &Handler, found: Comparison) -> Option<Verdict> {
+    /// Asks all voters, and the replica that differs. Also returns whether that replica runs, with this node's build. `None` if this
+    /// replica has forgotten its own digest.
+    async fn poll(&self, handler: &Handler, found: Comparison) -> Option<(Verdict, bool)> {
         let (own, membership) = (handler.identity.id, handler.consensus.membership());
         let digests = handler.replica.digests()?;
-        let (digest, may_be_copy) =
-            (digests.digest(found.probe)?, may_be_copy(handler, digests.restored_at(), found.probe));
+        let proof = Proof::Digest(found.probe, digests.digest(found.probe)?);
+        let testimony = Testimony { proof, may_outvote: false, restored_at: digests.restored_at() };
         let others: BTreeSet<RaftId> =
             membership.voters.iter().flatten().copied().chain([found.to]).filter(|id| *id != own).collect();
         let asked = others
             .into_iter()
-            .map(|to| async move { Some((to, self.ballot(handler, Comparison { to, ..found }).await?)) });
-        let ballots: BTreeMap<RaftId, Ballot> = join_all(asked)
+            .map(|to| async move { Some((to, self.ask_replica(Comparison { to, ..found }).await?)) });
+        let answers: Vec<_> = join_all(asked)
             .await
             .into_iter()
             .flatten()
-            .chain([(own, Ballot { digest, counts: false, may_be_copy })])
+            .chain([(own, (handler.audit.build, testimony))])
             .collect();
-        Some(verdict(&membership, own, &ballots))
+        let mut state = lock(&handler.audit.state);
+        state.note_witnesses(answers.iter().map(|(id, (_, testimony))| (*id, testimony.restored_at)));
+        let ballot = |(id, (build, testimony)): &(RaftId, (u64, Testimony))| {
+            let digest = digest_in(testimony, found.probe)?;
+            let counts = testimony.may_outvote && *build == handler.audit.build;
+            Some((
+                *id,
+                Ballot { digest, counts, may_be_copy: state.may_be_copy(own, *id, testimony.restored_at) },
+            ))
+        };
+        let ballots: BTreeMap<RaftId, Ballot> = answers.iter().filter_map(ballot).collect();
+        Some((
+            verdict(&membership, own, &ballots),
+            ballots.get(&found.to).is_some_and(|ballot| ballot.counts),
+        ))
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.
@@ -239,22 +246,12 @@ impl Auditor {
     }
 }
 
-/// The first log index that a probe covers.
-fn first_index(probe: Probe) -> u64 {
-    match probe {
-        Probe::Outcomes { after, .. } => after + 1,
-        Probe::State(index) | Probe::Entry(index) => index,
+/// The digest for exactly this probe.
+fn digest_in(testimony: &Testimony, probe: Probe) -> Option<u64> {
+    match testimony.proof {
+        Proof::Digest(proven, digest) if proven == probe => Some(digest),
+        _ => None,
     }
-}
-
-/// Whether a replica has loaded its snapshot only after a difference that this replica has found before the records of `probe`.
-fn may_be_copy(handler: &Handler, restored_at: u64, probe: Probe) -> bool {
-    let findings = &lock(&handler.audit.state).findings;
-    let mut earlier =
-        findings.iter().filter(|finding| first_index(finding.comparison.probe) < first_index(probe));
-    // Once this replica was outvoted, nothing speaks for it any more.
-    !earlier.clone().any(|finding| finding.divergence.outvoted.contains(&handler.identity.id.node))
-        && earlier.any(|finding| finding.divergence.first <= restored_at)
 }
 
 /// A snapshot from a follower may contain that follower's damage. So a leader that has fetched one takes its own, and fetches no more.
@@ -263,9 +260,10 @@ fn distrust_fetched_snapshots(handler: &Arc<Handler>) {
         let handler = handler.clone();
         runtime::spawn(async move {
             let renew = async {
-                handler.replica.wait_index(handler.replica.snapshot_index() + 1).await;
                 // The snapshot manager reports its own failures.
-                drop(handler.source.snapshots.take_now().await);
+                while handler.source.snapshots.renew().await.is_err() {
+                    runtime::sleep(RENEWAL_PAUSE).await;
+                }
             };
             select(pin!(renew), pin!(handler.stop.wait())).await;
         });

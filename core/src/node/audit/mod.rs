@@ -13,9 +13,10 @@
 //!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays. If the first group
 //!    or the directory stops, so does its node. So then all replicas of the node count as accused, and each group must have such a majority.
 //! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So once a difference
-//!    is known, a later majority must consist of replicas that have applied the disputed record themselves.
+//!    is known, a later majority must consist of replicas that have loaded no snapshot since ([`dispute`]). A restart does not change that.
 //! 5. A replica that has stopped stays stopped after a restart, because its snapshot may contain the damage.
 
+mod dispute;
 mod inquiry;
 mod verdict;
 
@@ -30,7 +31,7 @@ use super::Options;
 use super::handler::Handler;
 use crate::client::history::ask_node;
 use crate::error::{StartError, Stopped};
-use crate::format::directory::is_on_disk;
+use crate::format::directory::{GROUPS_MAX, is_on_disk};
 use crate::format::identity::{ClusterName, GroupId, RaftId};
 use crate::monitoring::metrics;
 use crate::peers::metadata::NodeMetadata;
@@ -39,12 +40,16 @@ use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
 };
 use crate::replica::digests::Digests;
+use dispute::Witnesses;
 
 /// A replica keeps the replies and events of its records for this many election timeouts, to show how they differ.
 const EVIDENCE_ELECTIONS: u32 = 8;
 
 /// After this many rounds without progress, a replica no longer waits for another one. It skips the records that it has applied so far.
 const ROUNDS_MAX: u32 = 12;
+
+/// Maximum number of comparisons in one message.
+pub(super) const COMPARISONS_MAX: usize = 4 * (GROUPS_MAX as usize + 2);
 
 /// What a node does about replicas that differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,6 +81,8 @@ struct State {
     /// The replica's last record and last mark, at a time when nothing was left to compare.
     done_at: (u64, u64),
     findings: Vec<Finding>,
+    /// `None` while the replica knows of no difference.
+    witnesses: Option<Witnesses>,
 }
 
 #[derive(Clone)]
@@ -92,6 +99,8 @@ struct Finding {
 struct Cursor {
     index: u64,
     mark: u64,
+    /// The last record that both have had the same outcome for. The cursor may skip records; this index does not.
+    agreed: u64,
     rounds: u32,
     /// The time of the last inquiry that has come to an end.
     inquired: Option<Instant>,
@@ -149,16 +158,6 @@ pub(super) fn check_not_diverged(
     }
 }
 
-/// Forgets the differences from replicas that are no members any more. So replacing the odd replica ends the warnings.
-fn forget_replaced(handler: &Handler) {
-    let findings = &mut lock(&handler.audit.state).findings;
-    let is_gone =
-        |finding: &mut Finding| !handler.consensus.membership().members.contains_key(&finding.comparison.to);
-    for finding in findings.extract_if(.., is_gone) {
-        handler.replica.telemetry().end_alarm(&alarm_subject(finding.comparison.to));
-    }
-}
-
 fn alarm_subject(other: RaftId) -> String {
     format!("audit of {other}")
 }
@@ -202,7 +201,7 @@ impl Auditor {
             let mut open = Vec::new();
             let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
             for handler in (self.replicas)().into_iter().filter(|handler| handler.stop.get().is_none()) {
-                forget_replaced(&handler);
+                self.review_disputes(&handler).await;
                 if lock(&handler.audit.state).findings.iter().any(|finding| finding.is_open) {
                     open.push(handler.clone());
                 }
@@ -215,7 +214,10 @@ impl Auditor {
                     }
                 }
             }
-            let mismatches = join_all(batches.iter().map(|(disk, batch)| self.compare(*disk, batch))).await;
+            let messages = batches.iter().flat_map(|(disk, batch)| {
+                batch.chunks(COMPARISONS_MAX).map(|part| self.compare(*disk, part))
+            });
+            let mismatches = join_all(messages.collect::<Vec<_>>()).await;
             for (handler, comparison) in mismatches.into_iter().flatten() {
                 self.inquire(&handler, comparison).await;
             }
@@ -254,8 +256,10 @@ impl Auditor {
                 Proof::Digest(known, _) => Some(known),
                 _ => None,
             };
-            let (before, probes) =
-                (due.len(), outcomes.into_iter().chain(digests.mark_after(cursor.mark).map(Probe::State)));
+            let (before, probes) = (
+                due.len(),
+                outcomes.into_iter().chain(digests.marks_after(cursor.mark).into_iter().map(Probe::State)),
+            );
             due.extend(probes.map(|probe| Comparison { group: handler.group, to, probe }));
             cursor.rounds += u32::from(due.len() > before);
         }
@@ -265,33 +269,46 @@ impl Auditor {
         due
     }
 
-    /// Sends a batch, and moves the cursors over everything that is equal. Returns the comparisons that differ.
-    async fn compare(&self, disk: RaftId, batch: &Batch) -> Batch {
+    /// Sends a batch, and moves the cursors over everything that is equal. Returns the first comparison of each replica that differs.
+    async fn compare(&self, disk: RaftId, batch: &[(Arc<Handler>, Comparison)]) -> Batch {
         let asked = self.ask(disk, batch.iter().map(|(_, comparison)| *comparison).collect()).await;
         let (mut mismatches, mut audited) = (Batch::new(), 0);
         for ((handler, comparison), testimony) in
             batch.iter().zip(asked.map(|(_, all)| all).unwrap_or_default())
         {
-            let passed = match testimony.proof {
-                Proof::Later => continue,
-                Proof::Digest(probe, digest) => {
-                    match handler.replica.digests().and_then(|own| own.digest(probe)) {
-                        Some(own) if own != digest => {
-                            mismatches.push((handler.clone(), Comparison { probe, ..*comparison }));
-                            continue;
-                        }
-                        Some(_) => {
-                            crate::sometimes!("two replicas agree in an audit");
-                            audited +=
-                                if let Probe::Outcomes { after, last } = probe { last - after } else { 0 };
-                            probe
-                        }
-                        None => continue,
-                    }
-                }
-                Proof::Never | Proof::Entry(_) => comparison.probe,
+            let is_same_pair = |(_, earlier): &(_, Comparison)| {
+                (earlier.group, earlier.to) == (comparison.group, comparison.to)
             };
-            handler.audit.with_cursor(comparison.to, |cursor| cursor.pass(passed));
+            let Some(digests) =
+                handler.replica.digests().filter(|_| !mismatches.last().is_some_and(is_same_pair))
+            else {
+                continue;
+            };
+            let (passed, agreed) = match testimony.proof {
+                Proof::Later => continue,
+                Proof::Digest(probe, digest) => match (digests.digest(probe), probe) {
+                    (Some(own), _) if own != digest => {
+                        // A busy replica might forget a state before the inquiry has ended.
+                        if matches!(probe, Probe::State(_)) {
+                            digests.pin(probe);
+                        }
+                        mismatches.push((handler.clone(), Comparison { probe, ..*comparison }));
+                        continue;
+                    }
+                    (Some(_), Probe::Outcomes { after, last }) => {
+                        crate::sometimes!("two replicas agree in an audit");
+                        audited += last - after;
+                        (probe, last)
+                    }
+                    (Some(_), _) => (probe, 0),
+                    (None, _) => continue,
+                },
+                Proof::Never | Proof::Entry(_) => (comparison.probe, 0),
+            };
+            handler.audit.with_cursor(comparison.to, |cursor| {
+                cursor.pass(passed);
+                cursor.agreed = cursor.agreed.max(agreed);
+            });
         }
         self.first.replica.telemetry().labels.counter(metrics::AUDITED_RECORDS).increment(audited);
         mismatches

@@ -73,9 +73,12 @@ impl Groups {
         }
         let running =
             replicas.iter().map(|hosted| &hosted.handler).filter(|handler| handler.stop.get().is_none());
-        readiness
-            .caught_up
-            .extend(running.filter(|handler| has_caught_up(handler)).map(|handler| handler.group));
+        // One missing entry of the directory may give this node a group, or make it a voter. So `directory` must lack none.
+        let is_current = |handler: &&Arc<Handler>| match handler.group {
+            DIRECTORY_GROUP => has_caught_up(handler, 0) && self.local.get().index == directory.index,
+            _ => has_caught_up(handler, LAG_MAX),
+        };
+        readiness.caught_up.extend(running.filter(is_current).map(|handler| handler.group));
         let (stopped, failed) = (self.parts.not_running.list(), self.parts.not_running.failed());
         let mut excuses = 0;
         let is_ready = |(group, placement): (&GroupId, &Placement)| {
@@ -134,11 +137,11 @@ fn is_joining(placement: &Placement, replicas: &[Arc<Hosted>], group: GroupId) -
         && place.is_ok_and(|place| replicas[place].handler.consensus.leadership().role == Role::Learner)
 }
 
-/// Whether a replica holds nearly all of its leader's log.
-fn has_caught_up(handler: &Handler) -> bool {
+/// Whether a replica lacks at most `lag_max` entries of its leader's log.
+fn has_caught_up(handler: &Handler, lag_max: u64) -> bool {
     let leadership = handler.consensus.leadership();
     let applied = handler.replica.position().last.map(|last| last.raft_index);
     let target = handler.leader_contact.target(leadership.term, Duration::MAX);
     leadership.role == Role::Leader
-        || target.zip(applied).is_some_and(|(target, applied)| applied + LAG_MAX >= target.raft_index)
+        || target.zip(applied).is_some_and(|(target, applied)| applied + lag_max >= target.raft_index)
 }

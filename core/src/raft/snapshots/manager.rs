@@ -72,8 +72,8 @@ pub(crate) struct SnapshotManager {
 
 /// A request for a snapshot.
 struct Request {
-    /// The entry that the snapshot must cover.
-    last: EntryId,
+    /// The entry that the snapshot must cover. `None` asks for a new snapshot, even if the newest one covers everything.
+    last: Option<EntryId>,
     /// Receives the last log index that the snapshot covers.
     done: oneshot::Sender<TransportResult<u64>>,
 }
@@ -150,7 +150,7 @@ impl SnapshotManager {
                 requests.push(request);
             }
             let covered = self.consensus.snapshot();
-            let is_wanted = requests.iter().any(|request| Some(request.last) > covered);
+            let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered);
             let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
                 true => self.take().await,
                 false => self.purge().await,
@@ -302,6 +302,15 @@ impl SnapshotManagerHandle {
         if self.consensus.snapshot() >= Some(last) {
             return Ok(self.replica.snapshot_index());
         }
+        self.request(Some(last)).await
+    }
+
+    /// Takes a snapshot of the current state, even if the newest snapshot covers it already.
+    pub(crate) async fn renew(&self) -> TransportResult<u64> {
+        self.request(None).await
+    }
+
+    async fn request(&self, last: Option<EntryId>) -> TransportResult<u64> {
         let (done, taken) = oneshot::channel();
         self.requests.send(Request { last, done }).map_err(|_| refused(STOPPED))?;
         taken.await.map_err(|_| refused(STOPPED))?

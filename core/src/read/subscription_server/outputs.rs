@@ -23,7 +23,8 @@ const TENURE_MIN: Duration = Duration::from_millis(500);
 
 impl Feed {
     pub(super) async fn run_outputs(mut self, if_purged: IfPurged) -> Result<(), End> {
-        let (source, tap) = (self.source.clone(), self.source.replica.tap().open());
+        let source = self.source.clone();
+        let tap = source.history.node.taps.open(source.replica.tap());
         loop {
             self.subscriber.wait(source.wait_for_record(self.next)).await??;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?.bytes();

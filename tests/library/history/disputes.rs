@@ -1,0 +1,105 @@
+//! A snapshot can copy damage from one replica to another. The audit must never stop the sound replica because of such a copy.
+
+use lovebird::{Health, Options, Read};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_tests::in_memory::{Cluster, LONG, until};
+
+use super::audit::{finding, flip, options, serves};
+use super::service::{Mixer, alarms, snapshot, start, state_at, write};
+
+/// Node 1 leads and is damaged, and node 3 is down. The nodes take a snapshot after the record `snapshot_at`, and find their difference at
+/// record 53. Then node 3 returns, and gets the damaged snapshot.
+async fn cluster_with_a_copy(snapshot_at: u64) -> Cluster<Mixer> {
+    let (mut cluster, probes) = start(3, options()).await;
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    flip(&probes, 1);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=snapshot_at).await;
+    snapshot(&cluster, &[1, 2], snapshot_at).await;
+    until("the log is purged", || (cluster.node(1).status().first > snapshot_at).then_some(())).await;
+    write(&client, snapshot_at + 1..=60).await;
+    finding(&cluster, 2, |_| true).await;
+    probes.flips.lock().unwrap().clear();
+    cluster.restart(3).await;
+    cluster.applied(60).await;
+    cluster
+}
+
+async fn assert_the_copy_decides_nothing(cluster: &Cluster<Mixer>) {
+    write(&cluster.client_at("writer", &[1]), 61..=70).await;
+    let found = finding(cluster, 2, |found| found.other == 3 || found.has_stopped).await;
+    assert!(found.outvoted.is_empty() && serves(cluster, 2), "{found:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_the_damaged_leader_does_not_outvote_the_sound_replica() {
+    for snapshot_at in [51, 59] {
+        assert_the_copy_decides_nothing(&cluster_with_a_copy(snapshot_at).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replaced() {
+    let mut cluster = cluster_with_a_copy(59).await;
+    cluster.kill(2).await;
+    cluster.restart(2).await;
+    wait_for_alarm(&cluster, |text| {
+        text.contains("before its start, node 2 differed from node 1 at log index 53")
+    })
+    .await;
+    assert_the_copy_decides_nothing(&cluster).await;
+    cluster.make_leader(2).await;
+    for node in [1, 3] {
+        replace(&mut cluster, node).await;
+    }
+    wait_for_alarm(&cluster, |text| !text.contains("differ")).await;
+    cluster.kill(2).await;
+    cluster.restart(2).await;
+    // The audit takes a dispute over in its first round.
+    tokio::time::sleep(options().election * 2).await;
+    assert!(!alarms(&cluster, 2).await.contains("differ"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follower() {
+    let (cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    cluster.make_leader(1).await;
+    flip(&probes, 2);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=51).await;
+    snapshot(&cluster, &[1], 51).await;
+    write(&client, 52..=60).await;
+    until("the leader has its own snapshot", || (cluster.node(1).status().snapshot > 51).then_some(())).await;
+    assert_eq!(cluster.node(1).client().query((), Read::AsOf(60)).await.unwrap().answer, state_at(60));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
+    let (mut cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    cluster.make_leader(1).await;
+    flip(&probes, 2);
+    write(&cluster.client_at("writer", &[1]), 1..=53).await;
+    snapshot(&cluster, &[1], 53).await;
+    finding(&cluster, 1, |found| found.outvoted == [2]).await;
+    probes.flips.lock().unwrap().clear();
+    replace(&mut cluster, 2).await;
+    cluster.applied(53).await;
+    assert_eq!(cluster.node(2).client().query((), Read::Stale).await.unwrap().answer, state_at(53));
+}
+
+async fn replace(cluster: &mut Cluster<Mixer>, node: u64) {
+    cluster.kill(node).await;
+    cluster.lose_disk(node);
+    cluster.start_again(node, IfEmpty::Replace).await.unwrap();
+    until("the new disk votes", || (cluster.node(node).health() == Health::Ready).then_some(())).await;
+}
+
+async fn wait_for_alarm(cluster: &Cluster<Mixer>, is_expected: impl Fn(&str) -> bool) {
+    let waiting = async {
+        while !is_expected(&alarms(cluster, 2).await) {
+            tokio::time::sleep(options().heartbeat).await;
+        }
+    };
+    assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "{}", alarms(cluster, 2).await);
+}
