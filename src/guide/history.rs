@@ -172,7 +172,7 @@
 //! | a majority of the voters agrees, and runs the same build as the odd replica | the odd replica stops |
 //! | a majority agrees, but runs another build, as in an upgrade | all go on, and warn |
 //! | no majority agrees, for example because a reply contains a `HashMap` | all go on, and warn |
-//! | a majority needs a replica that has loaded a snapshot since a difference was found | all go on, and warn, because that replica may be a copy |
+//! | a majority needs a replica whose snapshot covers an earlier difference, or came from a leader after it | all go on, and warn, because that replica may be a copy |
 //!
 //! - **The audit does not hold replies back.** A damaged replica may give wrong replies and answers until it is found.
 //! - **It sees damage only when a reply or an event shows it.** To compare the whole states, too, use
@@ -182,8 +182,8 @@
 //! - **A snapshot copies damage.** If a damaged leader sends its snapshot before any reply has shown the damage, the two can outvote the
 //!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short. While a
 //!   warning shows, add and replace no node that was not outvoted.
-//! - **A node remembers a difference that no majority has decided,** even after a restart. From then on, no replica that has loaded a
-//!   snapshot can outvote it. That ends when you replace one of the two nodes, or deploy another build.
+//! - **A node remembers a difference that no majority has decided,** even after a restart. It warns of it at each start. It forgets the
+//!   difference when a majority outvotes the other node, when you replace one of the two, or when you deploy another build.
 //! - A leader that [fetches its snapshots](super::large_states) may keep one from a damaged follower. It takes its own as soon as it knows
 //!   of a difference, but its past states between the two stay wrong.
 //! - A replica stops only if all groups keep a majority. If the first group or the directory stops, so does its whole node.

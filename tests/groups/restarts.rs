@@ -2,16 +2,18 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use lovebird::{Change, Health, ReplicaActivity, ReplicaStatus, Role, StartError};
+use lovebird::{Change, Health, Read, ReplicaActivity, ReplicaStatus, Role, StartError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
+use lovebird_core::ports::runtime::unix_time;
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::LONG;
 use lovebird_tests::network::{Fault, Firewall};
 
-use crate::cluster::{Cluster, Load, NAME, counts, until_stopped, write_to_all};
-use crate::service::Counts;
+use crate::cluster::{Cluster, Load, NAME, counts, keys, until_stopped, write_to_all};
+use crate::service::{Count, Counts, Get};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_leave_and_come_back_in_a_rolling_restart_without_an_error() {
@@ -29,7 +31,7 @@ async fn leaders_leave_and_come_back_in_a_rolling_restart_without_an_error() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_hands_its_groups_over_before_it_shuts_down() {
     let mut cluster = Cluster::new(3, |_| vec![counts(9, None)]);
-    cluster.options.election = std::time::Duration::from_secs(1);
+    cluster.options.election = Duration::from_secs(1);
     let mut cluster = cluster.started().await;
     cluster.until_asleep().await;
     cluster.shut_down(1).await;
@@ -181,5 +183,29 @@ async fn a_hold_delays_the_first_groups_so_that_the_old_program_can_return() {
     }
     cluster.change(Change::Release).await;
     write_to_all(&cluster.client().await, 1).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_replica_of_a_group_does_not_believe_its_wrong_clock_after_a_restart() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let mut cluster = Cluster::with_counts(3, 3, Some(1)).await;
+    let client = cluster.client().await;
+    for key in keys(&client) {
+        client.propose(Count::Later(key, HOUR)).await.unwrap();
+    }
+    // A follower of group 0 learns log time soonest, however busy the machine is.
+    let id = (1..=3).find(|id| cluster.nodes[id].status().role == Role::Follower).unwrap();
+    cluster.shut_down(id).await;
+    cluster.options.wall_clock = || unix_time() + 24 * HOUR.as_nanos() as u64;
+    cluster.start(id).await;
+    write_to_all(&client, 1).await;
+    for key in keys(&client) {
+        assert_eq!(
+            client.query(Get(key), Read::Linearizable).await.unwrap().answer,
+            1,
+            "a timer has fired early"
+        );
+    }
     cluster.end().await;
 }

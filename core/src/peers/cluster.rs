@@ -5,7 +5,7 @@
 //! key*, and writes it into the log ([`crate::format::versions::VersionEntry`]). Nodes send their key to each other, and refuse nodes with
 //! another key. They accept a node that does not know a key yet.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::format::identity::ClusterId;
 use crate::peers::metadata::NodeMetadata;
@@ -17,11 +17,15 @@ pub(crate) struct Cluster {
     id: ClusterId,
     replica: Arc<Replica>,
     metadata: Arc<NodeMetadata>,
+    clock: Arc<OnceLock<ReadClock>>,
 }
+
+/// Returns the present log time, if the node knows it.
+type ReadClock = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 impl Cluster {
     pub(crate) fn new(id: ClusterId, replica: Arc<Replica>, metadata: Arc<NodeMetadata>) -> Self {
-        Cluster { id, replica, metadata }
+        Cluster { id, replica, metadata, clock: Arc::default() }
     }
 
     pub(crate) fn id(&self) -> ClusterId {
@@ -40,6 +44,16 @@ impl Cluster {
     /// The log time of the last entry that this node has applied in its first group.
     pub(crate) fn last_time(&self) -> u64 {
         self.replica.position().numbering.time
+    }
+
+    /// Each group offers its clock when it starts. Returns `true` to the first group, whose clock is the cluster's.
+    pub(crate) fn offer_clock(&self, clock: ReadClock) -> bool {
+        self.clock.set(clock).is_ok()
+    }
+
+    /// The present log time of the first group, if this node knows it.
+    pub(crate) fn time(&self) -> Option<u64> {
+        self.clock.get()?()
     }
 
     /// Whether a node with this cluster id and this key belongs to another cluster.

@@ -170,7 +170,7 @@ impl Consensus {
         reconcile(&log, &snapshots).await.map_err(StartError::Storage)?;
         let id = peers.local();
         let former_lease = FormerLease::new(log.state().vote, id, Instant::now(), config.election);
-        let clock = Arc::new(LogClock::new(config.wall_clock, config.heartbeat));
+        let clock = LogClock::new(config.wall_clock, config.heartbeat, &peers);
         let machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
         let log = LogAdapter::new(log, group, replica.telemetry().clone());
         let (followers, lease) = (Followers::default(), config.election);
@@ -327,6 +327,7 @@ impl Consensus {
 
     /// Installs a snapshot that a leader has sent. `vote` is the vote of that leader. Returns this node's own vote.
     pub(crate) async fn install(&self, vote: Vote, file: SnapshotHandle) -> Result<Vote, String> {
+        self.machine.note_received(&file);
         self.raft
             .install_full_snapshot(to_raft_vote(vote), to_raft_snapshot(file))
             .await

@@ -20,7 +20,13 @@ use crate::service::machine::Machine;
 
 /// A replica keeps the sums of this many entries, and the digests of this many states.
 const SUMS_MAX: usize = 8192;
-const MARKS_MAX: usize = 16;
+const MARKS_MAX: usize = 256;
+
+/// A replica keeps this many digests that are in dispute.
+const PINNED_MAX: usize = 16;
+
+/// A replica that has skipped marks hashes twice as many again after this many in a row were done in time.
+const STREAK_MAX: u32 = 16;
 
 /// A replica keeps this many bytes of the replies and events of one entry, and of all recent entries.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
@@ -47,6 +53,8 @@ struct State {
     marks: VecDeque<(u64, Option<u64>)>,
     /// The log index of the last snapshot that has replaced the state.
     restored_at: u64,
+    /// The log index of the last snapshot that a leader has sent.
+    received_at: u64,
     /// The digests that are in dispute. They stay when the sums and marks are forgotten.
     pinned: VecDeque<(Probe, u64)>,
     /// The replica hashes only each 2^`thinning`th mark, and has hashed `streak` of them since that has changed.
@@ -135,6 +143,16 @@ impl Digests {
         lock(&self.state).restored_at
     }
 
+    /// Called before the replica installs a snapshot from a leader.
+    pub(crate) fn receive(&self, index: u64) {
+        let received_at = &mut lock(&self.state).received_at;
+        *received_at = index.max(*received_at);
+    }
+
+    pub(crate) fn received_at(&self) -> u64 {
+        lock(&self.state).received_at
+    }
+
     /// Adds an entry whose last record has the log index `last`.
     pub(super) fn add(&self, last: u64, entry: EntryDigest) {
         let hash = mix(mix(last) ^ (u64::from(entry.replies_crc) << 32 | u64::from(entry.events_crc)));
@@ -173,7 +191,7 @@ impl Digests {
                 "hashing the state takes longer than the records between two marks: the audit skips some"
             );
             (state.thinning, state.streak) = (state.thinning + 1, 0);
-        } else if state.streak >= MARKS_MAX as u32 {
+        } else if state.streak >= STREAK_MAX {
             (state.thinning, state.streak) = (state.thinning.saturating_sub(1), 0);
         } else {
             state.streak += 1;
@@ -272,7 +290,7 @@ impl Digests {
         let pinned = &mut lock(&self.state).pinned;
         pinned.retain(|(other, _)| *other != probe);
         pinned.push_front((probe, digest));
-        pinned.truncate(MARKS_MAX);
+        pinned.truncate(PINNED_MAX);
     }
 
     /// This replica's digest for exactly this probe.

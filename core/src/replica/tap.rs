@@ -13,8 +13,8 @@ use crate::format::output::RawOutput;
 /// Size of the outputs that stay. The simulator keeps few, so that subscribers often change between the replica and a replay.
 const BYTES_MAX: usize = if cfg!(madsim) { 2 << 10 } else { 8 << 20 };
 
-/// The taps of one node keep at most this many times [`BYTES_MAX`] together, plus the last batch of each.
-const FULL_TAPS_MAX: usize = 8;
+/// The taps of one node keep about this many bytes together, plus the last batch of each.
+const NODE_BYTES_MAX: usize = 8 * BYTES_MAX;
 
 /// A batch is complete at this size.
 const BATCH_BYTES: usize = 32 << 10;
@@ -31,56 +31,52 @@ struct Recent {
     /// Batches of consecutive records, each with its log indexes.
     batches: VecDeque<(RangeInclusive<u64>, Bytes)>,
     bytes: usize,
-    /// This tap's share of the node's memory.
-    bytes_max: usize,
+    /// The taps of the node, while this one is open.
+    all: Option<Arc<Taps>>,
 }
 
 impl Recent {
-    fn clear(&mut self) {
-        (self.batches, self.bytes) = (VecDeque::new(), 0);
-    }
-
-    /// Drops the oldest batches until the rest fits. The last batch always stays.
-    fn trim(&mut self) {
-        while self.bytes > self.bytes_max && self.batches.len() > 1 {
+    /// Drops the oldest batches until the rest has at most `bytes_max` bytes. The last batch always stays.
+    fn trim(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max && self.batches.len() > 1 {
             self.bytes -= self.batches.pop_front().map_or(0, |(_, oldest)| oldest.len());
         }
     }
 }
 
-/// The open taps of one node. They share the memory evenly.
+/// The open taps of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Taps(Mutex<Vec<Arc<Tap>>>);
+pub(crate) struct Taps {
+    open: Mutex<Vec<Arc<Tap>>>,
+    /// The bytes that all taps have added since the last check of their sum.
+    added: AtomicUsize,
+}
 
 impl Taps {
     /// Makes a replica keep its outputs until the result is dropped.
     pub(crate) fn open(self: &Arc<Self>, tap: &Arc<Tap>) -> OpenTap {
-        self.change(|open| {
-            if tap.subscribers.fetch_add(1, Ordering::SeqCst) == 0 {
-                open.push(tap.clone());
-                lock(&tap.recent).bytes_max = share(open.len());
-            }
-        });
+        let mut open = lock(&self.open);
+        if tap.subscribers.fetch_add(1, Ordering::SeqCst) == 0 {
+            open.push(tap.clone());
+            lock(&tap.recent).all = Some(self.clone());
+        }
         OpenTap { tap: tap.clone(), all: self.clone() }
     }
 
-    /// Adds or removes a tap, and gives all others their new share.
-    fn change(&self, change: impl FnOnce(&mut Vec<Arc<Tap>>)) {
-        let open = &mut *lock(&self.0);
-        let before = share(open.len());
-        change(open);
-        let bytes_max = share(open.len());
-        for tap in open.iter().filter(|_| bytes_max != before) {
-            let mut recent = lock(&tap.recent);
-            recent.bytes_max = bytes_max;
-            recent.trim();
+    /// Counts new outputs. After each [`BYTES_MAX`] of them, trims the largest taps until there is room for as many again.
+    fn add(&self, bytes: usize) {
+        if self.added.fetch_add(bytes, Ordering::Relaxed) + bytes < BYTES_MAX {
+            return;
         }
+        self.added.store(0, Ordering::Relaxed);
+        let open = lock(&self.open);
+        let sizes: Vec<usize> = open.iter().map(|tap| lock(&tap.recent).bytes).collect();
+        let mut bytes_max = BYTES_MAX;
+        while sizes.iter().map(|size| bytes_max.min(*size)).sum::<usize>() > NODE_BYTES_MAX - BYTES_MAX {
+            bytes_max = bytes_max * 3 / 4;
+        }
+        open.iter().for_each(|tap| lock(&tap.recent).trim(bytes_max));
     }
-}
-
-/// The bytes that each of so many taps may keep. It changes only when their number doubles.
-fn share(taps: usize) -> usize {
-    BYTES_MAX / taps.div_ceil(FULL_TAPS_MAX).next_power_of_two()
 }
 
 impl Tap {
@@ -116,11 +112,15 @@ impl TapWriter<'_> {
         }
         // A snapshot leaves a gap.
         if recent.batches.back().is_some_and(|(indexes, _)| indexes.end() + 1 != first) {
-            recent.clear();
+            (recent.batches, recent.bytes) = (VecDeque::new(), 0);
         }
-        recent.bytes += batch.len();
+        let bytes = batch.len();
+        recent.bytes += bytes;
         recent.batches.push_back((first..=self.next - 1, batch.freeze()));
-        recent.trim();
+        recent.trim(BYTES_MAX);
+        let all = recent.all.clone();
+        drop(recent);
+        all.inspect(|all| all.add(bytes));
     }
 }
 
@@ -160,13 +160,11 @@ impl OpenTap {
 
 impl Drop for OpenTap {
     fn drop(&mut self) {
-        self.all.change(|open| {
-            let mut recent = lock(&self.tap.recent);
-            if self.tap.subscribers.fetch_sub(1, Ordering::SeqCst) == 1 {
-                recent.clear();
-                open.retain(|other| !Arc::ptr_eq(other, &self.tap));
-            }
-        });
+        let (mut open, mut recent) = (lock(&self.all.open), lock(&self.tap.recent));
+        if self.tap.subscribers.fetch_sub(1, Ordering::SeqCst) == 1 {
+            *recent = Recent::default();
+            open.retain(|other| !Arc::ptr_eq(other, &self.tap));
+        }
     }
 }
 
@@ -186,17 +184,15 @@ mod tests {
 
     #[test]
     fn the_taps_of_a_node_share_their_memory() {
-        let taps = Arc::default();
+        let taps = Arc::<Taps>::default();
         let bytes = |open: &OpenTap| lock(&open.tap.recent).bytes;
-        let mut open = Vec::new();
-        for count in 1..=40 {
-            open.push(filled(&taps));
-            assert!(open.iter().map(bytes).sum::<usize>() <= FULL_TAPS_MAX * BYTES_MAX, "{count} taps");
-            assert!(
-                open.iter().all(|tap| bytes(tap) >= BYTES_MAX.min(FULL_TAPS_MAX * BYTES_MAX / count / 2))
-            );
+        let _idle: Vec<OpenTap> = (0..200).map(|_| taps.open(&Arc::default())).collect();
+        let mut busy = vec![filled(&taps)];
+        assert_eq!(bytes(&busy[0]), BYTES_MAX, "idle taps take no memory");
+        for count in 2..=40 {
+            busy.push(filled(&taps));
+            assert!(busy.iter().map(bytes).sum::<usize>() <= NODE_BYTES_MAX, "{count} taps");
+            assert!(busy.iter().all(|tap| bytes(tap) >= BYTES_MAX.min(NODE_BYTES_MAX / count / 2)));
         }
-        open.clear();
-        assert_eq!(bytes(&filled(&taps)), BYTES_MAX);
     }
 }

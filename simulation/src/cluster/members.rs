@@ -16,7 +16,7 @@ use madsim::runtime::Handle;
 
 use super::{Cluster, Crash, NodeState, address};
 use crate::lock;
-use crate::plan::Request;
+use crate::plan::{Fault, Request};
 use crate::service::{Build, Subject};
 
 /// The operators' address on the network.
@@ -162,6 +162,18 @@ impl<S: Subject> Cluster<S> {
     pub(super) fn send_hold(&self, kind: &'static str, change: Change) {
         self.env.checker.on_operator_request(&change);
         self.send(kind, Action::Change(change, None), HOLD_TIMEOUT_MS);
+    }
+
+    /// Releases a hold from the calling task, because the operators' machine has stopped when the faults were healed.
+    pub(crate) async fn release_hold(&self) {
+        self.env.checker.on_operator_request(&Change::Release);
+        let addresses: Vec<String> = self.ids().into_iter().map(address).collect();
+        let operator = Operator::over(&self.env.network.transport(&address(OPERATOR)), addresses);
+        let result = operator
+            .with_timeout(Duration::from_millis(HOLD_TIMEOUT_MS))
+            .change(Change::Release, None, |_| {})
+            .await;
+        self.env.checker.on_operator_result(Fault::Release.kind(), Some(Change::Release), result.map(Some));
     }
 
     fn send(&self, kind: &'static str, action: Action, timeout_ms: u64) {

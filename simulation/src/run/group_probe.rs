@@ -59,7 +59,7 @@ impl<S: Subject> GroupProbe<S> {
         let is_held = |group| self.cluster.statuses_of(group).iter().any(|status| status.hold.is_some());
         if !self.probes.is_empty() && is_held(0) && self.cluster.leader_of(DIRECTORY_GROUP).is_none() {
             // A cluster founds no directory during a hold.
-            self.cluster.inject(&Fault::Release);
+            self.cluster.release_hold().await;
         }
         self.wait_for_rest(since).await;
         join_all(self.probes.iter_mut().map(|probe| probe.check_each_node(since))).await;

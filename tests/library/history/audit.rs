@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use lovebird::{Audit, Divergence, Health, Options, Read, StartError, Stopped};
+use lovebird::{Audit, Context, Divergence, Health, Options, Read, StartError, StateMachine, Stopped};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_tests::in_memory::{ALL, Cluster, until};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
 
@@ -181,4 +182,46 @@ async fn a_difference_that_nobody_can_decide_does_not_block_later_verdicts() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(serves(&cluster, 1) && serves(&cluster, 2));
+}
+
+/// Node 2 has a wrong state, and hashes it at once. The other nodes need a second.
+struct SlowToHash(u64);
+
+#[derive(Deserialize)]
+struct IsWrong(bool);
+
+impl Serialize for IsWrong {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        std::thread::sleep(Duration::from_secs((!self.0).into()));
+        serializer.serialize_bool(self.0)
+    }
+}
+
+impl StateMachine for SlowToHash {
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = IsWrong;
+
+    fn apply(&mut self, _: &Context, (): ()) {}
+
+    fn query(&self, _: &Context, (): ()) {}
+
+    fn snapshot(&self, _version: u32) -> IsWrong {
+        IsWrong(self.0 == 2)
+    }
+
+    fn restore(&mut self, _version: u32, _: IsWrong) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_waits_for_the_marks_of_slower_ones() {
+    let cluster =
+        Cluster::start_with(3, Options { audit_states_every: Some(1), ..options() }, SlowToHash).await;
+    let client = cluster.client_at("writer", &[1]).with_timeout(LONG);
+    while cluster.node(2).health() != Health::Stopped {
+        assert!(client.propose(()).await.unwrap().index < 100, "node 2 still serves");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

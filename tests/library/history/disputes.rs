@@ -2,7 +2,7 @@
 
 use lovebird::{Health, Options, Read};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_tests::in_memory::{Cluster, LONG, until};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 
 use super::audit::{finding, flip, options, serves};
 use super::service::{Mixer, alarms, snapshot, start, state_at, write};
@@ -54,11 +54,36 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
         replace(&mut cluster, node).await;
     }
     wait_for_alarm(&cluster, |text| !text.contains("differ")).await;
+    assert_no_warning_after_a_restart(&mut cluster).await;
+}
+
+async fn assert_no_warning_after_a_restart(cluster: &mut Cluster<Mixer>) {
     cluster.kill(2).await;
     cluster.restart(2).await;
     // The audit takes a dispute over in its first round.
     tokio::time::sleep(options().election * 2).await;
-    assert!(!alarms(&cluster, 2).await.contains("differ"));
+    assert!(!alarms(cluster, 2).await.contains("before its start"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_returns_from_its_own_snapshot_decides_a_dispute_and_ends_it() {
+    let (mut cluster, probes) = start(3, options()).await;
+    cluster.make_leader(1).await;
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=30).await;
+    snapshot(&cluster, &ALL, 30).await;
+    cluster.kill(3).await;
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    flip(&probes, 1);
+    write(&client, 31..=60).await;
+    finding(&cluster, 1, |_| true).await;
+    finding(&cluster, 2, |_| true).await;
+    cluster.restart(3).await;
+    finding(&cluster, 1, |found| found.has_stopped).await;
+    finding(&cluster, 2, |found| found.outvoted == [1]).await;
+    cluster.kill(1).await;
+    assert_no_warning_after_a_restart(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

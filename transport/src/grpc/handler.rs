@@ -8,6 +8,7 @@ use lovebird_core::ports::transport::{Endpoint, Replies, TransportResult};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::status::{from_request_status, to_status};
+use super::unsent_body::SingleReply;
 use crate::proto::clients_server::Clients;
 use crate::proto::operators_server::Operators;
 use crate::proto::peers_server::Peers;
@@ -45,7 +46,9 @@ where
 {
     let request = Q::from_proto(request.into_inner()).map_err(to_status)?;
     let reply = handle(request).await.map_err(to_status)?;
-    check_and_convert(reply).map(Response::new)
+    let mut response = Response::new(check_and_convert(reply)?);
+    response.extensions_mut().insert(SingleReply);
+    Ok(response)
 }
 
 /// Handles a single request with a stream of replies. If the caller gives up, the future or the replies are dropped.

@@ -84,7 +84,7 @@ impl Service<Request<Body>> for Router {
                     .endpoint
                     .count_rejection(Rejection::Malformed, "its request is too large or cannot be decoded");
             }
-            response.map(|body| Body::new(UnsentBody::new(body, remote.account.clone(), call)))
+            UnsentBody::wrap(response, remote.account.clone(), call)
         }))
     }
 }

@@ -1,7 +1,9 @@
 //! Decides which replicas are independent witnesses after a difference has been found. This is invariant 4 of the [audit](super).
 //!
-//! A replica that loads a snapshot may get it from a damaged leader. Nobody can tell afterwards whose snapshot it was. So once a replica
-//! knows of a difference, it counts only those replicas that have loaded no snapshot since it last knew them to be sound.
+//! A witness does not count if it may have got its state from the damaged replica. That is so in two cases:
+//!
+//! - The witness has loaded a snapshot that covers the disputed record. It has then not applied this record itself.
+//! - The witness has received a leader's snapshot since the difference was found. That snapshot may hold damage that showed only later.
 
 use std::collections::BTreeMap;
 
@@ -11,32 +13,39 @@ use crate::format::identity::RaftId;
 use crate::node::handler::Handler;
 use crate::ports::metadata_store::{Dispute, Metadata};
 use crate::ports::runtime::{self, lock};
+use crate::ports::transport::Testimony;
 
-/// For each replica, the highest log index at which it may have loaded a snapshot and still counts. 0 for all others.
-pub(super) type Witnesses = BTreeMap<RaftId, u64>;
+/// What a replica knew when it found its first difference.
+pub(super) struct FirstDifference {
+    /// The log index of the difference.
+    index: u64,
+    /// For each other replica, a log index. If it has received a snapshot up to there, it did so before the difference was found.
+    seen_at: BTreeMap<RaftId, u64>,
+}
 
 impl State {
-    /// Called with the answers to each poll: the log index at which each replica has loaded its last snapshot.
-    pub(super) fn note_witnesses(&mut self, answers: impl Iterator<Item = (RaftId, u64)>) {
-        self.witnesses.get_or_insert_with(|| {
-            let mut witnesses: Witnesses =
-                self.cursors.iter().map(|(id, cursor)| (*id, cursor.agreed)).collect();
-            for (id, restored_at) in answers {
-                let trusted = witnesses.entry(id).or_default();
-                *trusted = restored_at.max(*trusted);
-            }
-            witnesses
+    /// Remembers the first difference, with the answers to its first poll. Later calls have no effect.
+    pub(super) fn note_difference<'a>(
+        &mut self,
+        index: u64,
+        answers: impl Iterator<Item = (RaftId, &'a Testimony)>,
+    ) {
+        self.first_difference.get_or_insert_with(|| {
+            let agreed = self.cursors.iter().map(|(id, cursor)| (*id, cursor.agreed));
+            let seen_at = agreed.chain(answers.map(|(id, testimony)| (id, testimony.received_at))).collect();
+            FirstDifference { index, seen_at }
         });
     }
 
     /// Whether `witness` may have got its state from a replica that differs from the replica `own`.
-    pub(super) fn may_be_copy(&self, own: RaftId, witness: RaftId, restored_at: u64) -> bool {
-        // Once this replica was outvoted, nothing speaks for it any more.
+    pub(super) fn may_be_copy(&self, own: RaftId, witness: RaftId, testimony: &Testimony) -> bool {
+        let may_be_copy = |first: &FirstDifference| {
+            testimony.restored_at >= first.index
+                || testimony.received_at > first.seen_at.get(&witness).copied().unwrap_or(0)
+        };
+        // A replica that independent witnesses have outvoted is damaged. So it needs no protection from copies.
         !self.findings.iter().any(|finding| finding.divergence.outvoted.contains(&own.node))
-            && self
-                .witnesses
-                .as_ref()
-                .is_some_and(|all| restored_at > all.get(&witness).copied().unwrap_or(0))
+            && self.first_difference.as_ref().is_some_and(may_be_copy)
     }
 }
 
@@ -53,39 +62,42 @@ impl Auditor {
         }
     }
 
+    /// Removes the stored dispute if `is_settled` says so of its other replica.
+    pub(super) async fn end_dispute(&self, handler: &Handler, is_settled: impl Fn(RaftId) -> bool) {
+        if let Some(Dispute { other, .. }) =
+            self.stored_dispute(handler).filter(|dispute| is_settled(dispute.other))
+        {
+            let group = handler.group;
+            handler.replica.telemetry().end_alarm(&earlier_run_subject(other));
+            self.store(move |metadata| _ = metadata.disputes.remove(&group)).await;
+        }
+    }
+
     /// Takes over the dispute of an earlier run, and forgets the differences from replicas that are no members any more. So replacing the
     /// odd replica ends the warnings.
     pub(super) async fn review_disputes(&self, handler: &Handler) {
-        let stored = self.stored_dispute(handler);
         let is_gone = |other: RaftId| {
             let members = handler.consensus.membership().members;
             !members.is_empty() && !members.contains_key(&other)
         };
-        let telemetry = handler.replica.telemetry();
-        {
-            let state = &mut *lock(&handler.audit.state);
-            for finding in state.findings.extract_if(.., |finding| is_gone(finding.comparison.to)) {
-                telemetry.end_alarm(&alarm_subject(finding.comparison.to));
-            }
-            match stored.filter(|dispute| !is_gone(dispute.other)) {
-                Some(Dispute { other, index, .. }) if state.witnesses.is_none() => {
-                    // The replica no longer knows who was sound.
-                    state.witnesses = Some(Witnesses::new());
-                    let text = format!(
-                        "before its start, node {} differed from node {} at log index {index}, and no majority has decided: \
-                         find out which one is wrong, and replace it",
-                        handler.identity.id.node, other.node
-                    );
-                    telemetry.raise_alarm(&alarm_subject(other), text, WARNING_TIME);
-                }
-                None if state.findings.is_empty() => state.witnesses = None,
-                _ => {}
-            }
+        self.end_dispute(handler, is_gone).await;
+        let (stored, telemetry) = (self.stored_dispute(handler), handler.replica.telemetry());
+        let state = &mut *lock(&handler.audit.state);
+        for finding in state.findings.extract_if(.., |finding| is_gone(finding.comparison.to)) {
+            telemetry.end_alarm(&alarm_subject(finding.comparison.to));
         }
-        if let Some(Dispute { other, .. }) = stored.filter(|dispute| is_gone(dispute.other)) {
-            let group = handler.group;
-            telemetry.end_alarm(&alarm_subject(other));
-            self.store(move |metadata| _ = metadata.disputes.remove(&group)).await;
+        match stored {
+            Some(Dispute { other, index, .. }) if state.first_difference.is_none() => {
+                state.first_difference = Some(FirstDifference { index, seen_at: BTreeMap::new() });
+                let text = format!(
+                    "before its start, node {} differed from node {} at log index {index}, and no majority had decided: \
+                     find out which one is wrong, and replace it",
+                    handler.identity.id.node, other.node
+                );
+                telemetry.raise_alarm(&earlier_run_subject(other), text, WARNING_TIME);
+            }
+            None if state.findings.is_empty() => state.first_difference = None,
+            _ => {}
         }
     }
 
@@ -106,4 +118,8 @@ impl Auditor {
             crate::throttled!(error, %error, "cannot store a result of the audit, so a restart of this node would forget it");
         }
     }
+}
+
+fn earlier_run_subject(other: RaftId) -> String {
+    format!("earlier dispute with {other}")
 }

@@ -73,9 +73,11 @@ impl Auditor {
     async fn judge(&self, handler: &Arc<Handler>, found: Comparison, mut divergence: Divergence) -> bool {
         let Handler { identity, group, .. } = &**handler;
         handler.replica.digests().inspect(|digests| digests.pin(found.probe));
-        let Some((mut verdict, is_same_build)) = self.poll(handler, found).await else { return false };
+        let Some((mut verdict, other_counts)) = self.poll(handler, found, divergence.first).await else {
+            return false;
+        };
         if verdict.stops && self.mode == Audit::Stop {
-            divergence.has_stopped = self.may_stop(handler, found).await;
+            divergence.has_stopped = self.may_stop(handler, found, divergence.first).await;
             verdict.is_complete = false;
         }
         divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
@@ -84,9 +86,10 @@ impl Auditor {
             self.store(move |metadata| _ = metadata.diverged.insert(group, stopped)).await;
         } else {
             distrust_fetched_snapshots(handler);
-            if verdict.outvoted.is_empty() && is_same_build {
+            if verdict.outvoted.is_empty() && other_counts {
                 self.store_dispute(handler, found.to, divergence.first).await;
             }
+            self.end_dispute(handler, |other| verdict.outvoted.contains(&other)).await;
         }
         let is_final =
             verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id));
@@ -95,7 +98,7 @@ impl Auditor {
     }
 
     /// Marks this replica as accused, and polls again. If its stop would end the node, also checks that all other groups can spare it.
-    async fn may_stop(&self, handler: &Arc<Handler>, found: Comparison) -> bool {
+    async fn may_stop(&self, handler: &Arc<Handler>, found: Comparison, index: u64) -> bool {
         let ends_node = [self.first.group, DIRECTORY_GROUP].contains(&handler.group);
         let mut accused = if ends_node { (self.replicas)() } else { vec![handler.clone()] };
         accused.retain(|replica| replica.stop.get().is_none());
@@ -103,7 +106,7 @@ impl Auditor {
             accused.iter().for_each(|replica| replica.audit.is_accused.store(is_accused, Ordering::SeqCst))
         };
         accuse(true);
-        let stops = self.poll(handler, found).await.is_some_and(|(again, _)| again.stops)
+        let stops = self.poll(handler, found, index).await.is_some_and(|(again, _)| again.stops)
             && (accused.len() == 1 || self.keep_their_majorities(&accused).await);
         accuse(stops);
         stops
@@ -164,13 +167,18 @@ impl Auditor {
         Comparison { probe: Probe::Outcomes { after, last }, ..found }
     }
 
-    /// Asks all voters, and the replica that differs. Also returns whether that replica runs, with this node's build. `None` if this
-    /// replica has forgotten its own digest.
-    async fn poll(&self, handler: &Handler, found: Comparison) -> Option<(Verdict, bool)> {
+    /// Asks all voters, and the replica that differs at the log index `index`. Returns the verdict, and whether the ballot of that replica
+    /// [counts](Ballot::counts). Returns `None` if this replica has forgotten its own digest.
+    async fn poll(&self, handler: &Handler, found: Comparison, index: u64) -> Option<(Verdict, bool)> {
         let (own, membership) = (handler.identity.id, handler.consensus.membership());
         let digests = handler.replica.digests()?;
         let proof = Proof::Digest(found.probe, digests.digest(found.probe)?);
-        let testimony = Testimony { proof, may_outvote: false, restored_at: digests.restored_at() };
+        let testimony = Testimony {
+            proof,
+            may_outvote: false,
+            restored_at: digests.restored_at(),
+            received_at: digests.received_at(),
+        };
         let others: BTreeSet<RaftId> =
             membership.voters.iter().flatten().copied().chain([found.to]).filter(|id| *id != own).collect();
         let asked = others
@@ -183,14 +191,11 @@ impl Auditor {
             .chain([(own, (handler.audit.build, testimony))])
             .collect();
         let mut state = lock(&handler.audit.state);
-        state.note_witnesses(answers.iter().map(|(id, (_, testimony))| (*id, testimony.restored_at)));
+        state.note_difference(index, answers.iter().map(|(id, (_, testimony))| (*id, testimony)));
         let ballot = |(id, (build, testimony)): &(RaftId, (u64, Testimony))| {
             let digest = digest_in(testimony, found.probe)?;
             let counts = testimony.may_outvote && *build == handler.audit.build;
-            Some((
-                *id,
-                Ballot { digest, counts, may_be_copy: state.may_be_copy(own, *id, testimony.restored_at) },
-            ))
+            Some((*id, Ballot { digest, counts, may_be_copy: state.may_be_copy(own, *id, testimony) }))
         };
         let ballots: BTreeMap<RaftId, Ballot> = answers.iter().filter_map(ballot).collect();
         Some((

@@ -13,7 +13,7 @@
 //!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays. If the first group
 //!    or the directory stops, so does its node. So then all replicas of the node count as accused, and each group must have such a majority.
 //! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So once a difference
-//!    is known, a later majority must consist of replicas that have loaded no snapshot since ([`dispute`]). A restart does not change that.
+//!    is known, a later majority must consist of replicas that cannot be copies ([`dispute`]). A restart does not change that.
 //! 5. A replica that has stopped stays stopped after a restart, because its snapshot may contain the damage.
 
 mod dispute;
@@ -40,7 +40,7 @@ use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
 };
 use crate::replica::digests::Digests;
-use dispute::Witnesses;
+use dispute::FirstDifference;
 
 /// A replica keeps the replies and events of its records for this many election timeouts, to show how they differ.
 const EVIDENCE_ELECTIONS: u32 = 8;
@@ -82,7 +82,7 @@ struct State {
     done_at: (u64, u64),
     findings: Vec<Finding>,
     /// `None` while the replica knows of no difference.
-    witnesses: Option<Witnesses>,
+    first_difference: Option<FirstDifference>,
 }
 
 #[derive(Clone)]
@@ -99,7 +99,7 @@ struct Finding {
 struct Cursor {
     index: u64,
     mark: u64,
-    /// The last record that both have had the same outcome for. The cursor may skip records; this index does not.
+    /// The last record of the latest comparison in which the two agreed.
     agreed: u64,
     rounds: u32,
     /// The time of the last inquiry that has come to an end.
@@ -134,12 +134,13 @@ impl AuditRecord {
 /// A replica's answer to another one. `handler` is `None` if this node does not hold the group.
 pub(super) fn testify(handler: Option<&Handler>, comparison: &Comparison) -> Testimony {
     let Some(handler) = handler.filter(|handler| handler.identity.id == comparison.to) else {
-        return Testimony { proof: Proof::Later, may_outvote: false, restored_at: 0 };
+        return Testimony { proof: Proof::Later, may_outvote: false, restored_at: 0, received_at: 0 };
     };
     Testimony {
         proof: handler.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
         may_outvote: !handler.audit.is_accused.load(Ordering::SeqCst) && handler.stop.get().is_none(),
         restored_at: handler.replica.digests().map_or(0, Digests::restored_at),
+        received_at: handler.replica.digests().map_or(0, Digests::received_at),
     }
 }
 
@@ -273,19 +274,18 @@ impl Auditor {
     async fn compare(&self, disk: RaftId, batch: &[(Arc<Handler>, Comparison)]) -> Batch {
         let asked = self.ask(disk, batch.iter().map(|(_, comparison)| *comparison).collect()).await;
         let (mut mismatches, mut audited) = (Batch::new(), 0);
+        // The replica whose further marks must wait for the next round, because the cursor must not pass an earlier one.
+        let mut halted = None;
         for ((handler, comparison), testimony) in
             batch.iter().zip(asked.map(|(_, all)| all).unwrap_or_default())
         {
-            let is_same_pair = |(_, earlier): &(_, Comparison)| {
-                (earlier.group, earlier.to) == (comparison.group, comparison.to)
-            };
-            let Some(digests) =
-                handler.replica.digests().filter(|_| !mismatches.last().is_some_and(is_same_pair))
-            else {
-                continue;
-            };
+            let pair = Some((comparison.group, comparison.to));
+            let Some(digests) = handler.replica.digests().filter(|_| pair != halted) else { continue };
             let (passed, agreed) = match testimony.proof {
-                Proof::Later => continue,
+                Proof::Later => {
+                    halted = pair.filter(|_| matches!(comparison.probe, Probe::State(_)));
+                    continue;
+                }
                 Proof::Digest(probe, digest) => match (digests.digest(probe), probe) {
                     (Some(own), _) if own != digest => {
                         // A busy replica might forget a state before the inquiry has ended.
@@ -293,6 +293,7 @@ impl Auditor {
                             digests.pin(probe);
                         }
                         mismatches.push((handler.clone(), Comparison { probe, ..*comparison }));
+                        halted = pair;
                         continue;
                     }
                     (Some(_), Probe::Outcomes { after, last }) => {

@@ -214,6 +214,8 @@ pub struct Testimony {
     pub may_outvote: bool,
     /// The log index of the last snapshot that the replica has loaded. Its state up to there may be a copy of another replica.
     pub restored_at: u64,
+    /// The log index of the last snapshot that a leader has sent to the replica since its start. 0 if there was none.
+    pub received_at: u64,
 }
 
 /// A replica's answer to a [`Probe`].

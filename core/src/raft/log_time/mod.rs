@@ -26,6 +26,12 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// If too few voters have answered, the leader asks them again after this pause.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
+/// With fewer wall clocks than this, one wrong clock can decide the median.
+const CLOCKS_MIN: usize = 3;
+
+/// A group with too few clocks waits at most this many heartbeats for the log time of the first group.
+const FIRST_GROUP_HEARTBEATS: u32 = 30;
+
 /// The clocks and the log time of this node. See the module documentation.
 pub(crate) struct LogClock {
     /// Returns nanoseconds since the Unix epoch. This time may be wrong, and it may jump.
@@ -37,17 +43,19 @@ pub(crate) struct LogClock {
     log_time: Mutex<LogTime>,
     /// Whether the node is asking a leader for log time.
     is_asking: AtomicBool,
+    /// Whether this is the clock of the node's first group.
+    is_first: AtomicBool,
 }
 
 impl LogClock {
-    pub(crate) fn new(wall_clock: fn() -> u64, timeout: Duration) -> Self {
-        LogClock {
-            wall_clock,
-            timeout,
-            began: Instant::now(),
-            log_time: Mutex::default(),
-            is_asking: AtomicBool::default(),
-        }
+    pub(crate) fn new(wall_clock: fn() -> u64, timeout: Duration, peers: &Peers) -> Arc<Self> {
+        let (log_time, is_asking, is_first) = Default::default();
+        let clock =
+            Arc::new(LogClock { wall_clock, timeout, began: Instant::now(), log_time, is_asking, is_first });
+        let offered = clock.clone();
+        let is_first = peers.cluster().offer_clock(Box::new(move || offered.reading().log_time_ns));
+        clock.is_first.store(is_first, Ordering::Relaxed);
+        clock
     }
 
     fn log_time(&self) -> MutexGuard<'_, LogTime> {
@@ -135,9 +143,27 @@ impl LogClock {
                 readings.iter().all(|reading| reading.log_time_ns.is_none()),
                 "no voter knows log time, which begins at the median of their clocks"
             );
-            begins = begins.max(initial_time(&readings).unwrap_or(0));
+            let borrowed = self.borrow_time(&readings, peers).await;
+            begins = begins.max(borrowed.or_else(|| initial_time(&readings)).unwrap_or(0));
         }
         self.log_time().lead(self.monotonic(), term, begins);
+    }
+
+    /// Returns the log time of the first group, if this is another group and none of its voters knows log time. Such a group may have
+    /// only one voter, whose wall clock may be wrong. The first group has the clocks of the whole cluster behind it.
+    async fn borrow_time(&self, readings: &[ClockReading], peers: &Peers) -> Option<u64> {
+        if self.is_first.load(Ordering::Relaxed)
+            || readings.iter().any(|reading| reading.log_time_ns.is_some())
+        {
+            return None;
+        }
+        let patience =
+            if readings.len() < CLOCKS_MIN { self.timeout * FIRST_GROUP_HEARTBEATS } else { Duration::ZERO };
+        let until = Instant::now() + patience;
+        while peers.cluster().time().is_none() && Instant::now() < until {
+            runtime::sleep(self.timeout / 2).await;
+        }
+        peers.cluster().time()
     }
 
     /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of each set of voters has

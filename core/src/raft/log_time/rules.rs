@@ -10,6 +10,7 @@
 //! - Followers learn log time from every append, including heartbeats. When a follower becomes the leader, it continues from the log time
 //!   that it has learned.
 //! - After a restart of all voters, no voter knows log time. Then log time starts at the lower median of the voters' wall clocks.
+//!   A further group takes the log time of the first group instead, if its leader knows that time or learns it soon.
 //! - Log time never starts earlier than the latest log time in the log. A group whose log has none takes that of the first group.
 //!
 //! Times are nanoseconds since the Unix epoch. [`crate::raft::log_time`] reads the clocks.
