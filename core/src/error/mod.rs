@@ -70,9 +70,11 @@ pub enum ProposeError {
         "the key's number is too old: its command may have been applied before, but never will be from now on"
     )]
     KeyTooOld,
-    /// The command was applied once, but its reply is gone. There are two possible reasons. First, the client may have confirmed earlier
-    /// that it no longer needs the reply. Second, the replies to one batch of commands may not fit into one message (32 MiB). The command
-    /// is not applied again.
+    /// The command was applied once, but its reply is gone. The command is not applied again. There are three possible reasons:
+    ///
+    /// - The client has confirmed earlier that it no longer needs the reply.
+    /// - The replies to one batch of commands did not fit into one message (32 MiB).
+    /// - The client had to ask again, and later replies have taken the place of this one. A group stores 64 MiB of replies.
     #[error("the command was applied, but its reply is no longer available")]
     ReplyGone {
         /// The log index of the command, if it is still known.
