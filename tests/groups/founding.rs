@@ -1,10 +1,10 @@
-//! The founder of the directory loses its disk after the others have voted for it, and before they have any entry from it.
+//! The founder of the directory fails after the others have voted for it, and before they have any entry from it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use lovebird::{Health, NodeId};
+use lovebird::{Change, Health, NodeId};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 
@@ -78,6 +78,24 @@ async fn the_directory_survives_its_founder() {
     cluster.start(3).await;
     trap.spring(&mut cluster).await;
     cluster.until_in_place().await;
+    write_to_all(&cluster.client().await, 1).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
+    // Node 4 has no groups at first, so the cluster has no directory yet.
+    let mut cluster = Cluster::new(4, |id| vec![counts(1, None); usize::from(id != 4)]);
+    cluster.start_all(1..=4).await;
+    cluster
+        .until("all are ready", || cluster.nodes.values().all(|node| node.health() == Health::Ready))
+        .await;
+    cluster.shut_down(4).await;
+    tokio::time::sleep(cluster.options.election * 4).await;
+    let operator = cluster.operator().with_timeout(cluster.options.election * 4);
+    let refusal = operator.change(Change::Remove { node: 3 }, None, |_| {}).await.unwrap_err().to_string();
+    assert!(refusal.contains("node 4 is down: start or remove that node first"), "{refusal}");
+    cluster.change(Change::Remove { node: 4 }).await;
     write_to_all(&cluster.client().await, 1).await;
     cluster.end().await;
 }

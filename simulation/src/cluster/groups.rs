@@ -154,6 +154,11 @@ impl<S: Subject> Cluster<S> {
         directories.max_by_key(|directory| directory.index)
     }
 
+    /// Whether a group may have left a node. The group can then begin a version that this node does not support.
+    fn has_moved_away(&self, group: GroupId, node: u64) -> bool {
+        self.leader_of(group).is_none_or(|leader| leader.members.iter().all(|member| member.id != node))
+    }
+
     /// Reports each node's directory to the checker. Checks that no group has stopped by itself.
     pub(crate) fn observe_groups(&self) {
         for (id, replica) in self.replicas().into_iter().filter(|_| self.env.groups.is_some()) {
@@ -166,6 +171,7 @@ impl<S: Subject> Cluster<S> {
             for status in report.replicas {
                 if let ReplicaActivity::Stopped(reason) = status.activity
                     && !reason.contains("still starting")
+                    && !(reason.contains("needs an upgrade") && self.has_moved_away(status.group, id))
                 {
                     let message = format!("the replica on node {id} stopped by itself: {reason}");
                     self.env.checker.of_group(status.group).violation(Invariant::NoUnexpectedStop, message);

@@ -27,7 +27,7 @@ use super::planner::{Planner, groups};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Placement};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::members::changer::to_reply;
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, FollowerProgress, GroupsRequest, MembershipVersion, Replies, Role,
     Standing, TransportResult,
@@ -138,6 +138,25 @@ impl Groups {
         })
     }
 
+    /// Before the cluster has a directory, refuses to remove a running node while another one is down. That one may have founded the
+    /// directory just before it failed. When it returns, it needs a majority of the nodes that it knew.
+    fn check_no_founder_is_down(&self, change: &Change) -> Result<(), Refusal> {
+        let membership = self.first().consensus.membership();
+        let leaving = leaving(&intents(change, &membership));
+        let is_up = |disk: &RaftId| *disk == self.disk() || self.parts.liveness.is_node_up(*disk);
+        let has_no_groups = |disk: &RaftId| lock(&self.silent).get(disk) == Some(&true);
+        let down = membership.members.keys().find(|disk| !is_up(disk) && !has_no_groups(disk));
+        match down
+            .filter(|_| membership.members.keys().any(|disk| leaving.contains(&disk.node) && is_up(disk)))
+        {
+            Some(down) => Err(Refusal::temporary(format!(
+                "the cluster has not begun its groups yet, and node {} is down: start or remove that node first",
+                down.node
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Refuses to replace the disk of a node that still runs, if a group needs that disk for its majority. The old process would stop, and
     /// its groups cannot move first: the directory knows only one disk for each node.
     fn check_disk_is_spare(&self, node: NodeId) -> Result<(), Refusal> {
@@ -169,6 +188,8 @@ impl Groups {
         let leads = self.first().consensus.leadership().role == Role::Leader;
         if leads && self.has_directory_anywhere() {
             self.check_on_leader(&request).await?;
+        } else if leads {
+            self.check_no_founder_is_down(&request.change)?;
         }
         let mut replies = self.first().changer.serve(request).await;
         loop {
