@@ -27,7 +27,10 @@ pub(super) async fn finding(
     is_final: impl Fn(&Divergence) -> bool,
 ) -> Divergence {
     let found = || cluster.node(node).divergences().into_iter().map(|(_, found)| found).find(&is_final);
-    until(&format!("node {node} has found the difference"), found).await
+    let found = until(&format!("node {node} has found the difference"), found).await;
+    // A node shows its finding a moment before its health changes.
+    until("the node shows its stop", || (!found.has_stopped || !serves(cluster, node)).then_some(())).await;
+    found
 }
 
 pub(super) fn serves(cluster: &Cluster<Mixer>, node: u64) -> bool {
