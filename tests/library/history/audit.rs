@@ -33,6 +33,15 @@ pub(super) async fn finding(
     found
 }
 
+pub(super) async fn wait_for_alarm(cluster: &Cluster<Mixer>, node: u64, is_expected: impl Fn(&str) -> bool) {
+    let waiting = async {
+        while !is_expected(&alarms(cluster, node).await) {
+            tokio::time::sleep(options().heartbeat).await;
+        }
+    };
+    assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "{}", alarms(cluster, node).await);
+}
+
 pub(super) fn serves(cluster: &Cluster<Mixer>, node: u64) -> bool {
     cluster.node(node).health() != Health::Stopped
 }
@@ -84,7 +93,7 @@ async fn without_a_majority_all_nodes_go_on_and_warn() {
         let found = finding(&cluster, node, |_| true).await;
         assert_eq!((found.first, found.last, found.command.as_deref()), (21, 21, Some("List")));
         assert!(found.outvoted.is_empty() && !found.has_stopped);
-        assert!(alarms(&cluster, node).await.contains("differ at record 21; no majority agrees"));
+        wait_for_alarm(&cluster, node, |text| text.contains("differ at record 21; no majority agrees")).await;
     }
     write(&client, 41..=50).await;
     assert!(ALL.iter().all(|node| serves(&cluster, *node)));
@@ -111,7 +120,10 @@ async fn only_a_majority_of_the_same_build_stops_a_node() {
         write(&cluster.client(), 1..=60).await;
         for node in ALL {
             assert!(!finding(&cluster, node, |found| found.outvoted == [3]).await.has_stopped);
-            assert!(alarms(&cluster, node).await.contains("node 3 differs from a majority at record 53"));
+            wait_for_alarm(&cluster, node, |text| {
+                text.contains("node 3 differs from a majority at record 53")
+            })
+            .await;
         }
         write(&cluster.client(), 61..=70).await;
         cluster.applied(70).await;

@@ -4,7 +4,7 @@ use lovebird::{Health, Options, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 
-use super::audit::{finding, flip, options, serves};
+use super::audit::{finding, flip, options, serves, wait_for_alarm};
 use super::service::{Mixer, alarms, snapshot, start, state_at, write};
 
 /// Node 1 leads and is damaged, and node 3 is down. The nodes take a snapshot after the record `snapshot_at`, and find their difference at
@@ -44,7 +44,7 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
     let mut cluster = cluster_with_a_copy(59).await;
     cluster.kill(2).await;
     cluster.restart(2).await;
-    wait_for_alarm(&cluster, |text| {
+    wait_for_alarm(&cluster, 2, |text| {
         text.contains("before its start, node 2 differed from node 1 at log index 53")
     })
     .await;
@@ -53,7 +53,7 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
     for node in [1, 3] {
         replace(&mut cluster, node).await;
     }
-    wait_for_alarm(&cluster, |text| !text.contains("differ")).await;
+    wait_for_alarm(&cluster, 2, |text| !text.contains("differ")).await;
     assert_no_warning_after_a_restart(&mut cluster).await;
 }
 
@@ -118,13 +118,4 @@ async fn replace(cluster: &mut Cluster<Mixer>, node: u64) {
     cluster.lose_disk(node);
     cluster.start_again(node, IfEmpty::Replace).await.unwrap();
     until("the new disk votes", || (cluster.node(node).health() == Health::Ready).then_some(())).await;
-}
-
-async fn wait_for_alarm(cluster: &Cluster<Mixer>, is_expected: impl Fn(&str) -> bool) {
-    let waiting = async {
-        while !is_expected(&alarms(cluster, 2).await) {
-            tokio::time::sleep(options().heartbeat).await;
-        }
-    };
-    assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "{}", alarms(cluster, 2).await);
 }
