@@ -123,7 +123,9 @@ impl SnapshotManager {
     pub(crate) async fn run(mut self) {
         let due = self.replica.snapshot_due();
         let mut pause = None;
-        if let Some(last) = self.consensus.snapshot().filter(|_| self.history.retention.is_on()) {
+        // Ask the store, because consensus reports its snapshot only some time after its start.
+        let newest = || self.history.past.snapshots.list().last()?.last;
+        if let Some(last) = self.history.retention.is_on().then(newest).flatten() {
             self.purge_allowed = self.purge_point(last.raft_index);
             // The limits may have changed, and a crash may have brought deleted snapshots back.
             if self.purge().await.is_err() {
