@@ -123,9 +123,7 @@ impl SnapshotManager {
     pub(crate) async fn run(mut self) {
         let due = self.replica.snapshot_due();
         let mut pause = None;
-        // Ask the store, because consensus reports its snapshot only some time after its start.
-        let newest = || self.history.past.snapshots.list().last()?.last;
-        if let Some(last) = self.history.retention.is_on().then(newest).flatten() {
+        if let Some(last) = self.history.retention.is_on().then(|| self.stored_snapshot()).flatten() {
             self.purge_allowed = self.purge_point(last.raft_index);
             // The limits may have changed, and a crash may have brought deleted snapshots back.
             if self.purge().await.is_err() {
@@ -191,6 +189,11 @@ impl SnapshotManager {
                 Err(Failure::Stopped) => return,
             }
         }
+    }
+
+    /// The last entry of the newest snapshot. Asks the store, because consensus reports its snapshot only some time after its start.
+    fn stored_snapshot(&self) -> Option<EntryId> {
+        self.history.past.snapshots.list().last()?.last
     }
 
     fn turn(&self) -> Turn {
