@@ -1,6 +1,7 @@
 //! Subscriptions to replies and events.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use lovebird::{Outputs, SubscribeError};
 use lovebird_tests::in_memory::{ALL, LONG};
@@ -78,9 +79,27 @@ async fn outputs_that_no_node_can_replay_end_with_an_error() {
     options.replays.count = 0;
     let (cluster, _) = start(3, options).await;
     write(&cluster.client(), 1..=3).await;
-    let error =
-        tokio::time::timeout(LONG, cluster.client().outputs::<u64>(2).next()).await.unwrap().unwrap_err();
+    // If all nodes have failed, there is nobody to wait for.
+    let (mut outputs, soon) = (cluster.client().outputs::<u64>(2), Duration::from_secs(9));
+    let error = tokio::time::timeout(soon, outputs.next()).await.unwrap().unwrap_err();
     assert!(error.http_status() == 500 && error.to_string().contains("allows no replays"), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_node_that_fails_again_and_again_does_not_stand_for_those_that_are_down() {
+    let (mut cluster, probes) = start(3, keeping(None)).await;
+    write(&cluster.client(), 1..=3).await;
+    cluster.applied(3).await;
+    let mut outputs = cluster.client().outputs::<u64>(1);
+    probes.poison.store(1, Ordering::SeqCst);
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    let begun = Instant::now();
+    let error = tokio::time::timeout(LONG, outputs.next()).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("panicked on record 1"), "{error:?}");
+    assert!(begun.elapsed() >= Duration::from_secs(10), "gave up after {:?}", begun.elapsed());
+    probes.poison.store(0, Ordering::SeqCst);
+    expect(&mut outputs, 1..=3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

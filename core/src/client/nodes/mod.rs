@@ -81,7 +81,7 @@ impl Nodes {
 
     /// One address for each member. A given address may be a second name of a member, or belong to a former member. If the client cannot
     /// use the addresses of most members, returns all nodes.
-    fn distinct(&self) -> Vec<KnownNode> {
+    pub(super) fn distinct(&self) -> Vec<KnownNode> {
         let ring = lock(&self.ring);
         let members: Vec<_> =
             ring.nodes.iter().filter(|(address, _)| ring.members.contains(address)).cloned().collect();

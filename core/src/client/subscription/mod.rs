@@ -30,10 +30,12 @@ use crate::format::record::{Record, records};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    ClusterInfo, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError, TransportResult,
+    ClusterInfo, Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
+    TransportResult,
 };
 use crate::service::machine::read_state;
 use crate::service::{Model, Service};
+use outputs::Failures;
 pub use outputs::{Output, Outputs};
 use registration::Registration;
 
@@ -127,9 +129,11 @@ pub struct Subscription<S: Service> {
     if_purged: IfPurged,
     with_outputs: bool,
     registration: Option<Registration>,
-    /// Number of times that a node could not compute the next output.
-    failures: usize,
+    /// `None` unless a node has failed to compute the next output.
+    failures: Option<Failures>,
     stream: Option<Replies<SubscribeReply>>,
+    /// The node that has opened the last stream.
+    node: Option<Arc<dyn Endpoint>>,
     /// The value of `turn` that [`Nodes::preferred`] returned together with the current node.
     turn: usize,
     /// Time of the node's last message. If the node has sent nothing yet, this is the time of the first attempt.
@@ -179,8 +183,9 @@ impl<S: Service> Subscription<S> {
             if_purged: IfPurged::Tell,
             with_outputs: false,
             registration: None,
-            failures: 0,
+            failures: None,
             stream: None,
+            node: None,
             turn: 0,
             last_reply: Instant::now(),
             message_timeout: SILENCE_MAX,
@@ -230,7 +235,7 @@ impl<S: Service> Subscription<S> {
                 registration.report(&self.nodes, self.next);
             }
             if let Some(arrived) = self.arrived.pop_front() {
-                (self.next, self.failures) = (arrived.index + 1, 0);
+                (self.next, self.failures) = (arrived.index + 1, None);
                 return Ok(Item::Record(arrived));
             }
             let Some(stream) = &mut self.stream else {
@@ -309,7 +314,7 @@ impl<S: Service> Subscription<S> {
                     return Ok(());
                 }
                 self.node_version = status.versions.service;
-                (self.stream, self.last_reply) = (Some(stream), Instant::now());
+                (self.stream, self.node, self.last_reply) = (Some(stream), Some(endpoint), Instant::now());
             }
             Ok(Err(error)) => {
                 tracing::debug!(%error, "a subscription goes on at another node");

@@ -1,6 +1,7 @@
 //! Subscriptions to the replies and events of the records.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -12,8 +13,13 @@ use crate::format::codec::{Bincode, Codec, CodecError, Data};
 use crate::format::entry::EntryKind;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::reply::replies;
+use crate::ports::runtime::Instant;
+use crate::ports::transport::Endpoint;
 use crate::service::Service;
 use crate::service::context::{decode_events, decode_reply};
+
+/// If some nodes cannot compute an output and the others cannot be reached, the subscription tries for this long.
+const FAILING_MAX: Duration = Duration::from_secs(10);
 
 /// A record, and what it came to.
 #[non_exhaustive]
@@ -75,6 +81,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
     /// # Errors
     /// The errors of [`Subscription::next`]. After [`SubscribeError::Purged`], no reachable node can compute the next output any more.
     /// [`SubscribeError::Ended`] with [`Cause::Refused`] says that the replay fails on all nodes, for example because the state is too large.
+    /// The subscription waits ten seconds for nodes that it cannot reach. After this error, the next call tries all nodes again.
     /// After [`SubscribeError::Codec`], the next call continues with the following record.
     pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
         let index = self.subscription.next;
@@ -103,15 +110,33 @@ impl<S: Service, E: Data> Outputs<S, E> {
     }
 }
 
+/// The nodes that have failed to compute the next output.
+pub(super) struct Failures {
+    nodes: Vec<Arc<dyn Endpoint>>,
+    since: Instant,
+}
+
+impl Failures {
+    fn includes(&self, node: &Arc<dyn Endpoint>) -> bool {
+        self.nodes.iter().any(|failed| Arc::ptr_eq(failed, node))
+    }
+}
+
 impl<S: Service> Subscription<S> {
-    /// Called when a node cannot compute the next output. Gives up when each node has had its turn.
+    /// Called when a node cannot compute the next output. Gives up when all nodes have failed, or when one fails again after [`FAILING_MAX`].
     pub(super) async fn count_failure(&mut self, reason: String) -> Result<(), SubscribeError> {
-        self.failures += 1;
+        let failures =
+            self.failures.get_or_insert_with(|| Failures { nodes: Vec::new(), since: Instant::now() });
+        let new = self.node.take().filter(|node| !failures.includes(node));
+        let is_overdue = new.is_none() && failures.since.until(Instant::now()) >= FAILING_MAX;
+        failures.nodes.extend(new);
+        // The cause may be the disk of one node. So a node that is down for a moment must get its turn.
+        let is_final = is_overdue || self.nodes.distinct().iter().all(|(_, node)| failures.includes(node));
         self.try_next_node().await;
-        if self.failures < self.nodes.all().len() {
+        if !is_final {
             return Ok(());
         }
-        self.failures = 0;
+        self.failures = None;
         Err(SubscribeError::Ended { reason, cause: Cause::Refused })
     }
 
