@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lovebird_core::client::Client;
-use lovebird_core::error::{QueryError, SubscribeError};
+use lovebird_core::error::{Cause, QueryError, SubscribeError};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
@@ -26,6 +26,8 @@ pub(super) struct Historian<S: Subject> {
     pub(super) checker: Checker,
     pub(super) stop: Arc<AtomicBool>,
     pub(super) rng: Rng,
+    /// Whether the plan may damage the disks of all nodes that this client knows. Then no node may be able to replay a record.
+    pub(super) may_lose_all: bool,
 }
 
 impl<S: Subject> Historian<S> {
@@ -66,6 +68,7 @@ impl<S: Subject> Historian<S> {
                 Ok(Err(SubscribeError::Purged { first, .. })) => {
                     return self.checker.on_past_not_kept(self.id, next, first);
                 }
+                Ok(Err(SubscribeError::Ended { cause: Cause::Refused, .. })) if self.may_lose_all => return,
                 Ok(Err(error)) => return self.violation(&error.to_string()),
                 Err(_) => return,
             };

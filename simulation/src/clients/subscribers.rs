@@ -54,7 +54,9 @@ impl Subscribers {
         let catch_up = Arc::new(AtomicBool::new(false));
         let mut tasks = Vec::new();
         for SubscriberPlan { address: id, group, only_node, seed } in plan.subscribers.iter().cloned() {
-            let nodes = only_node.map_or_else(|| plan.all_nodes().into_iter().collect(), |node| vec![node]);
+            let nodes: Vec<u64> =
+                only_node.map_or_else(|| plan.all_nodes().into_iter().collect(), |node| vec![node]);
+            let may_lose_all = plan.flips_bits() && (plan.beyond || nodes.len() == 1);
             let transport = network.transport(&address(id));
             let (checker, catch_up) = (checker.of_group(group), catch_up.clone());
             checker.on_subscribe(id);
@@ -77,6 +79,7 @@ impl Subscribers {
                     checker: checker.clone(),
                     stop: catch_up.clone(),
                     rng: Rng::new(seed, 1),
+                    may_lose_all,
                 };
                 let subscriber =
                     Subscriber::<S> { id, client, checker, catch_up, rng, last_index, is_new, is_behind };

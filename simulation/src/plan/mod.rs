@@ -74,6 +74,11 @@ impl Plan {
         self.steps.iter().any(|step| matches!(step.fault, Fault::ClockJump { .. }))
     }
 
+    /// Whether a bit flips on any disk.
+    pub fn flips_bits(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.fault, Fault::FlipBit { .. }))
+    }
+
     /// Whether nodes get another build of the service during this plan. If so, all nodes begin with the older build.
     pub fn has_builds(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.fault, Fault::Deploy { .. }))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lovebird_core::client::Client;
+use lovebird_core::client::operator::Operator;
 use lovebird_core::client::subscription::{Event, Logged};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::runtime::{self, Instant};
@@ -12,7 +13,7 @@ use lovebird_core::ports::transport::Read;
 use super::POLL_INTERVAL;
 use crate::check::{Checker, Invariant, ProposeMode, Session, logs, replay};
 use crate::clients::propose;
-use crate::cluster::{Cluster, Replica};
+use crate::cluster::{Cluster, Replica, address};
 use crate::plan::{Plan, Rng};
 use crate::service::{self, Answer, ProposalId, ProposalKind, Query, Subject, TaggedCommand};
 use crate::workload::Workload;
@@ -172,7 +173,8 @@ impl<S: Subject> Probe<S> {
         let (index, Some(timer)) = self.checker.last_timer() else { return };
         // If a member has lost its data before the first version entry, the cluster never allows wakes.
         let leader = self.cluster.leader_of(self.group()).filter(|status| status.versions.allow_wakes());
-        let Some(now) = leader.and_then(|status| status.clock?.log_time_ns) else { return };
+        let Some(leader) = leader else { return };
+        let Some(now) = self.log_time_of(leader.id).await else { return };
         let left = Duration::from_nanos(timer.saturating_sub(now));
         if left > TIMER_HORIZON {
             return;
@@ -188,6 +190,13 @@ impl<S: Subject> Probe<S> {
             runtime::sleep(POLL_INTERVAL).await;
         }
         lovebird_core::sometimes!("an idle service is woken");
+    }
+
+    /// Asks a node for its log time. A direct call would read this task's monotonic clock, which differs from the node's after a drift.
+    async fn log_time_of(&self, node: u64) -> Option<u64> {
+        let operator = Operator::over(&self.cluster.network().transport(&address(ADDRESS)), [address(node)]);
+        let (_, status) = operator.for_group(self.group()).statuses().await.pop()?;
+        status.ok()?.clock?.log_time_ns
     }
 
     /// Reports a violation. The first line says what is wrong. Each other line has the status of a running node.
