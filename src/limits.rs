@@ -29,7 +29,7 @@
 //! | time that a command or a query waits in the queue | client | [`TIMEOUT_MAX`] | the node refuses the command or the query |
 //! | replies and answers that the caller has not read | client | memory | instead of further replies, the caller gets "unknown" or "try again later" |
 //! | records and state for subscribers | client | memory | the node sends more slowly; it drops a subscriber that reads nothing for 30 s |
-//! | [replays](crate::guide::history) | all | [`ReplayLimits`](crate::ReplayLimits), and one at a time for each connection; [`TIMEOUT_MAX`] each | the question waits; a larger state is refused |
+//! | [replays](crate::guide::history) | all | [`ReplayLimits`](crate::ReplayLimits), and one at a time for each connection; [`TIMEOUT_MAX`] each | the question waits for 2 s, and then goes to another node; a larger state is refused |
 //! | a state as text | all | 16 MiB | the text is cut |
 //! | registered subscribers | client | [`SUBSCRIBERS_MAX`], with names of [`SUBSCRIBER_NAME_BYTES_MAX`] | new ones are refused |
 //! | a snapshot export | operator | memory, 2 MiB | the export is refused |
@@ -38,6 +38,13 @@
 //!
 //! If there are too many new connections, the node groups them by IP address, and by whether they have sent a byte. It closes the oldest
 //! connection of the largest group.
+//!
+//! Two kinds of memory are not under control yet:
+//!
+//! - An open stream keeps a buffer for its largest request, and one for its largest reply. These buffers do not count as memory. So
+//!   600 subscriptions that have each carried a command of 1 MB take 600 MB until they end.
+//! - A reply that the caller never reads counts as memory until the caller ends its call or its connection. So many such connections
+//!   can make the node refuse other clients.
 //!
 //! Without TLS, all callers count as clients, and any caller can claim to be another node.
 

@@ -138,8 +138,12 @@ impl Services {
 
 #[cfg(test)]
 mod tests {
+    use lovebird_core::ports::access::{Caller, CallerRole};
+    use lovebird_core::ports::budget::Budget;
+
     use super::*;
     use crate::conformance::{Behavior, ScriptedNode};
+    use crate::grpc::connection_limit::Registry;
 
     #[tokio::test]
     async fn a_cancelled_call_is_not_malformed() {
@@ -149,5 +153,20 @@ mod tests {
                 Request::post("/lovebird.v1.Clients/Status").body(Body::new(body.to_owned())).unwrap();
             assert_eq!(blames_the_request(&services.call(request).await.unwrap()), is_malformed);
         }
+    }
+
+    /// If the caller's window is closed, the HTTP/2 library never asks for the body.
+    #[tokio::test]
+    async fn a_single_reply_counts_before_anybody_asks_for_it() {
+        let node = ScriptedNode::new(Behavior::Answer).0 as Arc<dyn Endpoint>;
+        let registration =
+            Registry::new(1).register(&node, Ok(Caller::new(CallerRole::Client, "a"))).unwrap();
+        let (call, account) = (registration.remote.call().unwrap(), Budget::new(1 << 20).account());
+        let request = Request::post("/lovebird.v1.Clients/Status").body(Body::new("\0".repeat(5))).unwrap();
+        let response = Services::new(node).call(request).await.unwrap();
+        let response = UnsentBody::wrap(response, account.clone(), call);
+        assert!(account.held() > 0);
+        drop(response);
+        assert_eq!(account.held(), 0);
     }
 }

@@ -1,10 +1,10 @@
 //! Makes sure that a reply counts towards the memory of its connection until the reply has left the process.
 //!
-//! A handler counts a reply of a stream until the transport asks for the next one. But the HTTP/2 library asks as soon as it has queued
-//! the reply. So a caller that never reads could fill the node with replies that nobody counts. This module prevents that:
+//! A handler reserves memory for a streamed reply until the transport polls for the next reply. But the HTTP/2 library polls as soon as it
+//! has queued the reply. So a caller that never reads could fill the node with replies that nobody counts. This module prevents that:
 //!
-//! - After a large frame, the body waits until that frame is sent. So the handler still counts it.
-//! - The body itself counts small frames, and the reply of a call that has no stream.
+//! - After a large frame, the body waits until that frame is sent. So the handler keeps its reservation.
+//! - The body itself reserves memory for small frames, and for the reply of a call that has no stream.
 
 use std::pin::Pin;
 use std::sync::Arc;

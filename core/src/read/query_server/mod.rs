@@ -172,10 +172,13 @@ impl Stream {
             };
             let Some(held) = self.account.hold(bytes) else {
                 crate::sometimes!("a caller's queries exceed its memory");
-                let busy = self.account.refuse();
-                let all = [quorum, lease, any].into_iter().flatten();
-                self.with_heartbeats(message.fail(all.map(|part| (part, busy.clone(), true)).collect()))
-                    .await??;
+                // One failure covers all parts. Otherwise the refusal would take the memory that the node lacks.
+                let count = [quorum, lease, any].iter().flatten().map(|part| part.count).sum();
+                let (reason, applied) = (self.account.refuse(), self.server.replica.reached());
+                let outcome = QueryOutcome::Failed { reason, applied, retry: true };
+                let refusal = QueryReply { id, answers: vec![Answers { first: 0, count, outcome }] };
+                let sent = self.with_heartbeats(self.replies.send((Ok(refusal), None))).await?;
+                sent.map_err(|_| ClientGone)?;
                 continue;
             };
             lock(&self.waiting).insert(id);
@@ -308,7 +311,13 @@ impl Message {
             outcome: QueryOutcome::Failed { reason, applied, retry },
         };
         let answers = parts.into_iter().map(failed).collect();
-        self.replies.send((Ok(QueryReply { id: self.id, answers }), None)).await.map_err(|_| ClientGone)
+        self.replies.send(self.held_failures(answers)).await.map_err(|_| ClientGone)
+    }
+
+    /// Builds a reply of failures, and reserves memory for it even beyond the limit. The node then refuses the client's next messages.
+    fn held_failures(&self, answers: Vec<Answers>) -> Reply {
+        let held = self.account.hold_unchecked(answers.iter().map(bytes_of).sum());
+        (Ok(QueryReply { id: self.id, answers }), Some(held))
     }
 
     /// Answers the queries in `parts`. If necessary, uses several jobs of the replica.
@@ -349,20 +358,23 @@ impl Message {
     /// Builds the reply, and reserves memory for it on the client's account until the reply is sent. If the account has too little memory
     /// left, the reply contains an error instead of the answers.
     fn held(&self, mut answers: Vec<Answers>) -> Reply {
-        let bytes = |answers: &Answers| match &answers.outcome {
-            QueryOutcome::Answered { answers, .. } => ITEM_BYTES + answers.len(),
-            QueryOutcome::Panicked { .. } | QueryOutcome::Failed { .. } => ITEM_BYTES,
-        };
-        let held = self.account.hold(answers.iter().map(bytes).sum());
-        if held.is_none() {
-            crate::sometimes!("a node holds no more answers for a sender that does not read them");
-            let applied = self.server.replica.applied_index();
-            let busy = self.account.refuse();
-            for answers in &mut answers {
-                answers.outcome = QueryOutcome::Failed { reason: busy.clone(), applied, retry: true };
-            }
+        if let Some(held) = self.account.hold(answers.iter().map(bytes_of).sum()) {
+            return (Ok(QueryReply { id: self.id, answers }), Some(held));
         }
-        (Ok(QueryReply { id: self.id, answers }), held)
+        crate::sometimes!("a node holds no more answers for a sender that does not read them");
+        let (busy, applied) = (self.account.refuse(), self.server.replica.applied_index());
+        for answers in &mut answers {
+            answers.outcome = QueryOutcome::Failed { reason: busy.clone(), applied, retry: true };
+        }
+        self.held_failures(answers)
+    }
+}
+
+fn bytes_of(answers: &Answers) -> usize {
+    match &answers.outcome {
+        QueryOutcome::Answered { answers, .. } => ITEM_BYTES + answers.len(),
+        QueryOutcome::Failed { reason, .. } => ITEM_BYTES + reason.len(),
+        QueryOutcome::Panicked { .. } => ITEM_BYTES,
     }
 }
 

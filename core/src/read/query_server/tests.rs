@@ -233,11 +233,13 @@ async fn queries_beyond_the_memory_limit_are_refused_until_earlier_ones_are_done
     let mut client = Client::with(&server(), budget.account());
     // About 40 KiB.
     client.ask(1, &[(None, 9, 100, 6_000)]);
-    client.ask(2, &[(Some(Confirm::Quorum), 0, MINUTE, 6_000)]);
+    client.ask(2, &[(Some(Confirm::Quorum), 0, MINUTE, 5_000), (None, 0, MINUTE, 1_000)]);
     let outcome = QueryOutcome::Failed { reason: BUSY.to_owned(), applied: 0, retry: true };
     let refused = QueryReply { id: 2, answers: vec![Answers { first: 0, count: 6_000, outcome }] };
     assert_eq!(client.next().await, refused);
     assert_eq!(client.next().await.id, 1, "the first message is held until its deadline");
+    // A reply counts until the client asks for the next one.
+    client.expect_silence().await;
     while budget.held() > 0 {
         tokio::task::yield_now().await;
     }
@@ -247,6 +249,19 @@ async fn queries_beyond_the_memory_limit_are_refused_until_earlier_ones_are_done
     while budget.held() > 0 {
         tokio::task::yield_now().await;
     }
+}
+
+#[tokio::test]
+async fn unread_failures_count_as_memory() {
+    let budget = Budget::new(usize::MAX);
+    let mut client = Client::with(&server(), budget.account());
+    client.ask(1, &[(None, 9, 0, 1); 1_000]);
+    assert_eq!(client.next().await.answers.len(), 1_000);
+    // The node has released the request by the time that the test's one thread is idle.
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    assert!(budget.held() >= 1_000 * ITEM_BYTES, "{} bytes", budget.held());
+    client.expect_silence().await;
+    assert_eq!(budget.held(), 0);
 }
 
 #[tokio::test]
