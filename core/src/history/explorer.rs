@@ -68,7 +68,7 @@ impl Explorer {
         (self.limit, self.records) = (TimeLimit::new(SLICE_TIME), 0);
         let result = job(self);
         if matches!(result, Err(ReplayError::Interrupted | ReplayError::Failed { .. })) {
-            (self.head, self.anchor) = (None, None);
+            self.discard();
         }
         match result {
             Err(ReplayError::Interrupted) if self.retries < RETRIES_MAX => {
@@ -82,6 +82,11 @@ impl Explorer {
                 result
             }
         }
+    }
+
+    /// Drops the replays. After an error, their states are unknown.
+    pub(super) fn discard(&mut self) {
+        (self.head, self.anchor) = (None, None);
     }
 
     /// Whether the job should pause. A slice always applies at least one record.

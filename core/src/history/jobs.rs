@@ -112,8 +112,15 @@ pub(crate) fn outputs(mut next: u64, bytes_max: usize) -> Job<(Bytes, u64)> {
         }
         let last = explorer.source.past.last_index();
         while batch.is_empty() || (next <= last && batch.len() < bytes_max && !explorer.must_pause()) {
-            explorer.step(|output| output.push(&mut batch))?;
-            next += 1;
+            match explorer.step(|output| output.push(&mut batch)) {
+                Ok(()) => next += 1,
+                // The outputs before the failure are good. The next job fails again, at its first record.
+                Err(ReplayError::Failed { .. }) if !batch.is_empty() => {
+                    explorer.discard();
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(Some((std::mem::take(&mut batch).freeze(), next)))
     })

@@ -38,6 +38,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterId, GroupId};
+use crate::ports::budget::Account;
 use crate::ports::log_store::LogStore;
 use crate::ports::past::{Base, Past};
 use crate::ports::runtime::lock;
@@ -46,6 +47,7 @@ use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
 use crate::replica::Replica;
 use crate::replica::tap::Taps;
 use crate::service::Erased;
+use crate::service::panics::UserValue;
 use bookmarks::Bookmarks;
 use explorer::Explorer;
 pub use keep::Keep;
@@ -93,7 +95,8 @@ impl History {
     /// Allows replays. Only the first call counts.
     pub(crate) fn replay_with(&self, make: MakeService) {
         let (past, origin) = (self.past.clone(), self.past.replica.origin());
-        lock(&self.source).get_or_insert_with(|| Arc::new(Source { past, origin, make }));
+        lock(&self.source)
+            .get_or_insert_with(|| Arc::new(Source { past, origin, make: UserValue::new(make) }));
     }
 
     /// Ends the replays of the whole node. Drops the user's function, because a handle may outlive the node.
@@ -123,15 +126,15 @@ impl History {
         self.node.replays.turn().await
     }
 
-    /// Waits for a replay that can run jobs. The first job begins near the log index `near`.
-    pub(crate) async fn replay(&self, near: u64) -> Result<Seat, ReplayError> {
+    /// Waits for a replay that can run the jobs of the connection `account`. The first job begins near the log index `near`.
+    pub(crate) async fn replay(&self, account: &Account, near: u64) -> Result<Seat, ReplayError> {
         let no_service =
             || ReplayError::failed("this node cannot create a second service: call `Node::replay_with`");
         let source = lock(&self.source).clone();
         let source = source.ok_or_else(|| {
             if self.past.replica.has_stopped() { ReplayError::Interrupted } else { no_service() }
         })?;
-        self.node.replays.enter(source, near).await
+        self.node.replays.enter(source, account, near).await
     }
 }
 
@@ -188,7 +191,7 @@ impl std::fmt::Debug for Archive {
 impl Archive {
     /// Creates an archive of one group. `origin` is the first id of its cluster ([`Identity::origin`](crate::format::identity::Identity::origin)).
     pub fn new(past: Arc<dyn Past>, origin: ClusterId, group: GroupId, make: MakeService) -> Archive {
-        let source = Source { past, origin: origin_of(origin, group), make };
+        let source = Source { past, origin: origin_of(origin, group), make: UserValue::new(make) };
         Archive { explorer: Explorer::new(Arc::new(source), u64::MAX) }
     }
 

@@ -1,7 +1,7 @@
 //! Runs the replays of a node on a few threads. The threads give way to those that serve commands and queries.
 //!
-//! A job keeps its thread until it is done. Jobs that find no free thread wait in the order of their arrival. A replay stays warm after
-//! its job, even if the caller has given up. So a retry continues where the last attempt ended.
+//! A job keeps its thread until it is done. Jobs that find no free thread wait in the order of their arrival, but only for a short time.
+//! A replay stays warm after its job, even if the caller has given up. So a retry continues where the last attempt ended.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,10 +11,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::explorer::Explorer;
 use super::jobs::Job;
 use super::replay::{ReplayError, Source};
+use crate::ports::budget::Account;
 use crate::ports::runtime::{self, Instant, Signal, Worker, lock};
 
 /// A replay and its thread end after one to two times this long without a job.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// A job waits this long for a thread. Then its caller should ask another node.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Limits on the replays of one node, for all its groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +66,8 @@ struct Lease {
     pool: Arc<ReplayPool>,
     thread: Option<Thread>,
     _turn: OwnedSemaphorePermit,
+    /// The connection's turn. A caller that gives up on a slow query must not get a second thread for its retry.
+    _own_turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Drop for Lease {
@@ -122,8 +128,14 @@ impl ReplayPool {
     }
 
     /// Waits for a thread whose replay is near the log index `near`, or for any other.
-    pub(super) async fn enter(self: &Arc<Self>, source: Arc<Source>, near: u64) -> Result<Seat, ReplayError> {
-        let (lease, worker) = self.lease(&source, near).await?;
+    pub(super) async fn enter(
+        self: &Arc<Self>,
+        source: Arc<Source>,
+        account: &Account,
+        near: u64,
+    ) -> Result<Seat, ReplayError> {
+        let leased = runtime::timeout(WAIT_MAX, self.lease(&source, account, near)).await;
+        let (lease, worker) = leased.map_err(|_| ReplayError::Busy)??;
         Ok(Seat { lease, worker, source })
     }
 
@@ -139,8 +151,10 @@ impl ReplayPool {
     async fn lease(
         self: &Arc<Self>,
         source: &Arc<Source>,
+        account: &Account,
         near: u64,
     ) -> Result<(Lease, Worker), ReplayError> {
+        let own_turn = account.replay_turn().await;
         let turn = self.turn().await?;
         let distance = |thread: &Thread| {
             thread.explorer.as_ref().filter(|explorer| Arc::ptr_eq(&explorer.source, source))?.distance(near)
@@ -158,7 +172,7 @@ impl ReplayPool {
             }
         };
         let worker = thread.worker.clone();
-        Ok((Lease { pool: self.clone(), thread: Some(thread), _turn: turn }, worker))
+        Ok((Lease { pool: self.clone(), thread: Some(thread), _turn: turn, _own_turn: own_turn }, worker))
     }
 
     /// Ends the replays that nobody uses. Runs for ever.

@@ -22,7 +22,7 @@ use crate::replica::push_skipped;
 use crate::service::context::Context;
 use crate::service::events::Events;
 use crate::service::machine::Machine;
-use crate::service::panics::contain;
+use crate::service::panics::{UserValue, contain};
 
 /// A replay reads this many bytes of entries at a time.
 const READ_BYTES: usize = 256 << 10;
@@ -32,7 +32,7 @@ pub(super) struct Source {
     pub(super) past: Arc<dyn Past>,
     /// The seed of the service's random numbers.
     pub(super) origin: ClusterId,
-    pub(super) make: MakeService,
+    pub(super) make: UserValue<MakeService>,
 }
 
 /// The reason why a replay cannot reach a log index.
@@ -44,6 +44,9 @@ pub(crate) enum ReplayError {
     /// The node has deleted a snapshot or an entry during the replay, or has ended. A retry may help.
     #[error("the history has changed during the replay")]
     Interrupted,
+    /// Other jobs occupy the replays. Another node may be free.
+    #[error("no replay is free")]
+    Busy,
     /// A retry would fail again. The cause may name files or contain user data, so callers on other machines see only the summary.
     #[error("{summary}{}", cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default())]
     Failed { summary: String, cause: Option<String> },

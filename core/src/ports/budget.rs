@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use futures_util::stream::{self, Stream};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Error text for a caller that has reached its memory limit.
 pub const BUSY: &str = "the node is busy and holds no more for this caller; try again later";
@@ -43,7 +43,12 @@ impl Budget {
     /// Creates the account of a new connection.
     pub fn account(&self) -> Account {
         let (held, is_trusted) = (AtomicUsize::new(0), AtomicBool::new(false));
-        Account(Arc::new(Holder { total: self.0.clone(), held, is_trusted, replay: Semaphore::new(1) }))
+        Account(Arc::new(Holder {
+            total: self.0.clone(),
+            held,
+            is_trusted,
+            replay: Arc::new(Semaphore::new(1)),
+        }))
     }
 
     /// Returns the number of requests that were refused since the last call.
@@ -66,7 +71,7 @@ struct Holder {
     total: Arc<Total>,
     held: AtomicUsize,
     is_trusted: AtomicBool,
-    replay: Semaphore,
+    replay: Arc<Semaphore>,
 }
 
 impl Account {
@@ -92,8 +97,8 @@ impl Account {
     }
 
     /// Waits until no other replay runs or waits for this connection. So one connection cannot keep the others from their replays.
-    pub(crate) async fn replay_turn(&self) -> Option<SemaphorePermit<'_>> {
-        if self.is_trusted() { None } else { self.0.replay.acquire().await.ok() }
+    pub(crate) async fn replay_turn(&self) -> Option<OwnedSemaphorePermit> {
+        if self.is_trusted() { None } else { self.0.replay.clone().acquire_owned().await.ok() }
     }
 
     /// Counts a request that did not fit, and returns the error text for its caller.

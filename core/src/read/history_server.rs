@@ -96,9 +96,8 @@ async fn answer(
                     "there is no record {needed} yet: the last one here is {applied}"
                 )));
             }
-            let _turn = account.replay_turn().await;
             let run = |seat: Seat| seat.run(job, |index| reached.store(index, Ordering::Relaxed));
-            history.replay(*needed.start()).and_then(run).await.map(|(reply, _)| reply)
+            history.replay(account, *needed.start()).and_then(run).await.map(|(reply, _)| reply)
         }
         (None, Question::Subscribers) => Ok(HistoryReply::Subscribers(history.node.bookmarks.list(group))),
         (None, Question::Register { name, need, incarnation }) => {
@@ -130,7 +129,9 @@ async fn answer(
             let first = history.first();
             Ok(HistoryReply::NotKept { first, elsewhere: others.with_history_before(first).await })
         }
-        Err(error @ ReplayError::Interrupted) => Err(TransportError::Refused(error.to_string())),
+        Err(error @ (ReplayError::Interrupted | ReplayError::Busy)) => {
+            Err(TransportError::Refused(error.to_string()))
+        }
         Err(error) => Ok(HistoryReply::Failed(summary(&error))),
     }
 }

@@ -4,6 +4,7 @@ mod service;
 
 mod audit;
 mod disputes;
+mod slow_services;
 mod keeping;
 mod outputs;
 mod past_states;

@@ -3,10 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use lovebird::{Outputs, SubscribeError};
-use lovebird_tests::in_memory::{ALL, LONG};
+use lovebird_tests::in_memory::{ALL, LONG, until};
 
-use super::service::{Command, EVERYTHING, Mixer, Reply, keeping, mix, snapshot, start, state_at, write};
+use super::service::{
+    Command, EVERYTHING, Mixer, Reply, first, keeping, mix, snapshot, start, state_at, write,
+};
 
 /// Checks that exactly the outputs of these records come next.
 async fn expect(outputs: &mut Outputs<Mixer, u64>, indexes: std::ops::RangeInclusive<u64>) {
@@ -100,6 +103,31 @@ async fn one_node_that_fails_again_and_again_does_not_stand_for_those_that_are_d
     assert!(begun.elapsed() >= Duration::from_secs(10), "gave up after {:?}", begun.elapsed());
     probes.poison.store(0, Ordering::SeqCst);
     expect(&mut outputs, 1..=3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_record_ends_the_outputs_just_before_it_even_for_a_hasty_caller() {
+    let (cluster, probes) = start(1, keeping(None)).await;
+    write(&cluster.client(), 1..=10).await;
+    probes.poison.store(8, Ordering::SeqCst);
+    let mut outputs = cluster.client().outputs::<u64>(1);
+    expect(&mut outputs, 1..=7).await;
+    // Each look drops the future, as a `select!` would.
+    let error = until("the error arrives", || outputs.next().now_or_never()).await.unwrap_err();
+    assert!(error.to_string().contains("panicked on record 8"), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_relays_outputs_tries_each_node_that_has_them() {
+    let (cluster, probes) = start(3, keeping(None)).await;
+    write(&cluster.client(), 1..=10).await;
+    snapshot(&cluster, &[1], 10).await;
+    until("node 1 has purged its log", || (first(&cluster, 1) == 10).then_some(())).await;
+    probes.poison.store(1, Ordering::SeqCst);
+    for immune in [3, 2] {
+        probes.immune.store(immune, Ordering::SeqCst);
+        expect(&mut cluster.node(1).client().outputs(1), 1..=10).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

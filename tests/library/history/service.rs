@@ -42,6 +42,8 @@ pub struct Probes {
     pub replays: Gate,
     /// Replays panic at this log index.
     pub poison: AtomicU64,
+    /// The replays of this node do not panic.
+    pub immune: AtomicU64,
 }
 
 pub struct Mixer {
@@ -75,7 +77,11 @@ impl StateMachine for Mixer {
         if is_replay {
             self.probes.replays.pass();
             self.probes.replayed.fetch_add(1, Ordering::SeqCst);
-            assert_ne!(self.probes.poison.load(Ordering::SeqCst), context.index(), "a planted panic");
+            let is_immune = self.probes.immune.load(Ordering::SeqCst) == self.node;
+            assert!(
+                is_immune || self.probes.poison.load(Ordering::SeqCst) != context.index(),
+                "a planted panic"
+            );
         } else if self.probes.chatty.load(Ordering::SeqCst) == self.node {
             context.emit(&0_u64);
         }

@@ -318,10 +318,11 @@ impl<S: Service> Subscription<S> {
             }
             Ok(Err(error)) => {
                 tracing::debug!(%error, "a subscription goes on at another node");
-                self.try_next_node().await;
                 if self.denials.are_final(&self.nodes, &endpoint, &error) {
+                    self.leave_node();
                     return Err(SubscribeError::Ended { reason: error.to_string(), cause: Cause::Denied });
                 }
+                self.try_next_node().await;
             }
             Err(_) => self.try_next_node().await,
         }
@@ -344,10 +345,14 @@ impl<S: Service> Subscription<S> {
         Ok(true)
     }
 
-    async fn try_next_node(&mut self) {
+    fn leave_node(&mut self) {
         self.stream = None;
         self.nodes.try_next(self.turn);
         self.last_reply = Instant::now();
+    }
+
+    async fn try_next_node(&mut self) {
+        self.leave_node();
         runtime::sleep(RETRY_INTERVAL).await;
     }
 

@@ -21,7 +21,7 @@ use crate::service::context::{decode_events, decode_reply};
 /// If some nodes cannot compute an output and the others cannot be reached, the subscription tries for this long.
 const FAILING_MAX: Duration = Duration::from_secs(10);
 
-/// A record, and what it came to.
+/// A record with its reply and its events.
 #[non_exhaustive]
 pub struct Output<S: Service, E> {
     /// Log index of the record.
@@ -80,8 +80,8 @@ impl<S: Service, E: Data> Outputs<S, E> {
     ///
     /// # Errors
     /// The errors of [`Subscription::next`]. After [`SubscribeError::Purged`], no reachable node can compute the next output any more.
-    /// [`SubscribeError::Ended`] with [`Cause::Refused`] says that the replay fails on all nodes, for example because the state is too large.
-    /// The subscription waits ten seconds for nodes that it cannot reach. After this error, the next call tries all nodes again.
+    /// [`SubscribeError::Ended`] with [`Cause::Refused`] says that the replay fails on all reachable nodes. The state may be too large.
+    /// If a node is unreachable, the subscription first retries for at least ten seconds. After this error, the next call tries all nodes.
     /// After [`SubscribeError::Codec`], the next call continues with the following record.
     pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
         let index = self.subscription.next;
@@ -123,7 +123,8 @@ impl Failures {
 }
 
 impl<S: Service> Subscription<S> {
-    /// Called when a node cannot compute the next output. Gives up when all nodes have failed, or when one fails again after [`FAILING_MAX`].
+    /// Called when a node cannot compute the next output. Gives up when all nodes have failed.
+    /// Also gives up when a node fails again, and the first failure is at least [`FAILING_MAX`] old.
     pub(super) async fn count_failure(&mut self, reason: String) -> Result<(), SubscribeError> {
         let failures =
             self.failures.get_or_insert_with(|| Failures { nodes: Vec::new(), since: Instant::now() });
@@ -132,10 +133,12 @@ impl<S: Service> Subscription<S> {
         failures.nodes.extend(new);
         // The cause may be the disk of one node. So a node that is down for a moment must get its turn.
         let is_final = is_overdue || self.nodes.distinct().iter().all(|(_, node)| failures.includes(node));
-        self.try_next_node().await;
         if !is_final {
+            self.try_next_node().await;
             return Ok(());
         }
+        // Do not pause here. If the caller dropped this future meanwhile, it would never get the error.
+        self.leave_node();
         self.failures = None;
         Err(SubscribeError::Ended { reason, cause: Cause::Refused })
     }

@@ -81,6 +81,7 @@ use crate::peers::shares::NodeShares;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::runtime::{self, Signal, Spawner, WorkerPool, lock};
 use crate::ports::transport::{Endpoint, Transport};
+use crate::service::panics::UserValue;
 use crate::service::{Erased, Model, Service};
 pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
@@ -135,6 +136,7 @@ impl GroupDefinition {
         count: u32,
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
+        let make = UserValue::new(make);
         let make = Arc::new(move |group: &Group| make(group).erase());
         GroupDefinition {
             name: name.into(),

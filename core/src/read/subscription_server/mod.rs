@@ -275,11 +275,18 @@ impl Feed {
         // Log indexes begin at 1. A subscriber that asks for 0 wants the state.
         if self.next > 0 {
             let held = self.subscriber.wait(self.source.others.holding(self.next, self.content)).await?;
+            let mut failure = None;
             for holder in &held.holders {
-                if self.send_from(holder).await? {
+                let from = self.next;
+                failure = self.send_from(holder).await?.or(failure);
+                if self.next > from {
                     crate::sometimes!("a subscriber is sent records that only another node still holds");
                     return Ok(());
                 }
+            }
+            if let Some(reason) = failure {
+                self.subscriber.send_reply(SubscribeReply::Failed(reason)).await?;
+                return Err(End::Done);
             }
             if !held.holders.is_empty() && if_purged == IfPurged::Tell {
                 return Err(
@@ -301,12 +308,11 @@ impl Feed {
         }
     }
 
-    /// Sends records from another node's log, until this node's own log has the next record. Returns `false` if the other node has sent no
-    /// record.
-    async fn send_from(&mut self, holder: &Holder) -> Result<bool, End> {
-        let from = self.next;
-        let following = self.source.others.follow(holder, from, self.content);
-        let Some(mut replies) = self.subscriber.wait(following).await? else { return Ok(false) };
+    /// Sends records from another node's log, until this node's own log has the next record.
+    /// If the other node's replay has failed, returns the reason.
+    async fn send_from(&mut self, holder: &Holder) -> Result<Option<String>, End> {
+        let following = self.source.others.follow(holder, self.next, self.content);
+        let Some(mut replies) = self.subscriber.wait(following).await? else { return Ok(None) };
         while self.next < self.first() {
             let reply = runtime::timeout(SILENCE_MAX, replies.next());
             match self.subscriber.wait(reply).await? {
@@ -318,15 +324,12 @@ impl Feed {
                     self.subscriber.send_entries(entries).await?;
                 }
                 Ok(Some(Ok(SubscribeReply::Idle))) => {}
-                Ok(Some(Ok(failed @ SubscribeReply::Failed(_)))) => {
-                    self.subscriber.send_reply(failed).await?;
-                    return Err(End::Done);
-                }
+                Ok(Some(Ok(SubscribeReply::Failed(reason)))) => return Ok(Some(reason)),
                 // The other node has failed, or has also purged the next record.
                 _ => break,
             }
         }
-        Ok(self.next > from)
+        Ok(None)
     }
 
     /// Reads the next entries, about `bytes` bytes at most, and moves the cursor to their end.

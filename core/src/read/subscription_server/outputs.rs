@@ -12,7 +12,7 @@ use super::{End, Feed, MESSAGE_BYTES_MAX, RETRY_INTERVAL};
 use crate::format::output::take_output;
 use crate::history::{ReplayError, jobs};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{IfPurged, SubscribeReply};
+use crate::ports::transport::{IfPurged, SubscribeReply, TransportError};
 use crate::read::history_server::summary;
 use crate::replica::tap::OpenTap;
 
@@ -20,6 +20,9 @@ use crate::replica::tap::OpenTap;
 /// replays, each would otherwise load a snapshot for each batch.
 const TENURE_FACTOR: u32 = 8;
 const TENURE_MIN: Duration = Duration::from_millis(500);
+
+/// A subscriber loses its replay if it reads nothing for this long. It may be waiting for an answer that needs a replay, too.
+const BLOCKED_MAX: Duration = Duration::from_secs(1);
 
 impl Feed {
     pub(super) async fn run_outputs(mut self, if_purged: IfPurged) -> Result<(), End> {
@@ -39,6 +42,9 @@ impl Feed {
                     Err(ReplayError::NotKept | ReplayError::Interrupted) => {
                         runtime::sleep(RETRY_INTERVAL).await
                     }
+                    Err(error @ ReplayError::Busy) => {
+                        return Err(TransportError::Refused(error.to_string()).into());
+                    }
                     Err(error) => {
                         return self.subscriber.send_reply(SubscribeReply::Failed(summary(&error))).await;
                     }
@@ -54,8 +60,7 @@ impl Feed {
         mut room: usize,
     ) -> Result<Result<(), ReplayError>, End> {
         let (source, account) = (self.source.clone(), self.subscriber.account.clone());
-        let entering = async { (account.replay_turn().await, source.history.replay(self.next - 1).await) };
-        let (turn, mut entered) = self.subscriber.wait(entering).await?;
+        let mut entered = self.subscriber.wait(source.history.replay(&account, self.next - 1)).await?;
         let (begun, mut tenure) = (Instant::now(), None);
         loop {
             let replaying = async { entered?.run(jobs::outputs(self.next, room), |_| {}).await };
@@ -70,8 +75,9 @@ impl Feed {
                 self.send_outputs(batch).await?;
                 self.subscriber.reserve(MESSAGE_BYTES_MAX).await.map(|held| held.bytes())
             });
-            let Ok(sent) = runtime::timeout(Instant::now().until(until), &mut sending).await else {
-                drop((seat, turn));
+            let Ok(sent) = runtime::timeout(Instant::now().until(until).min(BLOCKED_MAX), &mut sending).await
+            else {
+                drop(seat);
                 return sending.await.map(|_| Ok(()));
             };
             (room, entered) = (sent?, Ok(seat));

@@ -1,0 +1,153 @@
+//! A slow or broken service occupies a replay. Other callers, and the node itself, must not depend on it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lovebird::{Context, Node, NodeBuilder, Read, StateMachine};
+use lovebird_tests::harness::ports::free_address;
+use lovebird_tests::in_memory::{Cluster, Gate, LONG, until};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use super::service::keeping;
+
+#[derive(Default)]
+struct Probes {
+    /// Slow queries wait here.
+    queries: Gate,
+    /// Duration of the next restore.
+    restore_ms: AtomicU64,
+}
+
+/// Counts its commands. Each command names the size of its reply, and each query says whether it is slow.
+struct Counter(u64, Arc<Probes>);
+
+impl StateMachine for Counter {
+    type Command = usize;
+    type Reply = String;
+    type Query = bool;
+    type Answer = u64;
+    type Snapshot = u64;
+
+    fn apply(&mut self, _: &Context, bytes: usize) -> String {
+        self.0 += 1;
+        "x".repeat(bytes)
+    }
+
+    fn query(&self, _: &Context, is_slow: bool) -> u64 {
+        if is_slow {
+            self.1.queries.pass();
+        }
+        self.0
+    }
+
+    fn snapshot(&self, _version: u32) -> u64 {
+        self.0
+    }
+
+    fn restore(&mut self, _version: u32, count: u64) {
+        std::thread::sleep(Duration::from_millis(self.1.restore_ms.swap(0, Ordering::SeqCst)));
+        self.0 = count;
+    }
+}
+
+/// One node on a socket, because callers in the node's own process have no limits.
+struct Served {
+    node: Node<Counter>,
+    address: String,
+    _folder: TempDir,
+}
+
+impl Served {
+    async fn start(make: impl Fn() -> Counter + Send + Sync + 'static) -> Served {
+        let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
+        let builder = NodeBuilder::new(make).cluster("slow").id(1).member(1, &address).listen(&address);
+        let builder = builder.data_dir(folder.path()).snapshot_every(100, u64::MAX).keep_records(0);
+        let node = builder.start().await.unwrap();
+        node.client().with_timeout(LONG).propose(0).await.unwrap();
+        Served { node, address, _folder: folder }
+    }
+
+    async fn with_probes() -> (Served, Arc<Probes>) {
+        let probes = Arc::<Probes>::default();
+        let shared = probes.clone();
+        (Served::start(move || Counter(0, shared.clone())).await, probes)
+    }
+
+    fn connect(&self) -> lovebird::Client<Counter> {
+        lovebird::connect("slow", [&self.address]).with_timeout(LONG)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_of_a_stuck_query_take_no_second_replay() {
+    let (served, probes) = Served::with_probes().await;
+    let (closed, hasty) = (probes.queries.close(), served.connect());
+    tokio::select! {
+        answered = hasty.query(true, Read::AsOf(1)) => panic!("{answered:?}"),
+        () = until("the query is stuck", || (probes.queries.waiting() > 0).then_some(())) => {}
+    }
+    hasty.with_timeout(Duration::from_secs(1)).query(true, Read::AsOf(1)).await.unwrap_err();
+    assert_eq!(probes.queries.waiting(), 1);
+    assert_eq!(served.connect().query(false, Read::AsOf(1)).await.unwrap().answer, 1);
+    drop(closed);
+    served.node.abort().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn callers_leave_a_node_whose_replays_are_stuck() {
+    let (probes, mut options) = (Arc::<Probes>::default(), keeping(None));
+    let shared = probes.clone();
+    options.replays.count = 1;
+    let cluster = Cluster::start_with(3, options, move |_| Counter(0, shared.clone())).await;
+    cluster.client().with_timeout(LONG).propose(0).await.unwrap();
+    cluster.applied(1).await;
+    let (_closed, stuck) = (probes.queries.close(), cluster.client_at("stuck", &[1]).with_timeout(LONG));
+    tokio::select! {
+        answered = stuck.query(true, Read::AsOf(1)) => panic!("{answered:?}"),
+        () = until("the query is stuck", || (probes.queries.waiting() > 0).then_some(())) => {}
+    }
+    let client = cluster.client_at("patient", &[1, 2]).with_timeout(LONG);
+    assert_eq!(client.query(false, Read::AsOf(1)).await.unwrap().answer, 1);
+    assert_eq!(timeout(LONG, client.outputs::<()>(1).next()).await.unwrap().unwrap().index, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscriber_can_ask_for_the_past_while_it_catches_up() {
+    let (served, probes) = Served::with_probes().await;
+    let writer = served.node.client().with_timeout(LONG);
+    for _ in 1..100 {
+        writer.propose(0).await.unwrap();
+    }
+    let first = || served.node.status().history.map(|history| history.first).filter(|first| *first > 0);
+    let first = until("the log is purged", first).await + 1;
+    // These outputs do not fit into the stream, so the node must wait for the subscriber.
+    for _ in 0..8 {
+        join_all((0..10).map(|_| async { writer.propose(500_000).await.unwrap() })).await;
+    }
+    // After this first batch, the subscriber could keep its replay for 24 s.
+    probes.restore_ms.store(3000, Ordering::SeqCst);
+    let client = served.connect().with_timeout(Duration::from_secs(15));
+    let mut outputs = client.outputs::<()>(first);
+    assert_eq!(outputs.next().await.unwrap().index, first);
+    assert_eq!(client.query(false, Read::AsOf(first)).await.unwrap().answer, first);
+    served.node.abort().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_shuts_down_although_dropping_its_factory_panics() {
+    struct Bomb;
+    impl Drop for Bomb {
+        fn drop(&mut self) {
+            panic!("a planted panic");
+        }
+    }
+    let bomb = Bomb;
+    let make = move || {
+        let _owned = &bomb;
+        Counter(0, Arc::default())
+    };
+    Served::start(make).await.node.shutdown().await;
+}
