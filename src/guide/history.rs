@@ -172,7 +172,7 @@
 //! | a majority of the voters agrees, and runs the same build as the odd replica | the odd replica stops |
 //! | a majority agrees, but runs another build, as in an upgrade | all go on, and warn |
 //! | no majority agrees, for example because a reply contains a `HashMap` | all go on, and warn |
-//! | a majority needs a replica whose snapshot covers an earlier difference, or came from a leader after it | all go on, and warn, because that replica may be a copy |
+//! | a majority agrees, but one of its replicas may be a copy (see below) | all go on, and warn |
 //!
 //! - **The audit does not hold replies back.** A damaged replica may give wrong replies and answers until it is found.
 //! - **It sees damage only when a reply or an event shows it.** To compare the whole states, too, use
@@ -180,13 +180,16 @@
 //! - **Equal replies must have equal bytes.** With a small `HashMap` in a reply, two replicas may agree by chance, and stop the third.
 //!   Use a `BTreeMap`. Until then, choose [`Audit::Warn`](crate::Audit::Warn).
 //! - **A snapshot copies damage.** If a damaged leader sends its snapshot before any reply has shown the damage, the two can outvote the
-//!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short. While a
-//!   warning shows, add and replace no node that was not outvoted.
-//! - **A node remembers a difference that no majority has decided,** even after a restart. It warns of it at each start. It forgets the
-//!   difference when a majority outvotes the other node, when you replace one of the two, or when you deploy another build.
+//!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short.
+//! - A replica may be a copy if it has received a snapshot that covers the first difference, or any snapshot since then.
+//! - **A node remembers the first undecided difference of each group,** if both nodes run the same build. It warns again at each start.
+//!   It forgets the difference when a majority outvotes the other node, when you replace one of the two, or when you deploy another build.
+//! - **After that, copies count again, and can outvote the sound replica.** So repair first. Find the sound node with `lovebird audit`, and
+//!   make it the leader. Then replace the damaged node, and each node that has got a snapshot from it. Until then, add no node.
 //! - A leader that [fetches its snapshots](super::large_states) may keep one from a damaged follower. It takes its own as soon as it knows
 //!   of a difference, but its past states between the two stay wrong.
-//! - A replica stops only if all groups keep a majority. If the first group or the directory stops, so does its whole node.
+//! - A replica stops only if its group keeps a majority. A stop of the first group or of the directory ends the whole node.
+//!   So such a replica stops only if all groups of that node keep a majority.
 //! - A node that is far behind, or that gets a snapshot, is not compared for the records in between.
 //! - A health check that ends the stopped process destroys the evidence in its memory. The node's log still names the record.
 //!
@@ -241,7 +244,7 @@
 //!
 //! - A node runs at most two replays at a time, on threads with a low priority. Each holds up to two copies of the state.
 //!   [`replays`](crate::NodeBuilder::replays) changes these limits.
-//! - A long `blame` keeps its replay for up to ten minutes. Other questions wait if no replay is free.
+//! - A long `blame` keeps its replay for up to ten minutes. If no replay is free for 2 s, a client asks another node.
 //! - The first question loads a snapshot, and applies the records since. The replay then stays warm for at least 30 seconds. It reaches
 //!   later records directly, and the last thousand records from a copy.
 //! - A replay runs the code of the *present* build. If you have changed what an old command does, without a

@@ -25,8 +25,9 @@
 //! | queries that wait in one client | 131,072 queries, or 64 MiB | new queries are refused at once |
 //! | time until a reply or an answer | the client's timeout, by default 5 s | the caller gets an error. [Page 5](super::retries) says what to do |
 //! | memory that a node uses for its callers | [`Limits::held_bytes`](crate::Limits::held_bytes), by default 256 MiB | the node refuses new requests. Retrying is safe |
-//! | replies that one connection has not read yet | a quarter of the free `held_bytes` | the client asks again. A group stores 64 MiB of replies for that; for older ones, the caller gets [`ReplyGone`](crate::ProposeError::ReplyGone) |
-//! | recent replies and events that a node keeps for [their subscribers](super::history) | 8 MiB for one group, 64 MiB for all; the busiest groups give way first | a subscriber that is further behind gets them from a replay |
+//! | unread replies of one connection | a quarter of the free `held_bytes`, at least 64 KiB | the node refuses requests, and drops replies |
+//! | replies that a group stores for retries | 64 MiB | a retry gets [`ReplyGone`](crate::ProposeError::ReplyGone) |
+//! | recent outputs for [subscribers](super::history) | 8 MiB for each group, about 64 MiB in all | older outputs come from a replay |
 //! | connections from clients | [`Limits::connections`](crate::Limits::connections), by default 1,024 | the node closes the connection that has been idle longest |
 //!
 //! Set the limits for memory and for connections with [`NodeBuilder::limits`](crate::NodeBuilder::limits).

@@ -102,7 +102,7 @@ impl Cluster {
             .unwrap();
     }
 
-    async fn open(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<Node<Sum>, StartError> {
+    pub async fn open(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<Node<Sum>, StartError> {
         let (disk, path) = (Arc::new(self.disks.entry(id).or_default().mount()), Path::new("/data"));
         let origin = Origin::Initial(self.initial.clone());
         let expected =

@@ -94,7 +94,7 @@ async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
     tokio::time::sleep(cluster.options.election * 4).await;
     let operator = cluster.operator().with_timeout(cluster.options.election * 4);
     let refusal = operator.change(Change::Remove { node: 3 }, None, |_| {}).await.unwrap_err().to_string();
-    assert!(refusal.contains("node 4 is down: start or remove that node first"), "{refusal}");
+    assert!(refusal.contains("while node 4 is down and the groups are not created yet"), "{refusal}");
     cluster.change(Change::Remove { node: 4 }).await;
     write_to_all(&cluster.client().await, 1).await;
     cluster.end().await;

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lovebird::{Change, Health, Read, ReplicaActivity, ReplicaStatus, Role, StartError};
+use futures_util::future::try_join_all;
+use lovebird::{Change, GroupClient, Health, Node, Read, ReplicaActivity, ReplicaStatus, Role, StartError};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime::unix_time;
@@ -199,13 +200,26 @@ async fn the_only_replica_of_a_group_does_not_believe_its_wrong_clock_after_a_re
     cluster.shut_down(id).await;
     cluster.options.wall_clock = || unix_time() + 24 * HOUR.as_nanos() as u64;
     cluster.start(id).await;
-    write_to_all(&client, 1).await;
-    for key in keys(&client) {
-        assert_eq!(
-            client.query(Get(key), Read::Linearizable).await.unwrap().answer,
-            1,
-            "a timer has fired early"
-        );
+    assert_no_timer_has_fired(&client, 1).await;
+    // After a restart of all nodes, the group can elect its leader before group 0 knows the time. It waits for up to 30 heartbeats.
+    for id in 1..=3 {
+        cluster.kill(id).await;
     }
+    cluster.options.heartbeat = cluster.options.election / 2;
+    let mut opened = vec![cluster.open(id, IfEmpty::Form).await.unwrap()];
+    cluster.options.wall_clock = unix_time;
+    for other in (1..=3).filter(|other| *other != id) {
+        opened.push(cluster.open(other, IfEmpty::Form).await.unwrap());
+    }
+    try_join_all(opened.iter().map(Node::join)).await.unwrap();
+    assert_no_timer_has_fired(&client, 2).await;
     cluster.end().await;
+}
+
+/// Counts each key once more, and checks its count.
+async fn assert_no_timer_has_fired(client: &GroupClient<Counts>, count: u64) {
+    write_to_all(client, count).await;
+    for key in keys(client) {
+        assert_eq!(client.query(Get(key), Read::Linearizable).await.unwrap().answer, count);
+    }
 }

@@ -19,7 +19,7 @@ use super::reply::{MESSAGE_REPLY_BYTES_MAX, push_reply};
 /// Maximum size of the encoded events of one record: 8 MiB.
 pub const EVENT_BYTES_MAX: usize = 8 << 20;
 
-/// One record and what it came to.
+/// A record with its reply and its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawOutput<B> {
     /// The log index of the record.

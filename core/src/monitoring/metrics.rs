@@ -73,7 +73,7 @@ pub(crate) const ENDANGERED_SUBSCRIBERS: Metric = Metric(
 );
 pub(crate) const AUDITED_RECORDS: Metric = Metric(
     "lovebird_audited_records_total",
-    "Records that came to the same on another node, counted for each such node",
+    "Records with the same reply and events on another node, counted for each such node",
 );
 pub(crate) const AUDIT_MISMATCHES: Metric =
     Metric("lovebird_audit_mismatches_total", "Comparisons in which another replica differed from this one");

@@ -34,7 +34,7 @@ use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::Confirm;
-use crate::raft::snapshots::{SnapshotFetcher, SnapshotInstaller, SnapshotManager};
+use crate::raft::snapshots::{Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager};
 use crate::raft::{Consensus, ConsensusConfig};
 use crate::read::other_logs::OtherLogs;
 use crate::read::query_server::QueryServer;
@@ -75,6 +75,7 @@ pub(super) enum GroupKind {
 impl Foundation {
     /// Starts consensus and the group's tasks. Returns when the replica has applied all records that it knows to be committed.
     pub(super) async fn start(self, tasks: &Tasks) -> Result<Arc<Handler>, StartError> {
+        let provenance = self.prepare_audit()?;
         let Foundation {
             identity,
             group,
@@ -88,7 +89,6 @@ impl Foundation {
             replica,
             stop,
         } = self;
-        check_not_diverged(&metadata, group, identity.id, options.audit)?;
         let (if_empty, door, is_further) = match kind {
             GroupKind::First(if_empty) => (if_empty, None, false),
             GroupKind::Further(door) => (IfEmpty::Wait, door, true),
@@ -129,8 +129,19 @@ impl Foundation {
             stop,
             door,
             history,
+            provenance,
         };
         Ok(wiring.start(model, tasks))
+    }
+
+    /// Refuses a replica that the audit has stopped. Otherwise tells the audit where the replica's state comes from.
+    fn prepare_audit(&self) -> Result<Provenance, StartError> {
+        let Foundation { identity, group, options, snapshots, metadata, replica, .. } = self;
+        check_not_diverged(metadata, *group, identity.id, options.audit)?;
+        let (incarnation, replica, metadata) = (identity.id.incarnation, replica.clone(), metadata.clone());
+        let provenance = Provenance { group: *group, incarnation, replica, metadata };
+        provenance.recall(options.snapshot_fetch_timeout.and_then(|_| Some(snapshots.list().last()?.index)));
+        Ok(provenance)
     }
 }
 
@@ -148,6 +159,7 @@ struct Wiring {
     stop: Arc<Stop>,
     door: Option<Arc<Door>>,
     history: Arc<History>,
+    provenance: Provenance,
 }
 
 impl Wiring {
@@ -189,6 +201,7 @@ impl Wiring {
             queue,
             receiving: Arc::new(SnapshotInstaller {
                 snapshots: self.snapshots,
+                provenance: self.provenance,
                 transfers: AtomicU64::new(0),
             }),
             source,

@@ -41,7 +41,7 @@ pub struct Claim {
 }
 
 /// A difference between a replica of this node and another replica, which no majority has decided.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispute {
     /// The incarnation of this node's replica.
     pub incarnation: u64,
@@ -51,6 +51,8 @@ pub struct Dispute {
     pub other: RaftId,
     /// The log index of the difference.
     pub index: u64,
+    /// For each replica, the highest log index of a snapshot that it can have received before the difference was found.
+    pub harmless_until: BTreeMap<RaftId, u64>,
 }
 
 /// The facts that a node stores beside its log.
@@ -78,6 +80,8 @@ pub struct Metadata {
     pub diverged: BTreeMap<GroupId, (u64, u64)>,
     /// For each group, the first difference that the audit could not decide.
     pub disputes: BTreeMap<GroupId, Dispute>,
+    /// For each group, the last snapshot from a leader: the incarnation of this node's replica, and the log index of the snapshot.
+    pub received: BTreeMap<GroupId, (u64, u64)>,
 }
 
 impl Metadata {
@@ -119,7 +123,7 @@ pub trait MetadataStore: Send + Sync + 'static {
     fn load(&self) -> io::Result<Metadata>;
 
     /// Replaces the saved metadata in one step. Returns when the new metadata is durable. Never called twice at the same time. May wait for
-    /// the disk.
+    /// the disk. A node never changes `disputes` or `received` together with other fields. So a store may keep those two apart.
     ///
     /// # Errors
     /// Returns an error if the new metadata is possibly not durable. The store then holds either the earlier or the new metadata.

@@ -327,7 +327,6 @@ impl Consensus {
 
     /// Installs a snapshot that a leader has sent. `vote` is the vote of that leader. Returns this node's own vote.
     pub(crate) async fn install(&self, vote: Vote, file: SnapshotHandle) -> Result<Vote, String> {
-        self.machine.note_received(&file);
         self.raft
             .install_full_snapshot(to_raft_vote(vote), to_raft_snapshot(file))
             .await

@@ -62,11 +62,6 @@ impl MachineAdapter {
         }
     }
 
-    /// Tells the audit that this snapshot comes from another replica.
-    pub(super) fn note_received(&self, file: &SnapshotHandle) {
-        self.replica.digests().inspect(|digests| digests.receive(file.meta().numbering.last_index));
-    }
-
     /// Writes a snapshot of the current state.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ const MARKS_MAX: usize = 256;
 /// A replica keeps this many digests that are in dispute.
 const PINNED_MAX: usize = 16;
 
-/// A replica that has skipped marks hashes twice as many again after this many in a row were done in time.
+/// A replica that skips marks doubles its rate of hashing after this many marks in a row have finished in time.
 const STREAK_MAX: u32 = 16;
 
 /// A replica keeps this many bytes of the replies and events of one entry, and of all recent entries.
@@ -51,9 +51,7 @@ struct State {
     recent_bytes: usize,
     /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
     marks: VecDeque<(u64, Option<u64>)>,
-    /// The log index of the last snapshot that has replaced the state.
-    restored_at: u64,
-    /// The log index of the last snapshot that a leader has sent.
+    /// The log index of the last snapshot from another replica.
     received_at: u64,
     /// The digests that are in dispute. They stay when the sums and marks are forgotten.
     pinned: VecDeque<(Probe, u64)>,
@@ -135,15 +133,9 @@ impl Digests {
             state.sums.clear();
         }
         state.sums.push_back((index, sum));
-        state.restored_at = index;
     }
 
-    /// The replica has applied all records after this log index itself.
-    pub(crate) fn restored_at(&self) -> u64 {
-        lock(&self.state).restored_at
-    }
-
-    /// Called before the replica installs a snapshot from a leader.
+    /// Called before the replica installs a snapshot from another one, and at each later start.
     pub(crate) fn receive(&self, index: u64) {
         let received_at = &mut lock(&self.state).received_at;
         *received_at = index.max(*received_at);

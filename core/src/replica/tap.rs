@@ -63,7 +63,7 @@ impl Taps {
         OpenTap { tap: tap.clone(), all: self.clone() }
     }
 
-    /// Counts new outputs. After each [`BYTES_MAX`] of them, trims the largest taps until there is room for as many again.
+    /// Counts the bytes of new outputs. After every [`BYTES_MAX`] bytes, trims the largest taps until [`BYTES_MAX`] bytes are free.
     fn add(&self, bytes: usize) {
         if self.added.fetch_add(bytes, Ordering::Relaxed) + bytes < BYTES_MAX {
             return;

@@ -20,25 +20,27 @@
 //! | `directory-index` | the index of the directory of groups from which this node has taken its `replica` lines; missing if it is 0 |
 //! | `replica` | a group that this node holds: the group's id, and the incarnation of the node's replica |
 //! | `diverged` | a replica that the audit has stopped: the group's id, the replica's incarnation, and the log index of the difference |
-//! | `dispute` | a difference that the audit could not decide: the group's id, the replica's incarnation, its build, the other replica's id and incarnation, and the log index |
 //! | `checksum` | CRC-32C of all lines before it |
 //!
-//! Incarnations, tokens, builds and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it. So this build
-//! refuses the file.
+//! Incarnations, tokens and the checksum are hexadecimal. If the file has an unknown kind of line, a newer build wrote it.
+//! So this build refuses the file. Some facts of the audit are in a second file, `audit`.
 //!
 //! Old builds do not know this file. They ignore it and start from the directory as usual.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use lovebird_core::format::identity::RaftId;
-use lovebird_core::ports::metadata_store::{Claim, Dispute, Metadata, MetadataStore, Registrations, Run};
+use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Registrations, Run};
 
-use super::{subscribers, text_file};
+use super::audit::{self, AUDIT};
+use super::subscribers;
+use super::text_file::{self, decimal, hexadecimal};
 use crate::disk::Disk;
+use crate::sync::lock;
 
 /// Name of the file.
 pub(crate) const METADATA: &str = "metadata";
@@ -52,12 +54,25 @@ const FORMAT: &str = "format 1";
 pub struct MetadataFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// The text that this handle has made durable, for each file.
+    saved: Mutex<BTreeMap<&'static str, String>>,
 }
 
 impl MetadataFile {
     /// Returns a handle for the metadata file in `dir`. The directory must exist. The first save creates the file.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
-        MetadataFile { disk, dir: dir.into() }
+        MetadataFile { disk, dir: dir.into(), saved: Mutex::default() }
+    }
+
+    /// Replaces a file, unless its text is the same as at the last save.
+    fn replace(&self, name: &'static str, text: String) -> io::Result<()> {
+        let mut saved = lock(&self.saved);
+        // After an error, the content of the file is unknown.
+        if saved.remove(name).is_none_or(|saved| saved != text) {
+            text_file::replace(&*self.disk, &self.dir, name, &text)?;
+        }
+        saved.insert(name, text);
+        Ok(())
     }
 }
 
@@ -67,10 +82,12 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Metadata> {
     if !disk.exists(&path)? {
         return Ok(Metadata::default());
     }
-    decode(&text_file::read(disk, &path)?).map_err(|reason| {
+    let mut metadata = decode(&text_file::read(disk, &path)?).map_err(|reason| {
         lovebird_core::sometimes!("a damaged metadata file is refused");
         io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
-    })
+    })?;
+    audit::read(disk, dir, &mut metadata)?;
+    Ok(metadata)
 }
 
 impl MetadataStore for MetadataFile {
@@ -79,7 +96,12 @@ impl MetadataStore for MetadataFile {
     }
 
     fn save(&self, metadata: &Metadata) -> io::Result<()> {
-        text_file::replace(&*self.disk, &self.dir, METADATA, &encode(metadata))
+        // No change of a running node touches both files. So a crash between the two writes does no harm.
+        self.replace(METADATA, encode(metadata))?;
+        if audit::is_empty(metadata) && !self.disk.exists(&self.dir.join(AUDIT))? {
+            return Ok(());
+        }
+        self.replace(AUDIT, audit::encode(metadata))
     }
 
     fn load_registrations(&self) -> io::Result<Registrations> {
@@ -101,7 +123,8 @@ fn encode(metadata: &Metadata) -> String {
         replicas,
         directory_index,
         diverged,
-        disputes,
+        disputes: _,
+        received: _,
     } = metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
@@ -130,12 +153,6 @@ fn encode(metadata: &Metadata) -> String {
     }
     for (group, (incarnation, index)) in diverged {
         line(format_args!("diverged {group} {incarnation:016x} {index}"));
-    }
-    for (group, Dispute { incarnation, build, other, index }) in disputes {
-        line(format_args!(
-            "dispute {group} {incarnation:016x} {build:016x} {} {:016x} {index}",
-            other.node, other.incarnation
-        ));
     }
     text_file::seal(text)
 }
@@ -185,13 +202,6 @@ fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
         ["diverged", group, incarnation, index] => {
             metadata.diverged.insert(group.parse().ok()?, (hexadecimal(incarnation)?, decimal(index)?));
         }
-        ["dispute", group, incarnation, build, node, other, index] => {
-            let (incarnation, build) = (hexadecimal(incarnation)?, hexadecimal(build)?);
-            let other = RaftId::new(decimal(node)?, hexadecimal(other)?);
-            metadata
-                .disputes
-                .insert(group.parse().ok()?, Dispute { incarnation, build, other, index: decimal(index)? });
-        }
         _ => return None,
     }
     Some(())
@@ -201,17 +211,9 @@ fn run(number: &str, token: &str) -> Option<Run> {
     Some(Run { number: decimal(number)?, token: hexadecimal(token)? })
 }
 
-fn decimal(text: &str) -> Option<u64> {
-    u64::from_str(text).ok()
-}
-
-fn hexadecimal(text: &str) -> Option<u64> {
-    u64::from_str_radix(text, 16).ok()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use lovebird_core::ports::metadata_store::Dispute;
 
     use super::*;
     use crate::disk::{Fault, MemoryDisk};
@@ -238,6 +240,26 @@ mod tests {
         let text = text_file::seal(format!("{TITLE}\n{FORMAT}\n{lines}"));
         assert_eq!(encode(&metadata), text);
         assert_eq!(decode(&text).unwrap(), metadata);
+    }
+
+    #[test]
+    fn facts_of_the_audit_have_a_file_of_their_own() {
+        let (disk, dir) = (MemoryDisk::new(), Path::new("data"));
+        disk.create_dir(dir).unwrap();
+        let open = || MetadataFile::new(Arc::new(disk.clone()), dir);
+        let text = |name| text_file::read(&disk, &dir.join(name)).unwrap();
+        let (other, harmless_until) = (RaftId::new(1, 10), [(RaftId::new(3, 11), 48)].into());
+        let disputes = [(2, Dispute { incarnation: 7, build: 255, other, index: 53, harmless_until })].into();
+        let audited = Metadata { disputes, received: [(0, (7, 51))].into(), ..metadata() };
+        open().save(&audited).unwrap();
+        disk.crash();
+        assert_eq!(open().load().unwrap(), audited);
+        assert_eq!(text(METADATA), encode(&metadata()), "an older build must be able to read this file");
+        let lines = "lovebird audit 1\nreceived 0 0000000000000007 51\n\
+                     dispute 2 0000000000000007 00000000000000ff 1 000000000000000a 53 3 000000000000000b 48\n";
+        assert_eq!(text(AUDIT), text_file::seal(lines.to_owned()));
+        open().save(&metadata()).unwrap();
+        assert_eq!(open().load().unwrap(), metadata());
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! | `lock` | locked while a node uses the directory |
 //! | `identity` | the cluster and the node, as text; see `identity.rs` for its lines |
 //! | `metadata` | facts that the node stores outside its log, as text; see `metadata.rs` for its lines |
+//! | `audit` | the audit's disputes, and the last snapshot from a leader, as text. Missing if there never were any |
 //! | `subscribers` | the registered subscribers, as text. Missing if there never were any |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
@@ -18,6 +19,7 @@
 
 pub(crate) mod identity;
 pub(crate) mod metadata;
+mod audit;
 mod subscribers;
 mod text_file;
 
@@ -30,6 +32,7 @@ use lovebird_core::error::StartError;
 use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
 use lovebird_core::service::Model;
 
+use self::audit::{AUDIT, AUDIT_NEW};
 use self::identity::{IDENTITY, IDENTITY_NEW, IdentityFile, foreign};
 use self::metadata::{METADATA, METADATA_NEW, MetadataFile};
 use self::subscribers::{SUBSCRIBERS, SUBSCRIBERS_NEW};
@@ -45,7 +48,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 10] = [
+const KNOWN_NAMES: [&str; 12] = [
     IDENTITY,
     IDENTITY_NEW,
     IDENTITY_REMOVED,
@@ -56,6 +59,8 @@ const KNOWN_NAMES: [&str; 10] = [
     SNAPSHOTS,
     SUBSCRIBERS,
     SUBSCRIBERS_NEW,
+    AUDIT,
+    AUDIT_NEW,
 ];
 
 /// The node and the cluster to which a data directory must belong.

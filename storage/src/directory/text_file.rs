@@ -47,3 +47,11 @@ pub(crate) fn unseal(sealed: &str) -> Option<&str> {
     let (text, last) = sealed.split_at(sealed.rfind("checksum ")?);
     (last == checksum(text)).then_some(text)
 }
+
+pub(crate) fn decimal(word: &str) -> Option<u64> {
+    word.parse().ok()
+}
+
+pub(crate) fn hexadecimal(word: &str) -> Option<u64> {
+    u64::from_str_radix(word, 16).ok()
+}

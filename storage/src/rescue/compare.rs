@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{ClusterId, GroupId, RaftId};
-use lovebird_core::ports::metadata_store::Metadata;
 use lovebird_core::service::Model;
 use thiserror::Error;
 
@@ -46,6 +45,14 @@ pub struct Comparison {
     pub is_majority: bool,
     /// The further groups that at least one usable survivor holds. A group that no survivor holds is lost, and is not listed.
     pub groups: BTreeMap<GroupId, GroupComparison>,
+}
+
+/// Whether the audit has stopped a replica of a group up to `last_group`. Ignores replicas that the node no longer holds.
+fn has_diverged(survey: &Survey, last_group: GroupId) -> bool {
+    let Some(metadata) = &survey.metadata else { return false };
+    metadata.diverged.range(..=last_group).any(|(group, (incarnation, _))| {
+        *group <= DIRECTORY_GROUP || metadata.replicas.get(group) == Some(incarnation)
+    })
 }
 
 impl Comparison {
@@ -164,22 +171,21 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         let selected = sound.clone().filter(|(_, survey)| is_current(survey, surveys) == may_vote);
         selected.map(|(_, survey)| survey.identity.id).collect::<BTreeSet<RaftId>>()
     };
-    let diverged = |last_group: GroupId| -> BTreeSet<RaftId> {
-        let has_diverged = |metadata: &Metadata| metadata.diverged.range(..=last_group).next().is_some();
-        let selected = sound.clone().filter(|(_, survey)| survey.metadata.as_ref().is_some_and(has_diverged));
+    let diverged_up_to = |last_group: GroupId| -> BTreeSet<RaftId> {
+        let selected = sound.clone().filter(|(_, survey)| has_diverged(survey, last_group));
         selected.map(|(_, survey)| survey.identity.id).collect()
     };
-    let (here, not_counted) = (&ids(true) - &diverged(DIRECTORY_GROUP), ids(false));
-    let diverged = diverged(GroupId::MAX);
+    let (here, not_counted) = (&ids(true) - &diverged_up_to(DIRECTORY_GROUP), ids(false));
+    let diverged = diverged_up_to(GroupId::MAX);
     let groups = compare_groups::compare(surveys, &here);
     let newest = |at| groups.values().filter(|group| group.standing(at) == Standing::Newest).count();
     let ended = sound.clone().filter_map(|(at, survey)| Some((at, survey, survey.last?)));
     // If several surveys are equally good, choose the first of them. `max_by_key` would return the last of them, so the iterator is
     // reversed.
-    let is_sound = |survey: &Survey| !diverged.contains(&survey.identity.id);
+    let has_not_diverged = |survey: &Survey| !diverged.contains(&survey.identity.id);
     let best = ended
         .rev()
-        .max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at), is_sound(survey)));
+        .max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at), has_not_diverged(survey)));
     let Some((chosen, best, last)) = best else { return Err(CompareError::Nothing) };
     // The chosen log contains every entry that an undamaged survivor reports as committed. A damaged survivor may report an entry that the
     // chosen log does not contain, so ignore damaged survivors.
@@ -301,8 +307,8 @@ impl Comparison {
         for node in &self.diverged {
             write!(
                 f,
-                ". The audit has stopped a replica of {node}: its state may be wrong, and it starts only with `Audit::Warn`, even after a \
-                 rescue"
+                ". The audit has stopped a replica of {node}: its state may be wrong, and a rescue does not repair it. \
+                 To start that replica anyway, use `Audit::Warn`"
             )?;
         }
         let Some(range) = self.in_doubt() else {

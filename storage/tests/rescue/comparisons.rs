@@ -186,12 +186,15 @@ fn older_copy_or_diverged_node_does_not_count_as_a_voter() {
     }
     // A node whose first group has diverged cannot start. A node with another diverged group can.
     for (group, is_majority) in [(0, false), (7, true)] {
-        let metadata = Metadata {
-            runs: vec![first, second],
-            diverged: [(group, (22, 9))].into(),
-            ..Metadata::default()
+        let with_replica = |incarnation| {
+            let (diverged, replicas) = ([(group, (22, 9))].into(), [(7, incarnation)].into());
+            let metadata = Metadata { runs: vec![first, second], diverged, replicas, ..Metadata::default() };
+            let mut survey = with_metadata(2, Metadata::default());
+            survey.metadata = Some(metadata);
+            compare(&[survey, witness.clone()]).unwrap()
         };
-        let comparison = compare(&[with_metadata(2, metadata), witness.clone()]).unwrap();
+        assert_eq!(with_replica(23).diverged.is_empty(), group == 7, "a new replica has not diverged");
+        let comparison = with_replica(22);
         assert_eq!((comparison.is_majority, comparison.chosen), (is_majority, 1));
         assert!(comparison.to_string().contains("The audit has stopped a replica of 2#22"), "{comparison}");
     }

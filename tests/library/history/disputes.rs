@@ -5,7 +5,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 
 use super::audit::{finding, flip, options, serves, wait_for_alarm};
-use super::service::{Mixer, alarms, snapshot, start, state_at, write};
+use super::service::{Command, Mixer, alarms, snapshot, start, state_at, write};
 
 /// Node 1 leads and is damaged, and node 3 is down. The nodes take a snapshot after the record `snapshot_at`, and find their difference at
 /// record 53. Then node 3 returns, and gets the damaged snapshot.
@@ -45,7 +45,7 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
     cluster.kill(2).await;
     cluster.restart(2).await;
     wait_for_alarm(&cluster, 2, |text| {
-        text.contains("before its start, node 2 differed from node 1 at log index 53")
+        text.contains("before this restart, node 2 differed from node 1 at log index 53")
     })
     .await;
     assert_the_copy_decides_nothing(&cluster).await;
@@ -57,12 +57,46 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
     assert_no_warning_after_a_restart(&mut cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_does_not_turn_a_copy_into_a_witness() {
+    let mut cluster = cluster_with_a_copy(51).await;
+    for node in [3, 2] {
+        cluster.kill(node).await;
+        cluster.restart(node).await;
+    }
+    cluster.applied(60).await;
+    wait_for_alarm(&cluster, 2, |text| text.contains("before this restart")).await;
+    assert_the_copy_decides_nothing(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_dispute_and_own_snapshots_do_not_protect_a_damaged_replica() {
+    let (mut cluster, probes) = start(3, options()).await;
+    let client = cluster.client();
+    write(&client, 1..=20).await;
+    // Each replica has another reply, but all states stay equal.
+    client.propose(Command::List).await.unwrap();
+    for node in ALL {
+        finding(&cluster, node, |_| true).await;
+    }
+    write(&client, 22..=40).await;
+    snapshot(&cluster, &ALL, 40).await;
+    for node in ALL {
+        cluster.kill(node).await;
+        cluster.restart(node).await;
+        wait_for_alarm(&cluster, node, |text| text.contains("before this restart")).await;
+    }
+    flip(&probes, 3);
+    write(&client, 41..=70).await;
+    finding(&cluster, 3, |found| found.has_stopped).await;
+}
+
 async fn assert_no_warning_after_a_restart(cluster: &mut Cluster<Mixer>) {
     cluster.kill(2).await;
     cluster.restart(2).await;
     // The audit takes a dispute over in its first round.
     tokio::time::sleep(options().election * 2).await;
-    assert!(!alarms(cluster, 2).await.contains("before its start"));
+    assert!(!alarms(cluster, 2).await.contains("before this restart"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

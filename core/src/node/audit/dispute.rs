@@ -2,8 +2,11 @@
 //!
 //! A witness does not count if it may have got its state from the damaged replica. That is so in two cases:
 //!
-//! - The witness has loaded a snapshot that covers the disputed record. It has then not applied this record itself.
+//! - The witness has received a snapshot that covers the disputed record. It has then not applied this record itself.
 //! - The witness has received a leader's snapshot since the difference was found. That snapshot may hold damage that showed only later.
+//!
+//! A snapshot that the witness has written itself does no harm. The witness stores what it has received, and the disputing replica
+//! stores its dispute. So a restart changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +19,12 @@ use crate::ports::runtime::{self, lock};
 use crate::ports::transport::Testimony;
 
 /// What a replica knew when it found its first difference.
+#[derive(Clone)]
 pub(super) struct FirstDifference {
     /// The log index of the difference.
     index: u64,
-    /// For each other replica, a log index. If it has received a snapshot up to there, it did so before the difference was found.
-    seen_at: BTreeMap<RaftId, u64>,
+    /// See [`Dispute::harmless_until`].
+    harmless_until: BTreeMap<RaftId, u64>,
 }
 
 impl State {
@@ -32,16 +36,17 @@ impl State {
     ) {
         self.first_difference.get_or_insert_with(|| {
             let agreed = self.cursors.iter().map(|(id, cursor)| (*id, cursor.agreed));
-            let seen_at = agreed.chain(answers.map(|(id, testimony)| (id, testimony.received_at))).collect();
-            FirstDifference { index, seen_at }
+            let harmless_until =
+                agreed.chain(answers.map(|(id, testimony)| (id, testimony.received_at))).collect();
+            FirstDifference { index, harmless_until }
         });
     }
 
     /// Whether `witness` may have got its state from a replica that differs from the replica `own`.
     pub(super) fn may_be_copy(&self, own: RaftId, witness: RaftId, testimony: &Testimony) -> bool {
         let may_be_copy = |first: &FirstDifference| {
-            testimony.restored_at >= first.index
-                || testimony.received_at > first.seen_at.get(&witness).copied().unwrap_or(0)
+            testimony.received_at >= first.index
+                || testimony.received_at > first.harmless_until.get(&witness).copied().unwrap_or(0)
         };
         // A replica that independent witnesses have outvoted is damaged. So it needs no protection from copies.
         !self.findings.iter().any(|finding| finding.divergence.outvoted.contains(&own.node))
@@ -55,14 +60,14 @@ impl Auditor {
         if self.stored_dispute(handler).is_none() {
             let (group, incarnation, build) =
                 (handler.group, handler.identity.id.incarnation, handler.audit.build);
-            self.store(move |metadata| {
-                _ = metadata.disputes.insert(group, Dispute { incarnation, build, other, index })
-            })
-            .await;
+            let first = lock(&handler.audit.state).first_difference.clone();
+            let harmless_until = first.map(|first| first.harmless_until).unwrap_or_default();
+            let dispute = Dispute { incarnation, build, other, index, harmless_until };
+            self.store(move |metadata| _ = metadata.disputes.insert(group, dispute)).await;
         }
     }
 
-    /// Removes the stored dispute if `is_settled` says so of its other replica.
+    /// Removes the stored dispute if `is_settled` returns true for the other replica.
     pub(super) async fn end_dispute(&self, handler: &Handler, is_settled: impl Fn(RaftId) -> bool) {
         if let Some(Dispute { other, .. }) =
             self.stored_dispute(handler).filter(|dispute| is_settled(dispute.other))
@@ -73,8 +78,7 @@ impl Auditor {
         }
     }
 
-    /// Takes over the dispute of an earlier run, and forgets the differences from replicas that are no members any more. So replacing the
-    /// odd replica ends the warnings.
+    /// Restores the dispute of an earlier run. Forgets differences with replicas that have left the group.
     pub(super) async fn review_disputes(&self, handler: &Handler) {
         let is_gone = |other: RaftId| {
             let members = handler.consensus.membership().members;
@@ -87,11 +91,11 @@ impl Auditor {
             telemetry.end_alarm(&alarm_subject(finding.comparison.to));
         }
         match stored {
-            Some(Dispute { other, index, .. }) if state.first_difference.is_none() => {
-                state.first_difference = Some(FirstDifference { index, seen_at: BTreeMap::new() });
+            Some(Dispute { other, index, harmless_until, .. }) if state.first_difference.is_none() => {
+                state.first_difference = Some(FirstDifference { index, harmless_until });
                 let text = format!(
-                    "before its start, node {} differed from node {} at log index {index}, and no majority had decided: \
-                     find out which one is wrong, and replace it",
+                    "before this restart, node {} differed from node {} at log index {index}, and no majority has decided: \
+                     make the sound node the leader, and then replace the damaged one",
                     handler.identity.id.node, other.node
                 );
                 telemetry.raise_alarm(&earlier_run_subject(other), text, WARNING_TIME);
@@ -108,8 +112,8 @@ impl Auditor {
             .get()
             .disputes
             .get(&handler.group)
-            .copied()
             .filter(|dispute| (dispute.incarnation, dispute.build) == own)
+            .cloned()
     }
 
     /// Changes the metadata. A slow disk must not hold up the audit, so the write may continue after this call.

@@ -131,7 +131,7 @@ impl Auditor {
             batch
                 .into_iter()
                 .zip(testimonies)
-                .filter(|(_, testimony)| testimony.may_outvote)
+                .filter(|(_, testimony)| testimony.counts_for_stop)
                 .map(|(asked, _)| (asked.group, asked.to))
         });
         let staying: BTreeSet<_> = join_all(staying).await.into_iter().flatten().collect();
@@ -167,18 +167,13 @@ impl Auditor {
         Comparison { probe: Probe::Outcomes { after, last }, ..found }
     }
 
-    /// Asks all voters, and the replica that differs at the log index `index`. Returns the verdict, and whether the ballot of that replica
-    /// [counts](Ballot::counts). Returns `None` if this replica has forgotten its own digest.
+    /// Asks all voters and `found.to` for their digests. `index` is the log index of the difference.
+    /// Returns the verdict, and whether the ballot of `found.to` counts for a stop. `None` if this replica has forgotten its digest.
     async fn poll(&self, handler: &Handler, found: Comparison, index: u64) -> Option<(Verdict, bool)> {
         let (own, membership) = (handler.identity.id, handler.consensus.membership());
         let digests = handler.replica.digests()?;
         let proof = Proof::Digest(found.probe, digests.digest(found.probe)?);
-        let testimony = Testimony {
-            proof,
-            may_outvote: false,
-            restored_at: digests.restored_at(),
-            received_at: digests.received_at(),
-        };
+        let testimony = Testimony { proof, counts_for_stop: false, received_at: digests.received_at() };
         let others: BTreeSet<RaftId> =
             membership.voters.iter().flatten().copied().chain([found.to]).filter(|id| *id != own).collect();
         let asked = others
@@ -194,13 +189,16 @@ impl Auditor {
         state.note_difference(index, answers.iter().map(|(id, (_, testimony))| (*id, testimony)));
         let ballot = |(id, (build, testimony)): &(RaftId, (u64, Testimony))| {
             let digest = digest_in(testimony, found.probe)?;
-            let counts = testimony.may_outvote && *build == handler.audit.build;
-            Some((*id, Ballot { digest, counts, may_be_copy: state.may_be_copy(own, *id, testimony) }))
+            let counts_for_stop = testimony.counts_for_stop && *build == handler.audit.build;
+            Some((
+                *id,
+                Ballot { digest, counts_for_stop, may_be_copy: state.may_be_copy(own, *id, testimony) },
+            ))
         };
         let ballots: BTreeMap<RaftId, Ballot> = answers.iter().filter_map(ballot).collect();
         Some((
             verdict(&membership, own, &ballots),
-            ballots.get(&found.to).is_some_and(|ballot| ballot.counts),
+            ballots.get(&found.to).is_some_and(|ballot| ballot.counts_for_stop),
         ))
     }
 
@@ -234,7 +232,9 @@ impl Auditor {
         else {
             return rough;
         };
-        let Some((index, outcomes)) = first_difference(first, last, [&own, &theirs]) else { return rough };
+        let Some((index, outcomes)) = first_differing_record(first, last, [&own, &theirs]) else {
+            return rough;
+        };
         let handler = handler.clone();
         let (command, outcomes) = runtime::blocking(move || {
             let mut texts = (None, None);
@@ -279,7 +279,11 @@ fn distrust_fetched_snapshots(handler: &Arc<Handler>) {
 type Outcome = (Option<Reply>, Bytes);
 
 /// The first record of an entry whose outcomes differ. `None` if that lies in a part that was cut.
-fn first_difference(first: u64, last: u64, entries: [&EntryOutcomes; 2]) -> Option<(u64, [Outcome; 2])> {
+fn first_differing_record(
+    first: u64,
+    last: u64,
+    entries: [&EntryOutcomes; 2],
+) -> Option<(u64, [Outcome; 2])> {
     let mut batches = entries.map(|entry| replies(entry.replies.clone()));
     for index in first..=last {
         let outcomes = [0, 1].map(|side| {

@@ -1,4 +1,4 @@
-//! The audit: replicas compare what their records came to, while they serve.
+//! The audit: replicas compare their replies and events while they serve.
 //!
 //! Twice in each election timeout, a node sends each other node one message. It asks for the digests of the records that have been
 //! applied since the last message, for all groups together ([`crate::replica::digests`]). A node without new records sends nothing. If a
@@ -9,9 +9,9 @@
 //! 1. Only a replica stops itself. No message makes it stop.
 //! 2. It stops only if a majority of the voters agrees on another digest, and all of them run the same program as this node. So an upgrade
 //!    that changes a reply causes only warnings.
-//! 3. The audit never takes the majority from a group. A replica first marks itself as *accused*, and then asks the voters again. An
-//!    accused or stopped replica outvotes nobody. So the last replica that stops has heard from a majority that stays. If the first group
-//!    or the directory stops, so does its node. So then all replicas of the node count as accused, and each group must have such a majority.
+//! 3. The audit never takes the majority from a group. A replica first marks itself as *accused*, and then asks the voters again.
+//!    Accused and stopped replicas do not count towards a stop. So a majority keeps running after each stop.
+//!    A stop of the first group or of the directory ends the node. That node accuses all its replicas, and checks each group's majority.
 //! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So once a difference
 //!    is known, a later majority must consist of replicas that cannot be copies ([`dispute`]). A restart does not change that.
 //! 5. A replica that has stopped stays stopped after a restart, because its snapshot may contain the damage.
@@ -134,12 +134,11 @@ impl AuditRecord {
 /// A replica's answer to another one. `handler` is `None` if this node does not hold the group.
 pub(super) fn testify(handler: Option<&Handler>, comparison: &Comparison) -> Testimony {
     let Some(handler) = handler.filter(|handler| handler.identity.id == comparison.to) else {
-        return Testimony { proof: Proof::Later, may_outvote: false, restored_at: 0, received_at: 0 };
+        return Testimony { proof: Proof::Later, counts_for_stop: false, received_at: 0 };
     };
     Testimony {
         proof: handler.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
-        may_outvote: !handler.audit.is_accused.load(Ordering::SeqCst) && handler.stop.get().is_none(),
-        restored_at: handler.replica.digests().map_or(0, Digests::restored_at),
+        counts_for_stop: !handler.audit.is_accused.load(Ordering::SeqCst) && handler.stop.get().is_none(),
         received_at: handler.replica.digests().map_or(0, Digests::received_at),
     }
 }

@@ -9,7 +9,7 @@ use crate::format::identity::{Membership, RaftId};
 pub(super) struct Ballot {
     pub(super) digest: u64,
     /// Whether it may stop this replica.
-    pub(super) counts: bool,
+    pub(super) counts_for_stop: bool,
     /// Whether the replica may have got its state from a replica that differed earlier.
     pub(super) may_be_copy: bool,
 }
@@ -29,7 +29,7 @@ pub(super) struct Verdict {
 pub(super) fn verdict(membership: &Membership, own: RaftId, ballots: &BTreeMap<RaftId, Ballot>) -> Verdict {
     let has_majority = |digest: u64, must_count: bool| {
         let supports = |ballot: &Ballot| {
-            ballot.digest == digest && !ballot.may_be_copy && (ballot.counts || !must_count)
+            ballot.digest == digest && !ballot.may_be_copy && (ballot.counts_for_stop || !must_count)
         };
         membership.is_majority(|id| ballots.get(&id).is_some_and(supports))
     };
@@ -55,8 +55,8 @@ mod tests {
     /// The verdict of node 1 among three voters. A ballot is a digest, and whether it counts.
     fn verdict_with_copy(copy: NodeId, ballots: &[(u64, bool)]) -> (Vec<NodeId>, bool) {
         let membership = Membership { voters: vec![(1..=3).map(id).collect()], ..Membership::default() };
-        let ballots = (1..).zip(ballots).map(|(node, &(digest, counts))| {
-            (id(node), Ballot { digest, counts, may_be_copy: node == copy })
+        let ballots = (1..).zip(ballots).map(|(node, &(digest, counts_for_stop))| {
+            (id(node), Ballot { digest, counts_for_stop, may_be_copy: node == copy })
         });
         let verdict = verdict(&membership, id(1), &ballots.collect());
         (verdict.outvoted.iter().map(|id| id.node).collect(), verdict.stops)

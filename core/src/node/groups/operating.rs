@@ -138,8 +138,8 @@ impl Groups {
         })
     }
 
-    /// Before the cluster has a directory, refuses to remove a running node while another one is down. That one may have founded the
-    /// directory just before it failed. When it returns, it needs a majority of the nodes that it knew.
+    /// Refuses to remove a running node while another node is down and the cluster has no directory yet. The node that is down may have
+    /// founded the directory just before it failed. After its restart, it needs a majority of the directory's first members.
     fn check_no_founder_is_down(&self, change: &Change) -> Result<(), Refusal> {
         let membership = self.first().consensus.membership();
         let leaving = leaving(&intents(change, &membership));
@@ -150,7 +150,7 @@ impl Groups {
             .filter(|_| membership.members.keys().any(|disk| leaving.contains(&disk.node) && is_up(disk)))
         {
             Some(down) => Err(Refusal::temporary(format!(
-                "the cluster has not begun its groups yet, and node {} is down: start or remove that node first",
+                "cannot remove a running node while node {} is down and the groups are not created yet: start or remove that node first",
                 down.node
             ))),
             None => Ok(()),

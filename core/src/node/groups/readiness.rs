@@ -73,7 +73,7 @@ impl Groups {
         }
         let running =
             replicas.iter().map(|hosted| &hosted.handler).filter(|handler| handler.stop.get().is_none());
-        // One missing entry of the directory may give this node a group, or make it a voter. So the directory may not lag at all.
+        // The directory's next entry may give this node a group, or make it a voter. So the directory must not lag at all.
         let is_current = |handler: &&Arc<Handler>| match handler.group {
             DIRECTORY_GROUP => has_caught_up(handler, 0) && self.local.get().index == directory.index,
             _ => has_caught_up(handler, LAG_MAX),

@@ -46,7 +46,7 @@ pub enum Question {
         /// The log index of the state. `None` asks for the replica's own state, without a replay.
         index: Option<u64>,
     },
-    /// Asks what a record came to in a replay. The answer is [`HistoryReply::Record`].
+    /// Asks for the reply and the events of a record, from a replay. The answer is [`HistoryReply::Record`].
     Record {
         /// The log index of the record.
         index: u64,
@@ -140,7 +140,7 @@ pub enum HistoryReply {
     },
 }
 
-/// A record and what it came to, for people.
+/// A record with its reply and its events, as text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordText {
     /// The log index.
@@ -174,7 +174,7 @@ pub struct Divergence {
     pub has_stopped: bool,
     /// The command of the exact record, as text.
     pub command: Option<String>,
-    /// What that record came to on `node` and on `other`, as text.
+    /// The reply and the events of that record on `node` and on `other`, as text.
     pub outcomes: Option<[String; 2]>,
 }
 
@@ -210,11 +210,9 @@ pub enum Probe {
 pub struct Testimony {
     /// The answer.
     pub proof: Proof,
-    /// Whether the answer may outvote another replica. It may not if this replica has stopped, or is about to.
-    pub may_outvote: bool,
-    /// The log index of the last snapshot that the replica has loaded. Its state up to there may be a copy of another replica.
-    pub restored_at: u64,
-    /// The log index of the last snapshot that a leader has sent to the replica since its start. 0 if there was none.
+    /// Whether the answer counts towards stopping another replica. False if this replica has stopped, or is about to stop.
+    pub counts_for_stop: bool,
+    /// The log index of the last snapshot that the replica has got from another one. 0 if there was none.
     pub received_at: u64,
 }
 

@@ -135,7 +135,7 @@ impl LogClock {
         peers: &Peers,
         membership: impl Fn() -> Membership,
     ) {
-        // A group without a time in its log would otherwise believe one clock that is far behind, and leap forward later.
+        // If the log has no time yet, the first group's last time is the lower bound. Otherwise one slow clock could set log time far back.
         let mut begins = if least == 0 { peers.cluster().last_time() } else { least };
         if self.reading().log_time_ns.is_none() {
             let readings = self.ask(peers, membership).await;

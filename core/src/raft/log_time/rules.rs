@@ -11,7 +11,8 @@
 //!   that it has learned.
 //! - After a restart of all voters, no voter knows log time. Then log time starts at the lower median of the voters' wall clocks.
 //!   A further group takes the log time of the first group instead, if its leader knows that time or learns it soon.
-//! - Log time never starts earlier than the latest log time in the log. A group whose log has none takes that of the first group.
+//! - Log time never starts earlier than the latest log time in the log.
+//!   If a group's log has no time yet, the lower bound is the last time in the first group's log.
 //!
 //! Times are nanoseconds since the Unix epoch. [`crate::raft::log_time`] reads the clocks.
 

@@ -4,8 +4,10 @@ mod manager;
 mod fetch;
 mod export;
 mod receive;
+mod provenance;
 
 pub(crate) use export::{EXPORT_BYTES, export};
 pub(crate) use fetch::SnapshotFetcher;
 pub(crate) use manager::{SnapshotManager, SnapshotManagerHandle};
+pub(crate) use provenance::Provenance;
 pub(crate) use receive::SnapshotInstaller;

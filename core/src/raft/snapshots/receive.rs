@@ -9,6 +9,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::provenance::Provenance;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::{SnapshotReceiver, SnapshotStore};
 use crate::ports::transport::{
@@ -22,6 +23,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Receives snapshots from a leader, one at a time. A new transfer cancels the current one.
 pub(crate) struct SnapshotInstaller {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) provenance: Provenance,
     pub(crate) transfers: AtomicU64,
 }
 
@@ -76,6 +78,7 @@ impl SnapshotInstaller {
         }
         let finishing = async {
             let file = runtime::blocking(move || receiver.finish()).await.map_err(storage)?;
+            self.provenance.note_received(file.meta().numbering.last_index).await;
             consensus.install(offer.vote, file).await.map_err(TransportError::Refused)
         };
         let mut finishing = std::pin::pin!(finishing);

@@ -147,7 +147,7 @@ impl Report {
             }
             None if self.stopped.is_empty() && are_states_equal => {
                 "Replays agree, and so do the states now. A restart or a later command may have repaired the state.\n\
-                 Or `apply` is not always deterministic. The nodes remember this finding until they restart."
+                 Or `apply` is not always deterministic. Without a majority's verdict, the nodes warn even after a restart."
             }
             None if self.outvoted.is_empty() => {
                 "Replays agree. So the live state of one node was damaged, or `apply` is not always deterministic."
