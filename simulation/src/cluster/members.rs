@@ -75,8 +75,8 @@ impl<S: Subject> Cluster<S> {
     }
 
     /// An outdated node may tell a member that this member was removed. Then the member stops. This function starts such members again. In
-    /// production, a supervisor would restart such members.
-    pub(crate) fn start_refused_members(&self) {
+    /// production, a supervisor would restart such members. Also starts a node that has become a member after [`Cluster::end_others`].
+    pub(crate) fn start_missing_members(&self) {
         let Some(status) = self.leader_status() else { return };
         for Member { id, incarnation, .. } in &status.members {
             let is_refused = |state: &NodeState<S>| {
@@ -85,6 +85,8 @@ impl<S: Subject> Cluster<S> {
             };
             if self.machines.get(id).is_some_and(|machine| is_refused(&machine.state)) {
                 lovebird_core::sometimes!("a member that stopped on an outdated removal is restarted");
+                self.restart(*id);
+            } else if self.machines.get(id).is_some_and(|it| it.state.is_dismissed.load(Ordering::Relaxed)) {
                 self.restart(*id);
             }
         }

@@ -113,6 +113,8 @@ struct NodeState<S: Subject> {
     data_lost: AtomicBool,
     /// Whether the node has stopped by itself, or has refused to start.
     ended: AtomicBool,
+    /// Whether the node was stopped because it was not a member, and has not been started since.
+    is_dismissed: AtomicBool,
     /// The disk handles of the current process, one for each run of the node.
     node_disks: Mutex<Vec<NodeDisk>>,
     /// Tells the node to shut down and to start again in the same process.
@@ -194,6 +196,7 @@ impl<S: Subject> NodeState<S> {
             full: AtomicBool::new(false),
             data_lost: AtomicBool::new(false),
             ended: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
             node_disks: Mutex::default(),
             restart_signal: Notify::new(),
             build: Mutex::default(),
@@ -387,9 +390,10 @@ impl<S: Subject> Cluster<S> {
     }
 
     /// Stops all nodes that are not members. One of these nodes may still become a member, because a leader may still execute an earlier
-    /// request to add the node. So the next restart of the whole cluster also starts these nodes again.
+    /// request to add the node. Then [`Cluster::start_missing_members`] starts that node again.
     pub(crate) fn end_others(&self, members: &[u64]) {
-        for id in self.machines.keys().filter(|id| !members.contains(id)) {
+        for (id, machine) in self.machines.iter().filter(|(id, _)| !members.contains(id)) {
+            machine.state.is_dismissed.store(true, Ordering::Relaxed);
             self.kill(*id, Crash::Process);
         }
     }
@@ -439,6 +443,7 @@ impl<S: Subject> Cluster<S> {
             self.kill(id, Crash::Machine(&mut || false));
         }
         if !machine.is_up() {
+            machine.state.is_dismissed.store(false, Ordering::Relaxed);
             // Disk faults are planned for one run of the node, and this run has ended.
             machine.state.ended.store(false, Ordering::Relaxed);
             machine.state.has_disk_fault.store(false, Ordering::Relaxed);

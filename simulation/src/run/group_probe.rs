@@ -148,7 +148,7 @@ impl<S: Subject> GroupProbe<S> {
                     return None;
                 }
                 Err(_) => {
-                    self.cluster.start_refused_members();
+                    self.cluster.start_missing_members();
                     runtime::sleep(POLL_INTERVAL).await;
                 }
             }

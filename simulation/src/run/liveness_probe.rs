@@ -135,7 +135,7 @@ impl<S: Subject> Probe<S> {
                     return false;
                 }
                 Err(_) => {
-                    self.cluster.start_refused_members();
+                    self.cluster.start_missing_members();
                     runtime::sleep(POLL_INTERVAL).await;
                 }
             }
@@ -364,6 +364,16 @@ mod tests {
             cluster.inject(&Fault::Kill { target: Target::Node(4) });
             probe.check_each_node("the removal").await;
             assert_eq!(probe.required, [1, 2, 3]);
+        });
+    }
+
+    /// A leader may finish adding a node after the probe has stopped all nodes that were not members.
+    #[test]
+    fn node_that_becomes_a_member_late_is_restarted() {
+        with_probe(async |cluster, mut probe| {
+            cluster.end_others(&[1, 2, 3]);
+            probe.check_serving("node 4 was stopped").await;
+            assert_eq!(probe.required, [1, 2, 3, 4]);
         });
     }
 
