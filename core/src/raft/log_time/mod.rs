@@ -138,32 +138,33 @@ impl LogClock {
         // If the log has no time yet, the first group's last time is the lower bound. Otherwise one slow clock could set log time far back.
         let mut begins = if least == 0 { peers.cluster().last_time() } else { least };
         if self.reading().log_time_ns.is_none() {
-            let readings = self.ask(peers, membership).await;
+            let mut readings = self.ask(peers, &membership).await;
+            if self.may_borrow(&readings) && readings.len() < CLOCKS_MIN && peers.cluster().time().is_none() {
+                self.wait_for_first_group(peers).await;
+                // The first readings are old by now.
+                readings = self.ask(peers, &membership).await;
+            }
             crate::sometimes!(
                 readings.iter().all(|reading| reading.log_time_ns.is_none()),
                 "no voter knows log time, which begins at the median of their clocks"
             );
-            let borrowed = self.borrow_time(&readings, peers).await;
+            let borrowed = peers.cluster().time().filter(|_| self.may_borrow(&readings));
             begins = begins.max(borrowed.or_else(|| initial_time(&readings)).unwrap_or(0));
         }
         self.log_time().lead(self.monotonic(), term, begins);
     }
 
-    /// Returns the log time of the first group, if this is another group and none of its voters knows log time. Such a group may have
-    /// only one voter, whose wall clock may be wrong. The first group has the clocks of the whole cluster behind it.
-    async fn borrow_time(&self, readings: &[ClockReading], peers: &Peers) -> Option<u64> {
-        if self.is_first.load(Ordering::Relaxed)
-            || readings.iter().any(|reading| reading.log_time_ns.is_some())
-        {
-            return None;
-        }
-        let patience =
-            if readings.len() < CLOCKS_MIN { self.timeout * FIRST_GROUP_HEARTBEATS } else { Duration::ZERO };
-        let until = Instant::now() + patience;
+    /// Whether this is a further group, and none of its voters knows log time. Such a group may have only one voter, whose wall clock may
+    /// be wrong. So it takes the log time of the first group, which has the clocks of the whole cluster behind it.
+    fn may_borrow(&self, readings: &[ClockReading]) -> bool {
+        !self.is_first.load(Ordering::Relaxed) && readings.iter().all(|reading| reading.log_time_ns.is_none())
+    }
+
+    async fn wait_for_first_group(&self, peers: &Peers) {
+        let until = Instant::now() + self.timeout * FIRST_GROUP_HEARTBEATS;
         while peers.cluster().time().is_none() && Instant::now() < until {
             runtime::sleep(self.timeout / 2).await;
         }
-        peers.cluster().time()
     }
 
     /// Returns the clock readings of this node and of all voters that answer. Asks again until a majority of each set of voters has
