@@ -182,6 +182,8 @@
 //! - **A snapshot copies damage.** If a damaged leader sends its snapshot before any reply has shown the damage, the two can outvote the
 //!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short.
 //! - A replica may be a copy if it has received a snapshot that covers the first difference, or any snapshot since then.
+//!   If it was down when the difference was found, an older snapshot may count, too. The damaged replica then only warns.
+//!   A node knows nothing of snapshots that it has received under a build without the audit.
 //! - **A node remembers the first undecided difference of each group,** if both nodes run the same build. It warns again at each start.
 //!   It forgets the difference when a majority outvotes the other node, when you replace one of the two, or when you deploy another build.
 //! - **After that, copies count again, and can outvote the sound replica.** So repair first. Find the sound node with `lovebird audit`, and
@@ -244,7 +246,8 @@
 //!
 //! - A node runs at most two replays at a time, on threads with a low priority. Each holds up to two copies of the state.
 //!   [`replays`](crate::NodeBuilder::replays) changes these limits.
-//! - A long `blame` keeps its replay for up to ten minutes. If no replay is free for 2 s, a client asks another node.
+//! - A long `blame` keeps its replay for up to ten minutes. Other questions wait if no replay is free.
+//!   After 15 s, they go to another node. A `query` that never returns takes its replay for good.
 //! - The first question loads a snapshot, and applies the records since. The replay then stays warm for at least 30 seconds. It reaches
 //!   later records directly, and the last thousand records from a copy.
 //! - A replay runs the code of the *present* build. If you have changed what an old command does, without a

@@ -1,6 +1,6 @@
 //! Runs the replays of a node on a few threads. The threads give way to those that serve commands and queries.
 //!
-//! A job keeps its thread until it is done. Jobs that find no free thread wait in the order of their arrival, but only for a short time.
+//! A job keeps its thread until it is done. Jobs that find no free thread wait in the order of their arrival, but not for ever.
 //! A replay stays warm after its job, even if the caller has given up. So a retry continues where the last attempt ended.
 
 use std::sync::{Arc, Mutex};
@@ -17,8 +17,9 @@ use crate::ports::runtime::{self, Instant, Signal, Worker, lock};
 /// A replay and its thread end after one to two times this long without a job.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// A job waits this long for a thread. Then its caller should ask another node.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+/// A job waits this long for a thread. Then its caller should ask another node. With a short wait, a burst of queries would leave a replay
+/// that is loading its snapshot, and start a new one on each node.
+const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Limits on the replays of one node, for all its groups together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -40,7 +40,8 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path, metadata: &mut Metadata) -> io::
     let sealed = text_file::read(disk, &path)?;
     let lines = text_file::unseal(&sealed).and_then(|text| text.strip_prefix(TITLE));
     lines.and_then(|lines| lines.lines().try_for_each(|line| read_line(line, metadata))).ok_or_else(|| {
-        let text = "is damaged, or a newer build has written it: replace this member, or upgrade it";
+        let text = "is damaged, or a newer build has written it. To start anyway, delete this file. The audit then forgets its \
+                    undecided differences, and which snapshots came from a leader";
         io::Error::new(io::ErrorKind::InvalidData, format!("{} {text}", path.display()))
     })
 }

@@ -76,23 +76,23 @@ impl MetadataFile {
     }
 }
 
-/// Reads the metadata in `dir`. Returns the default if the file does not exist.
+/// Reads the metadata in `dir`, without the file `audit`. Returns the default if the file does not exist.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Metadata> {
     let path = dir.join(METADATA);
     if !disk.exists(&path)? {
         return Ok(Metadata::default());
     }
-    let mut metadata = decode(&text_file::read(disk, &path)?).map_err(|reason| {
+    decode(&text_file::read(disk, &path)?).map_err(|reason| {
         lovebird_core::sometimes!("a damaged metadata file is refused");
         io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
-    })?;
-    audit::read(disk, dir, &mut metadata)?;
-    Ok(metadata)
+    })
 }
 
 impl MetadataStore for MetadataFile {
     fn load(&self) -> io::Result<Metadata> {
-        read(&*self.disk, &self.dir)
+        let mut metadata = read(&*self.disk, &self.dir)?;
+        audit::read(&*self.disk, &self.dir, &mut metadata)?;
+        Ok(metadata)
     }
 
     fn save(&self, metadata: &Metadata) -> io::Result<()> {
@@ -260,6 +260,9 @@ mod tests {
         assert_eq!(text(AUDIT), text_file::seal(lines.to_owned()));
         open().save(&metadata()).unwrap();
         assert_eq!(open().load().unwrap(), metadata());
+        text_file::replace(&disk, dir, AUDIT, lines).unwrap();
+        assert!(open().load().unwrap_err().to_string().contains("delete this file"));
+        assert_eq!(read(&disk, dir).unwrap(), metadata(), "a rescue does not need that file");
     }
 
     #[test]

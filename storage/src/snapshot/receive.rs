@@ -22,6 +22,8 @@ pub(super) struct PartialTransfer {
 pub(super) struct FileReceiver {
     files: Arc<Files>,
     transfer: Option<PartialTransfer>,
+    /// Whether the whole file was read and found sound. A large file must not be read twice for that.
+    is_verified: bool,
 }
 
 impl FileReceiver {
@@ -35,7 +37,7 @@ impl FileReceiver {
             Some(transfer) => transfer,
             None => PartialTransfer { id, partial: files.begin()? },
         };
-        Ok(FileReceiver { files, transfer: Some(transfer) })
+        Ok(FileReceiver { files, transfer: Some(transfer), is_verified: false })
     }
 
     /// Takes the transfer out of this receiver, and verifies its file. After an error, the received bytes are dropped.
@@ -55,7 +57,10 @@ impl FileReceiver {
         if theirs != ours {
             return Err(invalid(format!("a snapshot of group {theirs} was sent to group {ours}")));
         }
-        received.verify()?;
+        if !self.is_verified {
+            received.verify()?;
+            self.is_verified = true;
+        }
         if received.id() != id {
             return Err(invalid(format!("received the snapshot {:?}, expected {id:?}", received.id())));
         }

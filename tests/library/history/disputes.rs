@@ -1,7 +1,11 @@
 //! A snapshot can copy damage from one replica to another. The audit must never stop the sound replica because of such a copy.
 
-use lovebird::{Health, Options, Read};
+use std::io::ErrorKind;
+use std::path::Path;
+
+use lovebird::{Audit, Health, Options, Read};
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_storage::disk::Fault;
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 
 use super::audit::{finding, flip, options, serves, wait_for_alarm};
@@ -10,6 +14,13 @@ use super::service::{Command, Mixer, alarms, snapshot, start, state_at, write};
 /// Node 1 leads and is damaged, and node 3 is down. The nodes take a snapshot after the record `snapshot_at`, and find their difference at
 /// record 53. Then node 3 returns, and gets the damaged snapshot.
 async fn cluster_with_a_copy(snapshot_at: u64) -> Cluster<Mixer> {
+    let mut cluster = cluster_with_a_dispute(snapshot_at).await;
+    cluster.restart(3).await;
+    cluster.applied(60).await;
+    cluster
+}
+
+async fn cluster_with_a_dispute(snapshot_at: u64) -> Cluster<Mixer> {
     let (mut cluster, probes) = start(3, options()).await;
     cluster.make_leader(1).await;
     cluster.kill(3).await;
@@ -21,8 +32,6 @@ async fn cluster_with_a_copy(snapshot_at: u64) -> Cluster<Mixer> {
     write(&client, snapshot_at + 1..=60).await;
     finding(&cluster, 2, |_| true).await;
     probes.flips.lock().unwrap().clear();
-    cluster.restart(3).await;
-    cluster.applied(60).await;
     cluster
 }
 
@@ -59,7 +68,14 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_does_not_turn_a_copy_into_a_witness() {
-    let mut cluster = cluster_with_a_copy(51).await;
+    let mut cluster = cluster_with_a_dispute(51).await;
+    // Node 3 must remember its snapshot although its audit is off, and although its first attempt to store that fails.
+    cluster.set_options(Options { audit: Audit::Off, ..options() });
+    cluster.disk(3).fail_within(Path::new("metadata/audit.new"), Fault::Create, 1, ErrorKind::StorageFull);
+    cluster.restart(3).await;
+    cluster.applied(60).await;
+    assert_eq!(cluster.disk(3).pending_failures(), 0);
+    cluster.set_options(options());
     for node in [3, 2] {
         cluster.kill(node).await;
         cluster.restart(node).await;

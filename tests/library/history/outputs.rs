@@ -106,6 +106,31 @@ async fn one_node_that_fails_again_and_again_does_not_stand_for_those_that_are_d
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_busy_node_does_not_count_as_one_that_is_down() {
+    let mut options = keeping(None);
+    options.replays.count = 1;
+    let (cluster, probes) = start(2, options).await;
+    write(&cluster.client(), 1..=3).await;
+    cluster.applied(3).await;
+    probes.poison.store(1, Ordering::SeqCst);
+    probes.immune.store(2, Ordering::SeqCst);
+    // This subscriber takes the only replay of node 2, until node 1 has failed twice.
+    let (closed, mut stuck) = (probes.stuck.close(), cluster.client_at("stuck", &[2]).outputs::<u64>(1));
+    tokio::select! {
+        output = stuck.next() => panic!("{output:?}"),
+        () = until("the replay is stuck", || (probes.stuck.waiting() > 0).then_some(())) => {}
+    }
+    let (mut outputs, before) = (cluster.client().outputs::<u64>(1), probes.replayed.load(Ordering::SeqCst));
+    let twice = async {
+        while probes.replayed.load(Ordering::SeqCst) < before + 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        drop(closed);
+    };
+    tokio::time::timeout(LONG * 2, async { tokio::join!(expect(&mut outputs, 1..=3), twice) }).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failing_record_ends_the_outputs_just_before_it_even_for_a_hasty_caller() {
     let (cluster, probes) = start(1, keeping(None)).await;
     write(&cluster.client(), 1..=10).await;

@@ -44,6 +44,8 @@ pub struct Probes {
     pub poison: AtomicU64,
     /// The replays of this node do not panic.
     pub immune: AtomicU64,
+    /// The replays of the immune node also wait here.
+    pub stuck: Gate,
 }
 
 pub struct Mixer {
@@ -78,6 +80,9 @@ impl StateMachine for Mixer {
             self.probes.replays.pass();
             self.probes.replayed.fetch_add(1, Ordering::SeqCst);
             let is_immune = self.probes.immune.load(Ordering::SeqCst) == self.node;
+            if is_immune {
+                self.probes.stuck.pass();
+            }
             assert!(
                 is_immune || self.probes.poison.load(Ordering::SeqCst) != context.index(),
                 "a planted panic"

@@ -109,9 +109,11 @@ async fn callers_leave_a_node_whose_replays_are_stuck() {
         answered = stuck.query(true, Read::AsOf(1)) => panic!("{answered:?}"),
         () = until("the query is stuck", || (probes.queries.waiting() > 0).then_some(())) => {}
     }
-    let client = cluster.client_at("patient", &[1, 2]).with_timeout(LONG);
-    assert_eq!(client.query(false, Read::AsOf(1)).await.unwrap().answer, 1);
-    assert_eq!(timeout(LONG, client.outputs::<()>(1).next()).await.unwrap().unwrap().index, 1);
+    let client = cluster.client_at("patient", &[1, 2]);
+    let (client, mut outputs) = (client.with_timeout(LONG * 2), client.outputs::<()>(1));
+    let (answered, output) =
+        tokio::join!(client.query(false, Read::AsOf(1)), timeout(LONG * 2, outputs.next()));
+    assert_eq!((answered.unwrap().answer, output.unwrap().unwrap().index), (1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

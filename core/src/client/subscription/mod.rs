@@ -274,6 +274,9 @@ impl<S: Service> Subscription<S> {
                 Ok(Some(Err(error))) => {
                     crate::sometimes!("a subscription breaks, and goes on at another node");
                     tracing::debug!(%error, "a subscription goes on at another node");
+                    if let (Some(failures), Some(node)) = (&mut self.failures, &self.node) {
+                        failures.note_answer(node);
+                    }
                     self.try_next_node().await;
                 }
                 Ok(None) | Err(_) => {

@@ -113,6 +113,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
 /// The nodes that have failed to compute the next output.
 pub(super) struct Failures {
     nodes: Vec<Arc<dyn Endpoint>>,
+    /// Since this time, only these nodes have answered.
     since: Instant,
 }
 
@@ -120,11 +121,18 @@ impl Failures {
     fn includes(&self, node: &Arc<dyn Endpoint>) -> bool {
         self.nodes.iter().any(|failed| Arc::ptr_eq(failed, node))
     }
+
+    /// Called when a node has ended its stream without a failure. It may only be busy, so it does not count as unreachable.
+    pub(super) fn note_answer(&mut self, node: &Arc<dyn Endpoint>) {
+        if !self.includes(node) {
+            self.since = Instant::now();
+        }
+    }
 }
 
 impl<S: Service> Subscription<S> {
     /// Called when a node cannot compute the next output. Gives up when all nodes have failed.
-    /// Also gives up when a node fails again, and the first failure is at least [`FAILING_MAX`] old.
+    /// Also gives up when a node fails again, and no other node has answered for [`FAILING_MAX`].
     pub(super) async fn count_failure(&mut self, reason: String) -> Result<(), SubscribeError> {
         let failures =
             self.failures.get_or_insert_with(|| Failures { nodes: Vec::new(), since: Instant::now() });

@@ -1,9 +1,11 @@
 //! Remembers that a replica has got its state from another one. The audit needs this fact, because a snapshot copies damage.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::format::identity::GroupId;
 use crate::peers::metadata::NodeMetadata;
+use crate::ports::metadata_store::Metadata;
 use crate::replica::Replica;
 
 /// Tells the audit of one replica about the snapshots from other replicas, even after a restart.
@@ -17,22 +19,25 @@ pub(crate) struct Provenance {
 impl Provenance {
     /// Called at the start. If a leader may fetch its snapshots, the one that the replica has loaded may come from a follower.
     pub(crate) fn recall(&self, may_have_fetched: Option<u64>) {
-        let stored = self.metadata.get().received.get(&self.group).copied();
-        let stored = stored.filter(|(incarnation, _)| *incarnation == self.incarnation);
-        if let Some(index) = stored.map(|(_, index)| index).max(may_have_fetched) {
+        let stored = stored(&self.metadata.get(), self.group, self.incarnation);
+        if let Some(index) = stored.max(may_have_fetched) {
             self.replica.digests().inspect(|digests| digests.receive(index));
         }
     }
 
-    /// Called before the replica installs a leader's snapshot that ends at the log index `index`.
-    pub(super) async fn note_received(&self, index: u64) {
-        let Some(digests) = self.replica.digests() else { return };
-        digests.receive(index);
-        let (group, received) = (self.group, (self.incarnation, digests.received_at()));
-        let stored = self.metadata.change(move |metadata| metadata.received.insert(group, received)).await;
-        // The replica needs the snapshot more than the audit needs this note.
-        if let Err(error) = stored {
-            crate::throttled!(error, %error, "cannot store that a snapshot came from the leader, so a restart would forget it");
-        }
+    /// Called before the node stores a leader's snapshot that ends at the log index `index`. Writes the note even if the audit is off,
+    /// because it may be on after the next start.
+    pub(super) async fn note_received(&self, index: u64) -> io::Result<()> {
+        self.replica.digests().inspect(|digests| digests.receive(index));
+        let (group, incarnation) = (self.group, self.incarnation);
+        let note = move |metadata: &mut Metadata| {
+            let earlier = stored(metadata, group, incarnation).unwrap_or(0);
+            metadata.received.insert(group, (incarnation, index.max(earlier)));
+        };
+        self.metadata.change(note).await
     }
+}
+
+fn stored(metadata: &Metadata, group: GroupId, incarnation: u64) -> Option<u64> {
+    metadata.received.get(&group).filter(|(owner, _)| *owner == incarnation).map(|(_, index)| *index)
 }

@@ -77,8 +77,12 @@ impl SnapshotInstaller {
             send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         }
         let finishing = async {
+            let verify =
+                move || receiver.read_back().map(|file| (receiver, file.meta().numbering.last_index));
+            let (receiver, index) = runtime::blocking(verify).await.map_err(storage)?;
+            // The note comes first, because a visible file is used at the next start.
+            self.provenance.note_received(index).await.map_err(storage)?;
             let file = runtime::blocking(move || receiver.finish()).await.map_err(storage)?;
-            self.provenance.note_received(file.meta().numbering.last_index).await;
             consensus.install(offer.vote, file).await.map_err(TransportError::Refused)
         };
         let mut finishing = std::pin::pin!(finishing);
