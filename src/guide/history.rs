@@ -247,7 +247,8 @@
 //! - A node runs at most two replays at a time, on threads with a low priority. Each holds up to two copies of the state.
 //!   [`replays`](crate::NodeBuilder::replays) changes these limits.
 //! - A long `blame` keeps its replay for up to ten minutes. Other questions wait if no replay is free.
-//!   After 15 s, they go to another node. A `query` that never returns takes its replay for good.
+//!   After 15 s, they go to another node. A query with a shorter timeout stays at its node, even if you retry it.
+//!   A `query` that never returns takes its replay for good.
 //! - The first question loads a snapshot, and applies the records since. The replay then stays warm for at least 30 seconds. It reaches
 //!   later records directly, and the last thousand records from a copy.
 //! - A replay runs the code of the *present* build. If you have changed what an old command does, without a

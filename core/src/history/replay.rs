@@ -27,6 +27,9 @@ use crate::service::panics::{UserValue, contain};
 /// A replay reads this many bytes of entries at a time.
 const READ_BYTES: usize = 256 << 10;
 
+/// The text of [`ReplayError::Busy`]. Clients look for it.
+pub(crate) const NO_REPLAY_FREE: &str = "no replay is free";
+
 /// Everything that a replay of one group needs.
 pub(super) struct Source {
     pub(super) past: Arc<dyn Past>,
@@ -45,7 +48,7 @@ pub(crate) enum ReplayError {
     #[error("the history has changed during the replay")]
     Interrupted,
     /// Other jobs occupy the replays. Another node may be free.
-    #[error("no replay is free")]
+    #[error("{NO_REPLAY_FREE}")]
     Busy,
     /// A retry would fail again. The cause may name files or contain user data, so callers on other machines see only the summary.
     #[error("{summary}{}", cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default())]

@@ -86,6 +86,32 @@ async fn a_restart_does_not_turn_a_copy_into_a_witness() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_is_offered_before_a_difference_but_installed_after_it_makes_a_copy() {
+    const FAILURES: usize = 20_000;
+    let (mut cluster, probes) = start(3, options()).await;
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    flip(&probes, 1);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=51).await;
+    snapshot(&cluster, &[1, 2], 51).await;
+    until("the log is purged", || (cluster.node(1).status().first > 51).then_some(())).await;
+    let disk = cluster.disk(3).clone();
+    (0..FAILURES)
+        .for_each(|_| disk.fail_within(Path::new("snapshots"), Fault::Rename, 1, ErrorKind::StorageFull));
+    cluster.restart(3).await;
+    until("a transfer has failed", || (disk.pending_failures() < FAILURES).then_some(())).await;
+    write(&client, 52..=60).await;
+    finding(&cluster, 2, |_| true).await;
+    probes.flips.lock().unwrap().clear();
+    // The restart repairs the disk.
+    cluster.kill(3).await;
+    cluster.restart(3).await;
+    cluster.applied(60).await;
+    assert_the_copy_decides_nothing(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_dispute_and_own_snapshots_do_not_protect_a_damaged_replica() {
     let (mut cluster, probes) = start(3, options()).await;
     let client = cluster.client();

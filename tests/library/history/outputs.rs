@@ -89,20 +89,24 @@ async fn outputs_that_no_node_can_replay_end_with_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_node_that_fails_again_and_again_does_not_stand_for_those_that_are_down() {
-    let (mut cluster, probes) = start(3, keeping(None)).await;
-    write(&cluster.client(), 1..=3).await;
-    cluster.applied(3).await;
-    let mut outputs = cluster.client().outputs::<u64>(1);
-    probes.poison.store(1, Ordering::SeqCst);
-    cluster.kill(2).await;
+async fn failing_outputs_wait_ten_seconds_for_nodes_that_are_down_or_cut_off() {
+    let (mut cluster, probes) = start(4, keeping(None)).await;
+    cluster.make_leader(1).await;
+    let writer = cluster.client_at("writer", &[1]);
+    write(&writer, 1..=2).await;
+    cluster.applied(2).await;
+    // Clients reach node 4, but it lacks record 3, and has no leader. So it ends their streams with an error.
+    cluster.isolate(4);
+    write(&writer, 3..=3).await;
+    let mut outputs = cluster.client().outputs::<u64>(3);
+    probes.poison.store(3, Ordering::SeqCst);
     cluster.kill(3).await;
     let begun = Instant::now();
     let error = tokio::time::timeout(LONG, outputs.next()).await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("panicked on record 1"), "{error:?}");
+    assert!(error.to_string().contains("panicked on record 3"), "{error:?}");
     assert!(begun.elapsed() >= Duration::from_secs(10), "gave up after {:?}", begun.elapsed());
     probes.poison.store(0, Ordering::SeqCst);
-    expect(&mut outputs, 1..=3).await;
+    expect(&mut outputs, 3..=3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -275,7 +275,7 @@ impl<S: Service> Subscription<S> {
                     crate::sometimes!("a subscription breaks, and goes on at another node");
                     tracing::debug!(%error, "a subscription goes on at another node");
                     if let (Some(failures), Some(node)) = (&mut self.failures, &self.node) {
-                        failures.note_answer(node);
+                        failures.note_refusal(node, &error);
                     }
                     self.try_next_node().await;
                 }

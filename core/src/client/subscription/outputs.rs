@@ -13,8 +13,9 @@ use crate::format::codec::{Bincode, Codec, CodecError, Data};
 use crate::format::entry::EntryKind;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::reply::replies;
+use crate::history::NO_REPLAY_FREE;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::Endpoint;
+use crate::ports::transport::{Endpoint, TransportError};
 use crate::service::Service;
 use crate::service::context::{decode_events, decode_reply};
 
@@ -113,7 +114,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
 /// The nodes that have failed to compute the next output.
 pub(super) struct Failures {
     nodes: Vec<Arc<dyn Endpoint>>,
-    /// Since this time, only these nodes have answered.
+    /// The time of the first failure, or the last time that another node was busy.
     since: Instant,
 }
 
@@ -122,9 +123,10 @@ impl Failures {
         self.nodes.iter().any(|failed| Arc::ptr_eq(failed, node))
     }
 
-    /// Called when a node has ended its stream without a failure. It may only be busy, so it does not count as unreachable.
-    pub(super) fn note_answer(&mut self, node: &Arc<dyn Endpoint>) {
-        if !self.includes(node) {
+    /// Called when a node has ended its stream with an error. A node that is only busy does not count as unreachable.
+    pub(super) fn note_refusal(&mut self, node: &Arc<dyn Endpoint>, error: &TransportError) {
+        let is_busy = matches!(error, TransportError::Refused(reason) if reason == NO_REPLAY_FREE);
+        if is_busy && !self.includes(node) {
             self.since = Instant::now();
         }
     }
@@ -132,7 +134,7 @@ impl Failures {
 
 impl<S: Service> Subscription<S> {
     /// Called when a node cannot compute the next output. Gives up when all nodes have failed.
-    /// Also gives up when a node fails again, and no other node has answered for [`FAILING_MAX`].
+    /// Also gives up when a node fails again, and no other node has been busy for [`FAILING_MAX`].
     pub(super) async fn count_failure(&mut self, reason: String) -> Result<(), SubscribeError> {
         let failures =
             self.failures.get_or_insert_with(|| Failures { nodes: Vec::new(), since: Instant::now() });

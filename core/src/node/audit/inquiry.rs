@@ -186,7 +186,10 @@ impl Auditor {
             .chain([(own, (handler.audit.build, testimony))])
             .collect();
         let mut state = lock(&handler.audit.state);
-        state.note_difference(index, answers.iter().map(|(id, (_, testimony))| (*id, testimony)));
+        // A replica without the digest may have noted a snapshot that it will install only later.
+        let applied =
+            answers.iter().filter(|(_, (_, testimony))| digest_in(testimony, found.probe).is_some());
+        state.note_difference(index, applied.map(|(id, (_, testimony))| (*id, testimony)));
         let ballot = |(id, (build, testimony)): &(RaftId, (u64, Testimony))| {
             let digest = digest_in(testimony, found.probe)?;
             let counts_for_stop = testimony.counts_for_stop && *build == handler.audit.build;
