@@ -1,7 +1,7 @@
 //! The duties of a further group's leader: it makes the members match the directory, returns the leadership to the node that the
 //! directory names, and measures the state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -206,18 +206,24 @@ impl Groups {
     /// Hands the groups that this node leads to the nodes that the directory names, one after the other.
     pub(super) async fn return_leaderships(self: Arc<Self>) {
         let election = self.parts.options.election;
+        // The term in which this node has led each group in the last round.
+        let mut terms = BTreeMap::new();
         loop {
             runtime::sleep(election).await;
-            for hosted in self.replicas.started() {
+            let before = std::mem::take(&mut terms);
+            for hosted in self.replicas.started().into_iter().filter(|hosted| hosted.leads()) {
+                let (group, term) = (hosted.handler.group, hosted.handler.consensus.leadership().term);
+                terms.insert(group, term);
+                // A new leader waits for one round. Its predecessor may decline the group, but its pulses say so only a moment later.
+                if before.get(&group) != Some(&term) {
+                    continue;
+                }
                 let Some(successor) = self.intended_leader(&hosted) else { continue };
-
                 match hosted.handler.changer.hand_over.run(Some(BTreeSet::from([successor]))).await {
                     Ok(_) => crate::sometimes!("a group returns to its intended leader"),
-                    Err(refusal) => tracing::debug!(
-                        group = hosted.handler.group,
-                        reason = refusal.reason,
-                        "cannot return a leadership"
-                    ),
+                    Err(refusal) => {
+                        tracing::debug!(group, reason = refusal.reason, "cannot return a leadership")
+                    }
                 }
             }
         }
