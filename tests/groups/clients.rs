@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use lovebird::{
     Arrangement, Client, ClientOptions, Context, Event, GroupLimits, GroupsError, OperatorError, Primary,
@@ -265,7 +264,11 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
     });
     let (cluster, _closed) = (cluster.started().await, gate.close());
     let client = cluster.client_of::<Primary<Gated>>(NAME).await.group(0);
-    client.without_session().with_timeout(Duration::from_millis(200)).propose(()).await.unwrap_err();
+    let hasty = client.without_session();
+    tokio::select! {
+        result = hasty.propose(()) => panic!("{result:?}"),
+        () = cluster.until("the primary is stuck", || gate.arrivals() > 0) => {}
+    }
     cluster
         .until("another node leads", || cluster.leaders().get(&FIRST).is_some_and(|leader| *leader != 1))
         .await;
