@@ -1,6 +1,6 @@
 //! The first command of the README starts three nodes through a launcher. When the launcher ends, for any reason, its nodes end, too.
 
-use std::fs;
+use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,6 +15,7 @@ struct Launcher {
     launcher: Process,
     nodes: Vec<Http>,
     raft_port: u16,
+    data: PathBuf,
 }
 
 /// The directory and the ports that several launchers use one after another.
@@ -59,7 +60,7 @@ impl Workspace {
             output[before..].contains("curl -d 'x+=5'").then_some(())
         });
         let nodes = (0..3).map(|at| Http::new(format!("127.0.0.1:{}", self.http_port + at))).collect();
-        Launcher { launcher, nodes, raft_port: self.raft_port }
+        Launcher { launcher, nodes, raft_port: self.raft_port, data: self.data() }
     }
 }
 
@@ -68,7 +69,7 @@ impl Launcher {
         self.nodes[at].statement_within(statement, Duration::from_secs(30)).unwrap().ok().1
     }
 
-    /// Waits until no node answers any more and all ports are free.
+    /// Waits until no node answers any more, and all ports and directories are free.
     fn await_end(&self) {
         for node in &self.nodes {
             until("the nodes are gone", || (node.get("/status") == Err(NoReply::Refused)).then_some(()));
@@ -76,6 +77,12 @@ impl Launcher {
         // The nodes keep listening to their peers for a moment, so that the leader can hand over its leadership.
         for port in self.raft_port..self.raft_port + 3 {
             until("the nodes' ports are free", || TcpListener::bind(("127.0.0.1", port)).ok());
+        }
+        // A node closes its ports first. It keeps its directory until its last write has ended.
+        for node in 1..=3 {
+            let lock = File::open(self.data.join(format!("{node}/lock"))).unwrap();
+            until("the nodes' directories are free", || lock.try_lock().ok());
+            lock.unlock().unwrap();
         }
     }
 }
