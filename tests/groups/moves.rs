@@ -188,6 +188,7 @@ async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_
 
 /// Starts a removal of node 2 that cannot end, because one of its groups is blocked. Returns when the node is marked.
 async fn stalled_removal(
+    size: u64,
     gate: &Gate,
     expected: bool,
 ) -> (Cluster, tokio::task::JoinHandle<Result<MembershipVersion, OperatorError>>) {
@@ -199,7 +200,7 @@ async fn stalled_removal(
         definition.replicas = Some(1);
         vec![definition]
     };
-    let cluster = Cluster::new(3, define).started().await;
+    let cluster = Cluster::new(size, define).started().await;
     let client = cluster.client().await;
     write_to_all(&client, 1).await;
     gate.set_closed(true);
@@ -215,7 +216,7 @@ async fn stalled_removal(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_removal_keeps_the_node() {
     let gate = Gate::default();
-    let (cluster, removal) = stalled_removal(&gate, false).await;
+    let (cluster, removal) = stalled_removal(3, &gate, false).await;
     let (_closed, operator) = (gate.close(), cluster.operator());
     let cancelling =
         tokio::spawn(async move { operator.change(Change::Promote { node: 2 }, None, |_| {}).await });
@@ -230,7 +231,7 @@ async fn a_cancelled_removal_keeps_the_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_removals_that_expect_the_same_members_the_second_moves_nothing() {
     let gate = Gate::default();
-    let (cluster, removal) = stalled_removal(&gate, true).await;
+    let (cluster, removal) = stalled_removal(3, &gate, true).await;
     let closed = gate.close();
     let refusal = cluster
         .operator()
@@ -273,7 +274,8 @@ async fn orders_that_the_first_group_refuses_move_no_group() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_whose_successors_have_died_is_not_created_again() {
     let gate = Gate::default();
-    let (mut cluster, removal) = stalled_removal(&gate, false).await;
+    // Node 2 soon loses its vote in the directory. The directory must keep its majority without the successor, too.
+    let (mut cluster, removal) = stalled_removal(4, &gate, false).await;
     let (_closed, group) = (gate.close(), FIRST + 1);
     cluster.until("the group has a successor", || !cluster.directory().placements[&group].is_settled).await;
     let successor = cluster.directory().placements[&group].leader;
