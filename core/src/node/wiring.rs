@@ -136,11 +136,11 @@ impl Foundation {
 
     /// Refuses a replica that the audit has stopped. Otherwise tells the audit where the replica's state comes from.
     fn prepare_audit(&self) -> Result<Provenance, StartError> {
-        let Foundation { identity, group, options, snapshots, metadata, replica, .. } = self;
+        let Foundation { identity, group, options, metadata, replica, .. } = self;
         check_not_diverged(metadata, *group, identity.id, options.audit)?;
         let (incarnation, replica, metadata) = (identity.id.incarnation, replica.clone(), metadata.clone());
         let provenance = Provenance { group: *group, incarnation, replica, metadata };
-        provenance.recall(options.snapshot_fetch_timeout.and_then(|_| Some(snapshots.list().last()?.index)));
+        provenance.recall();
         Ok(provenance)
     }
 }
@@ -308,6 +308,7 @@ impl Wiring {
             log: self.log.clone(),
             snapshots: self.snapshots.clone(),
             peers: self.peers.clone(),
+            provenance: self.provenance.clone(),
             timeout,
             failed: BTreeSet::new(),
         });

@@ -80,7 +80,7 @@ pub struct Metadata {
     pub diverged: BTreeMap<GroupId, (u64, u64)>,
     /// For each group, the first difference that the audit could not decide.
     pub disputes: BTreeMap<GroupId, Dispute>,
-    /// For each group, the last snapshot from a leader: the incarnation of this node's replica, and the log index of the snapshot.
+    /// For each group, the last snapshot from another replica: the incarnation of this node's replica, and the snapshot's log index.
     pub received: BTreeMap<GroupId, (u64, u64)>,
 }
 

@@ -11,7 +11,7 @@
 //!
 //! | line | further content |
 //! |---|---|
-//! | `received` | the log index of the last snapshot from a leader |
+//! | `received` | the log index of the last snapshot from another replica |
 //! | `dispute` | the build, the other replica, and the log index of the difference. Then each replica, with its last harmless log index |
 //!
 //! These facts are not in the metadata file, because older builds refuse unknown lines there. They ignore this file, so a rollback works.

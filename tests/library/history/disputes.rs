@@ -113,7 +113,13 @@ async fn a_snapshot_that_is_offered_before_a_difference_but_installed_after_it_m
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_dispute_and_own_snapshots_do_not_protect_a_damaged_replica() {
-    let (mut cluster, probes) = start(3, options()).await;
+    for snapshot_fetch_timeout in [None, Some(LONG)] {
+        damage_a_replica_after_an_old_dispute(Options { snapshot_fetch_timeout, ..options() }).await;
+    }
+}
+
+async fn damage_a_replica_after_an_old_dispute(options: Options) {
+    let (mut cluster, probes) = start(3, options).await;
     let client = cluster.client();
     write(&client, 1..=20).await;
     // Each replica has another reply, but all states stay equal.
@@ -187,6 +193,27 @@ async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
     replace(&mut cluster, 2).await;
     cluster.applied(53).await;
     assert_eq!(cluster.node(2).client().query((), Read::Stale).await.unwrap().answer, state_at(53));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
+    let (mut cluster, probes) = start(3, options()).await;
+    // Without its audit, node 1 does not notice the damage. So it keeps the snapshot that it fetches from node 2.
+    cluster.set_options(Options { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options() });
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    cluster.make_leader(1).await;
+    flip(&probes, 2);
+    write(&cluster.client_at("writer", &[1]), 1..=60).await;
+    finding(&cluster, 3, |_| true).await;
+    snapshot(&cluster, &[1], 60).await;
+    probes.flips.lock().unwrap().clear();
+    cluster.set_options(options());
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    write(&cluster.client(), 61..=70).await;
+    let found = finding(&cluster, 3, |found| found.other == 1 || found.has_stopped).await;
+    assert!(found.outvoted.is_empty() && serves(&cluster, 3), "{found:?}");
 }
 
 async fn replace(cluster: &mut Cluster<Mixer>, node: u64) {

@@ -6,7 +6,7 @@
 //! - The witness has received a leader's snapshot since the difference was found. That snapshot may hold damage that showed only later.
 //!
 //! A snapshot that the witness has written itself does no harm. The witness stores what it has received, and the disputing replica
-//! stores its dispute. So a restart changes nothing.
+//! stores its dispute. So a restart forgets nothing. A snapshot that a leader has fetched counts as received from its next start on.
 
 use std::collections::BTreeMap;
 

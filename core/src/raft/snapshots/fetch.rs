@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 
+use super::provenance::Provenance;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::RaftId;
 use crate::peers::Peers;
@@ -37,6 +38,7 @@ pub(crate) struct SnapshotFetcher {
     pub(crate) log: Arc<dyn LogStore>,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) provenance: Provenance,
     /// The time in which one follower must take a snapshot and send it.
     pub(crate) timeout: Duration,
     /// The followers whose last delivery has failed. The leader asks them last.
@@ -95,7 +97,9 @@ impl SnapshotFetcher {
         let (receiver, file) =
             runtime::blocking(move || receiver.read_back().map(|file| (receiver, file))).await?;
         self.check_position(file.meta()).await?;
+        let index = file.meta().numbering.last_index;
         self.replica.check_readable(file).await?;
+        self.provenance.note_fetched(index).await?;
         runtime::blocking(move || receiver.finish()).await
     }
 

@@ -9,6 +9,7 @@ use crate::ports::metadata_store::Metadata;
 use crate::replica::Replica;
 
 /// Tells the audit of one replica about the snapshots from other replicas, even after a restart.
+#[derive(Clone)]
 pub(crate) struct Provenance {
     pub(crate) group: GroupId,
     pub(crate) incarnation: u64,
@@ -17,18 +18,26 @@ pub(crate) struct Provenance {
 }
 
 impl Provenance {
-    /// Called at the start. If a leader may fetch its snapshots, the one that the replica has loaded may come from a follower.
-    pub(crate) fn recall(&self, may_have_fetched: Option<u64>) {
-        let stored = stored(&self.metadata.get(), self.group, self.incarnation);
-        if let Some(index) = stored.max(may_have_fetched) {
+    /// Called at the start. Tells the audit the stored note.
+    pub(crate) fn recall(&self) {
+        if let Some(index) = stored(&self.metadata.get(), self.group, self.incarnation) {
             self.replica.digests().inspect(|digests| digests.receive(index));
         }
     }
 
-    /// Called before the node stores a leader's snapshot that ends at the log index `index`. Writes the note even if the audit is off,
-    /// because it may be on after the next start.
+    /// Called before the node stores a leader's snapshot that ends at the log index `index`.
     pub(super) async fn note_received(&self, index: u64) -> io::Result<()> {
         self.replica.digests().inspect(|digests| digests.receive(index));
+        self.store(index).await
+    }
+
+    /// Called before a leader stores a follower's snapshot. The leader keeps its own state, so the note counts only after the next start.
+    pub(super) async fn note_fetched(&self, index: u64) -> io::Result<()> {
+        self.store(index).await
+    }
+
+    /// Writes the note even if the audit is off, because it may be on after the next start.
+    async fn store(&self, index: u64) -> io::Result<()> {
         let (group, incarnation) = (self.group, self.incarnation);
         let note = move |metadata: &mut Metadata| {
             let earlier = stored(metadata, group, incarnation).unwrap_or(0);
