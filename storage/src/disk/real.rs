@@ -64,10 +64,21 @@ impl Disk for RealDisk {
         options.read(true).write(true).create(true).truncate(false);
         let file = with_reserve(|| options.open(path)).map_err(|e| at(path, e))?;
         match file.try_lock() {
-            Ok(()) => Ok(DiskLock::new(file)),
+            Ok(()) => Ok(DiskLock::new(LockedFile(file))),
             Err(TryLockError::WouldBlock) => Err(at(path, io::ErrorKind::WouldBlock.into())),
             Err(TryLockError::Error(e)) => Err(at(path, e)),
         }
+    }
+}
+
+/// Unlocks its file when it is dropped. Closing the file is not enough: a child process that another thread is just starting holds a copy
+/// of the descriptor, and with it the lock.
+struct LockedFile(File);
+
+impl Drop for LockedFile {
+    fn drop(&mut self) {
+        // After a failure, the lock still ends when the last copy is closed.
+        let _ = self.0.unlock();
     }
 }
 
@@ -185,9 +196,21 @@ fn at(path: &Path, error: io::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
     use std::sync::Mutex;
+    use std::thread;
 
     use super::*;
+
+    #[test]
+    fn a_lock_ends_at_once_although_another_thread_starts_processes() {
+        let root = tempfile::tempdir().unwrap();
+        let starting = thread::spawn(|| (0..100).for_each(|_| _ = Command::new("true").status().unwrap()));
+        while !starting.is_finished() {
+            drop(RealDisk.lock(&root.path().join("lock")).unwrap());
+        }
+        starting.join().unwrap();
+    }
 
     #[test]
     fn parent_of_an_existing_directory_is_synced() {
