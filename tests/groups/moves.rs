@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use lovebird::{
-    Arrangement, Change, MembershipVersion, NodeId, OperatorError, Read, Standing, SubscribeError,
+    Arrangement, Change, MembershipVersion, NodeId, Operator, OperatorError, Read, Standing, SubscribeError,
 };
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ChangeReply, ChangeRequest};
 use lovebird_tests::in_memory::Gate;
-use lovebird_tests::network::{Fault, Firewall};
+use lovebird_tests::network::{Fault, Firewall, faulty_network};
+use lovebird_transport::MemoryNetwork;
 
 use crate::cluster::{Cluster, FIRST, Load, NAME, address, counts, keys, until_stopped, write_to_all};
 use crate::service::{Count, Counts, Get, count};
@@ -189,6 +190,7 @@ async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_
 /// Starts a removal of node 2 that cannot end, because one of its groups is blocked. Returns when the node is marked.
 async fn stalled_removal(
     size: u64,
+    network: MemoryNetwork,
     gate: &Gate,
     expected: bool,
 ) -> (Cluster, tokio::task::JoinHandle<Result<MembershipVersion, OperatorError>>) {
@@ -200,7 +202,7 @@ async fn stalled_removal(
         definition.replicas = Some(1);
         vec![definition]
     };
-    let cluster = Cluster::new(size, define).started().await;
+    let cluster = Cluster { network, ..Cluster::new(size, define) }.started().await;
     let client = cluster.client().await;
     write_to_all(&client, 1).await;
     gate.set_closed(true);
@@ -214,10 +216,15 @@ async fn stalled_removal(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_removal_keeps_the_node() {
+async fn a_cancelled_removal_keeps_the_node_even_if_the_asked_node_lags() {
+    let network = faulty_network(|envelope| {
+        let is_late = envelope.to == "node-3" && envelope.kind == "append";
+        is_late.then_some(Fault::Delay(Duration::from_millis(100)))
+    });
     let gate = Gate::default();
-    let (cluster, removal) = stalled_removal(3, &gate, false).await;
-    let (_closed, operator) = (gate.close(), cluster.operator());
+    let (cluster, removal) = stalled_removal(3, network, &gate, false).await;
+    let (_closed, operator) =
+        (gate.close(), Operator::over(&cluster.network.transport("late"), [address(3)]));
     let cancelling =
         tokio::spawn(async move { operator.change(Change::Promote { node: 2 }, None, |_| {}).await });
     let refusal = removal.await.unwrap().unwrap_err();
@@ -231,7 +238,7 @@ async fn a_cancelled_removal_keeps_the_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_removals_that_expect_the_same_members_the_second_moves_nothing() {
     let gate = Gate::default();
-    let (cluster, removal) = stalled_removal(3, &gate, true).await;
+    let (cluster, removal) = stalled_removal(3, MemoryNetwork::new(), &gate, true).await;
     let closed = gate.close();
     let refusal = cluster
         .operator()
@@ -275,7 +282,7 @@ async fn orders_that_the_first_group_refuses_move_no_group() {
 async fn a_group_whose_successors_have_died_is_not_created_again() {
     let gate = Gate::default();
     // Node 2 soon loses its vote in the directory. The directory must keep its majority without the successor, too.
-    let (mut cluster, removal) = stalled_removal(4, &gate, false).await;
+    let (mut cluster, removal) = stalled_removal(4, MemoryNetwork::new(), &gate, false).await;
     let (_closed, group) = (gate.close(), FIRST + 1);
     cluster.until("the group has a successor", || !cluster.directory().placements[&group].is_settled).await;
     let successor = cluster.directory().placements[&group].leader;

@@ -86,8 +86,14 @@ impl Groups {
             leaving.first().copied().zip(version).filter(|_| is_expected)
         else {
             let cancels = matches!(request.change, Change::Add { .. } | Change::Promote { .. });
-            let version = self.change_first_group(request, progress).await?;
-            return self.follow_change(&intents, cancels, version, progress).await.map(|()| version);
+            let after = self.change_first_group(request, progress).await?;
+            if cancels && Some(after) == version {
+                // With an old copy of the directory, this node could miss the mark that it must remove.
+                catch_up(&self.directory_replica.handler, REPLY_TIMEOUT).await.map_err(|reason| {
+                    Refusal::temporary(format!("the directory is unavailable: {reason}"))
+                })?;
+            }
+            return self.follow_change(&intents, cancels, after, progress).await.map(|()| after);
         };
         if let Change::Replace { node, address, .. } = &request.change {
             let votes = membership.find(*node).is_some_and(|id| membership.is_voter(id));
