@@ -182,14 +182,14 @@
 //! - **A snapshot copies damage.** If a damaged leader sends its snapshot before any reply has shown the damage, the two can outvote the
 //!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short.
 //! - A replica may be a copy if it has received a snapshot that covers the first difference, or any snapshot since then.
-//!   If it was down when the difference was found, an older snapshot may count, too. The damaged replica then only warns.
+//!   If it was down or behind when the difference was found, an older snapshot may count, too. The damaged replica then only warns.
 //!   A node knows nothing of snapshots that it has received under a build without the audit.
 //! - **A node remembers the first undecided difference of each group,** if both nodes run the same build. It warns again at each start.
 //!   It forgets the difference when a majority outvotes the other node, when you replace one of the two, or when you deploy another build.
 //! - **After that, copies count again, and can outvote the sound replica.** So repair first. Find the sound node with `lovebird audit`, and
 //!   make it the leader. Then replace the damaged node, and each node that has got a snapshot from it. Until then, add no node.
 //! - A leader that [fetches its snapshots](super::large_states) may keep one from a damaged follower. It takes its own as soon as it knows
-//!   of a difference, but its past states between the two stay wrong.
+//!   of a difference, but its past states between the two stay wrong. If it restarts before that, its live state is a copy, too.
 //! - A replica stops only if its group keeps a majority. A stop of the first group or of the directory ends the whole node.
 //!   So such a replica stops only if all groups of that node keep a majority.
 //! - A node that is far behind, or that gets a snapshot, is not compared for the records in between.

@@ -75,7 +75,7 @@ pub(super) enum GroupKind {
 impl Foundation {
     /// Starts consensus and the group's tasks. Returns when the replica has applied all records that it knows to be committed.
     pub(super) async fn start(self, tasks: &Tasks) -> Result<Arc<Handler>, StartError> {
-        let provenance = self.prepare_audit()?;
+        let provenance = self.prepare_audit().await?;
         let Foundation {
             identity,
             group,
@@ -135,12 +135,13 @@ impl Foundation {
     }
 
     /// Refuses a replica that the audit has stopped. Otherwise tells the audit where the replica's state comes from.
-    fn prepare_audit(&self) -> Result<Provenance, StartError> {
-        let Foundation { identity, group, options, metadata, replica, .. } = self;
+    async fn prepare_audit(&self) -> Result<Provenance, StartError> {
+        let Foundation { identity, group, options, log, snapshots, metadata, replica, .. } = self;
         check_not_diverged(metadata, *group, identity.id, options.audit)?;
         let (incarnation, replica, metadata) = (identity.id.incarnation, replica.clone(), metadata.clone());
         let provenance = Provenance { group: *group, incarnation, replica, metadata };
-        provenance.recall();
+        let loaded = snapshots.list().last().map(|newest| newest.index);
+        provenance.recall(loaded, log.state().last_index).await.map_err(StartError::Storage)?;
         Ok(provenance)
     }
 }

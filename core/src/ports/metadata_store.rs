@@ -80,8 +80,10 @@ pub struct Metadata {
     pub diverged: BTreeMap<GroupId, (u64, u64)>,
     /// For each group, the first difference that the audit could not decide.
     pub disputes: BTreeMap<GroupId, Dispute>,
-    /// For each group, the last snapshot from another replica: the incarnation of this node's replica, and the snapshot's log index.
+    /// For each group, the incarnation of this node's replica, and the log index at which it last took the state of another replica.
     pub received: BTreeMap<GroupId, (u64, u64)>,
+    /// For each group, the incarnation of this node's replica, and the log index of the last snapshot that it has fetched as leader.
+    pub fetched: BTreeMap<GroupId, (u64, u64)>,
 }
 
 impl Metadata {

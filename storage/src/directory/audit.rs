@@ -3,6 +3,7 @@
 //! ```text
 //! lovebird audit 1
 //! received 0 00c7d659f86d0818 5100
+//! fetched 0 00c7d659f86d0818 5200
 //! dispute 0 00c7d659f86d0818 5b3f0a776d1a4e1c 1 9f86d081884c7d65 5312 3 6d1a4e1c5b3f0a77 4800
 //! checksum 5a1b0c2d
 //! ```
@@ -11,7 +12,8 @@
 //!
 //! | line | further content |
 //! |---|---|
-//! | `received` | the log index of the last snapshot from another replica |
+//! | `received` | the log index at which the replica last took the state of another one |
+//! | `fetched` | the log index of the last snapshot that the replica has fetched as leader |
 //! | `dispute` | the build, the other replica, and the log index of the difference. Then each replica, with its last harmless log index |
 //!
 //! These facts are not in the metadata file, because older builds refuse unknown lines there. They ignore this file, so a rollback works.
@@ -41,7 +43,7 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path, metadata: &mut Metadata) -> io::
     let lines = text_file::unseal(&sealed).and_then(|text| text.strip_prefix(TITLE));
     lines.and_then(|lines| lines.lines().try_for_each(|line| read_line(line, metadata))).ok_or_else(|| {
         let text = "is damaged, or a newer build has written it. To start anyway, delete this file. The audit then forgets its \
-                    undecided differences, and which snapshots came from a leader";
+                    undecided differences, and which snapshots came from other nodes";
         io::Error::new(io::ErrorKind::InvalidData, format!("{} {text}", path.display()))
     })
 }
@@ -54,8 +56,9 @@ fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
         _ => None,
     };
     match line.split(' ').collect::<Vec<_>>()[..] {
-        ["received", group, incarnation, index] => {
-            metadata.received.insert(group.parse().ok()?, (hexadecimal(incarnation)?, decimal(index)?));
+        [kind @ ("received" | "fetched"), group, incarnation, index] => {
+            let notes = if kind == "received" { &mut metadata.received } else { &mut metadata.fetched };
+            notes.insert(group.parse().ok()?, (hexadecimal(incarnation)?, decimal(index)?));
         }
         ["dispute", group, incarnation, build, ref rest @ ..] => {
             let (incarnation, build) = (hexadecimal(incarnation)?, hexadecimal(build)?);
@@ -71,13 +74,15 @@ fn read_line(line: &str, metadata: &mut Metadata) -> Option<()> {
 }
 
 pub(super) fn is_empty(metadata: &Metadata) -> bool {
-    metadata.received.is_empty() && metadata.disputes.is_empty()
+    metadata.received.is_empty() && metadata.fetched.is_empty() && metadata.disputes.is_empty()
 }
 
 pub(super) fn encode(metadata: &Metadata) -> String {
     let mut text = TITLE.to_owned();
-    for (group, (incarnation, index)) in &metadata.received {
-        text += &format!("received {group} {incarnation:016x} {index}\n");
+    for (kind, notes) in [("received", &metadata.received), ("fetched", &metadata.fetched)] {
+        for (group, (incarnation, index)) in notes {
+            text += &format!("{kind} {group} {incarnation:016x} {index}\n");
+        }
     }
     for (group, Dispute { incarnation, build, other, index, harmless_until }) in &metadata.disputes {
         text += &format!("dispute {group} {incarnation:016x} {build:016x}");

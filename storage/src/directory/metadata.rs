@@ -125,6 +125,7 @@ fn encode(metadata: &Metadata) -> String {
         diverged,
         disputes: _,
         received: _,
+        fetched: _,
     } = metadata;
     let mut text = format!("{TITLE}\n{FORMAT}\n");
     let mut line = |line: std::fmt::Arguments<'_>| {
@@ -250,12 +251,13 @@ mod tests {
         let text = |name| text_file::read(&disk, &dir.join(name)).unwrap();
         let (other, harmless_until) = (RaftId::new(1, 10), [(RaftId::new(3, 11), 48)].into());
         let disputes = [(2, Dispute { incarnation: 7, build: 255, other, index: 53, harmless_until })].into();
-        let audited = Metadata { disputes, received: [(0, (7, 51))].into(), ..metadata() };
+        let (received, fetched) = ([(0, (7, 51))].into(), [(0, (7, 52))].into());
+        let audited = Metadata { disputes, received, fetched, ..metadata() };
         open().save(&audited).unwrap();
         disk.crash();
         assert_eq!(open().load().unwrap(), audited);
         assert_eq!(text(METADATA), encode(&metadata()), "an older build must be able to read this file");
-        let lines = "lovebird audit 1\nreceived 0 0000000000000007 51\n\
+        let lines = "lovebird audit 1\nreceived 0 0000000000000007 51\nfetched 0 0000000000000007 52\n\
                      dispute 2 0000000000000007 00000000000000ff 1 000000000000000a 53 3 000000000000000b 48\n";
         assert_eq!(text(AUDIT), text_file::seal(lines.to_owned()));
         open().save(&metadata()).unwrap();

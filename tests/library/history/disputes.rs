@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use lovebird::{Audit, Health, Options, Read};
+use lovebird::{Audit, Event, Health, Options, Read};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_storage::disk::Fault;
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
@@ -121,7 +121,11 @@ async fn an_old_dispute_and_own_snapshots_do_not_protect_a_damaged_replica() {
 async fn damage_a_replica_after_an_old_dispute(options: Options) {
     let (mut cluster, probes) = start(3, options).await;
     let client = cluster.client();
-    write(&client, 1..=20).await;
+    cluster.make_leader(1).await;
+    write(&client, 1..=10).await;
+    // The leader may fetch this snapshot, but it never starts from it.
+    snapshot(&cluster, &[1], 10).await;
+    write(&client, 11..=20).await;
     // Each replica has another reply, but all states stay equal.
     client.propose(Command::List).await.unwrap();
     for node in ALL {
@@ -189,6 +193,9 @@ async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
     write(&cluster.client_at("writer", &[1]), 1..=53).await;
     snapshot(&cluster, &[1], 53).await;
     finding(&cluster, 1, |found| found.outvoted == [2]).await;
+    // The leader replaces its snapshot in the background. Until then, it would send the damaged one to the new disk.
+    let renewed = tokio::time::timeout(LONG, wait_for_sound_snapshot(&cluster, 1, 53)).await;
+    renewed.expect("the leader keeps the damaged snapshot");
     probes.flips.lock().unwrap().clear();
     replace(&mut cluster, 2).await;
     cluster.applied(53).await;
@@ -214,6 +221,50 @@ async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
     write(&cluster.client(), 61..=70).await;
     let found = finding(&cluster, 3, |found| found.other == 1 || found.has_stopped).await;
     assert!(found.outvoted.is_empty() && serves(&cluster, 3), "{found:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot_is_a_copy() {
+    let (mut cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
+    cluster.make_leader(1).await;
+    flip(&probes, 2);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=51).await;
+    snapshot(&cluster, &[1], 51).await;
+    write(&client, 52..=52).await;
+    cluster.applied(52).await;
+    // Meanwhile, node 3 compares itself with the live state of node 1, which is sound.
+    tokio::time::sleep(options().election * 3).await;
+    cluster.kill(1).await;
+    let client = cluster.client();
+    write(&client, 53..=60).await;
+    finding(&cluster, 3, |_| true).await;
+    probes.flips.lock().unwrap().clear();
+    cluster.set_options(options());
+    cluster.restart(1).await;
+    cluster.applied(60).await;
+    // The copy must remember where its state comes from, even after it has written a snapshot itself.
+    snapshot(&cluster, &[1], 60).await;
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    write(&client, 61..=70).await;
+    let found = finding(&cluster, 3, |found| found.other == 1 || found.has_stopped).await;
+    assert!(found.outvoted.is_empty() && serves(&cluster, 3), "{found:?}");
+}
+
+/// Waits until the newest snapshot of a node holds the right state. While no entry follows, a subscriber causes no new snapshot.
+async fn wait_for_sound_snapshot(cluster: &Cluster<Mixer>, node: u64, index: u64) {
+    let client = cluster.node(node).client();
+    let waiting = async {
+        loop {
+            let event = client.subscribe_with_state().next().await.unwrap();
+            if matches!(event, Event::State { snapshot: state, .. } if state == state_at(index)) {
+                return;
+            }
+            tokio::time::sleep(options().heartbeat).await;
+        }
+    };
+    tokio::time::timeout(LONG, waiting).await.expect("the node replaces its snapshot");
 }
 
 async fn replace(cluster: &mut Cluster<Mixer>, node: u64) {

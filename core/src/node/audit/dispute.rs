@@ -6,7 +6,7 @@
 //! - The witness has received a leader's snapshot since the difference was found. That snapshot may hold damage that showed only later.
 //!
 //! A snapshot that the witness has written itself does no harm. The witness stores what it has received, and the disputing replica
-//! stores its dispute. So a restart forgets nothing. A snapshot that a leader has fetched counts as received from its next start on.
+//! stores its dispute. So a restart forgets nothing. A snapshot that a leader has fetched counts as received when the node starts from it.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(super) struct FirstDifference {
 }
 
 impl State {
-    /// Remembers the first difference, with the answers to its first poll. Later calls have no effect.
+    /// Remembers the first difference, with those answers to its first poll that have the digest. Later calls have no effect.
     pub(super) fn note_difference<'a>(
         &mut self,
         index: u64,

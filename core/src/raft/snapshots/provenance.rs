@@ -1,5 +1,8 @@
 //! Remembers that a replica has got its state from another one. The audit needs this fact, because a snapshot copies damage.
+//!
+//! The notes are written even if the audit is off, because it may be on after the next start.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -7,6 +10,9 @@ use crate::format::identity::GroupId;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::metadata_store::Metadata;
 use crate::replica::Replica;
+
+/// For each group, the incarnation of this node's replica and a log index.
+type Notes = BTreeMap<GroupId, (u64, u64)>;
 
 /// Tells the audit of one replica about the snapshots from other replicas, even after a restart.
 #[derive(Clone)]
@@ -18,35 +24,44 @@ pub(crate) struct Provenance {
 }
 
 impl Provenance {
-    /// Called at the start. Tells the audit the stored note.
-    pub(crate) fn recall(&self) {
-        if let Some(index) = stored(&self.metadata.get(), self.group, self.incarnation) {
-            self.replica.digests().inspect(|digests| digests.receive(index));
+    /// Called at the start, with the log index of the snapshot that the replica will load, and that of the log's last record.
+    pub(crate) async fn recall(&self, loaded: Option<u64>, last: u64) -> io::Result<()> {
+        let fetched = self.read(&self.metadata.get().fetched);
+        if let Some(loaded) = loaded.filter(|loaded| Some(*loaded) <= fetched) {
+            crate::sometimes!("a replica starts from a snapshot that it has fetched");
+            // The other replicas have compared themselves with the state of the last run, perhaps up to the end of the log. That state
+            // is gone. So the note must lie behind all these records.
+            let (this, index) = (self.clone(), loaded.max(last) + 1);
+            let note = move |metadata: &mut Metadata| {
+                metadata.fetched.remove(&this.group);
+                this.raise(&mut metadata.received, index);
+            };
+            self.metadata.change(note).await?;
         }
+        let received = self.read(&self.metadata.get().received);
+        self.replica.digests().inspect(|digests| digests.receive(received.unwrap_or(0)));
+        Ok(())
     }
 
     /// Called before the node stores a leader's snapshot that ends at the log index `index`.
     pub(super) async fn note_received(&self, index: u64) -> io::Result<()> {
         self.replica.digests().inspect(|digests| digests.receive(index));
-        self.store(index).await
+        let this = self.clone();
+        self.metadata.change(move |metadata| this.raise(&mut metadata.received, index)).await
     }
 
-    /// Called before a leader stores a follower's snapshot. The leader keeps its own state, so the note counts only after the next start.
+    /// Called before a leader stores a follower's snapshot. The leader keeps its own state, so the note matters only at a start.
     pub(super) async fn note_fetched(&self, index: u64) -> io::Result<()> {
-        self.store(index).await
+        let this = self.clone();
+        self.metadata.change(move |metadata| this.raise(&mut metadata.fetched, index)).await
     }
 
-    /// Writes the note even if the audit is off, because it may be on after the next start.
-    async fn store(&self, index: u64) -> io::Result<()> {
-        let (group, incarnation) = (self.group, self.incarnation);
-        let note = move |metadata: &mut Metadata| {
-            let earlier = stored(metadata, group, incarnation).unwrap_or(0);
-            metadata.received.insert(group, (incarnation, index.max(earlier)));
-        };
-        self.metadata.change(note).await
+    fn read(&self, notes: &Notes) -> Option<u64> {
+        notes.get(&self.group).filter(|(owner, _)| *owner == self.incarnation).map(|(_, index)| *index)
     }
-}
 
-fn stored(metadata: &Metadata, group: GroupId, incarnation: u64) -> Option<u64> {
-    metadata.received.get(&group).filter(|(owner, _)| *owner == incarnation).map(|(_, index)| *index)
+    fn raise(&self, notes: &mut Notes, index: u64) {
+        let earlier = self.read(notes).unwrap_or(0);
+        notes.insert(self.group, (self.incarnation, index.max(earlier)));
+    }
 }
