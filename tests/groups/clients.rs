@@ -213,7 +213,7 @@ async fn groups_that_hang_at_their_start_hold_up_no_other_name() {
     });
     cluster.start(1).await;
     write_to_all(&cluster.client().await, 1).await;
-    assert_eq!(gate.waiting(), 40);
+    cluster.until("all forty groups hang", || gate.waiting() == 40).await;
     cluster.end().await;
 }
 

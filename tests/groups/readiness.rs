@@ -132,6 +132,7 @@ async fn a_new_disk_is_not_ready_before_it_votes_in_the_directory() {
 async fn a_node_that_was_rolled_back_keeps_the_directory_from_being_founded() {
     let mut cluster = Cluster::new(3, |_| Vec::new()).started().await;
     cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.until("a hold is possible", || cluster.nodes[&1].status().versions.allow_hold()).await;
     cluster.change(Change::Hold { version: 1 }).await;
     cluster.define = Box::new(|_| vec![counts(2, None)]);
     for id in 1..=3 {
@@ -153,8 +154,13 @@ async fn a_node_that_was_rolled_back_keeps_the_directory_from_being_founded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_has_lost_its_directory_does_not_start_its_names_again() {
-    let mut cluster = Cluster::with_counts(3, 2, None).await;
+    // The directory promotes a new replica only after it has read that replica's status. So it cannot repair itself before node 2 fails.
+    let (firewall, network) =
+        Firewall::closed(Fault::Loss, |envelope| envelope.kind == "status" && envelope.to == "node-3");
+    firewall.open();
+    let mut cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(2, None)]) }.started().await;
     write_to_all(&cluster.client().await, 1).await;
+    firewall.close();
     // The operator does not wait until a node is ready. So node 1 is left with the only copy of the directory.
     for id in [3, 2] {
         replace_disk(&mut cluster, id).await;
@@ -162,6 +168,7 @@ async fn a_cluster_that_has_lost_its_directory_does_not_start_its_names_again() 
             tokio::task::yield_now().await;
         }
     }
+    firewall.open();
     tokio::time::sleep(cluster.options.election * 2).await;
     cluster.kill(1).await;
     let operator = cluster.operator().with_timeout(cluster.options.election * 10);

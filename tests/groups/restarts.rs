@@ -173,6 +173,7 @@ async fn a_build_that_breaks_or_lacks_the_groups_of_its_node_stops_a_rolling_res
 async fn a_hold_delays_the_first_groups_so_that_the_old_program_can_return() {
     let mut cluster = Cluster::new(1, |_| Vec::new()).started().await;
     cluster.nodes[&1].client().propose(1).await.unwrap();
+    cluster.until("a hold is possible", || cluster.nodes[&1].status().versions.allow_hold()).await;
     cluster.change(Change::Hold { version: 1 }).await;
     for groups in [1, 0, 1] {
         cluster.shut_down(1).await;

@@ -28,6 +28,19 @@ async fn cluster(size: u64) -> Cluster<Sum> {
     cluster
 }
 
+/// Writes five commands, and lets both followers acknowledge each. A follower that lags would get the commit index with the entries.
+async fn write_five_in_step(cluster: &Cluster<Sum>) {
+    let client = cluster.client_at("writer", &[1]);
+    for index in 1..=5 {
+        client.propose(1).await.unwrap();
+        until("both followers hold the command", || {
+            let followers = cluster.node(1).status().members.into_iter().filter_map(|m| m.following);
+            (followers.filter(|follower| follower.held >= index).count() == 2).then_some(())
+        })
+        .await;
+    }
+}
+
 async fn read(cluster: &Cluster<Sum>, node: u64, timeout: Duration) -> Option<u64> {
     let client = cluster.node(node).client().with_timeout(timeout);
     client.query((), Read::Linearizable).await.ok().map(|read| read.answer)
@@ -102,7 +115,7 @@ async fn a_new_leader_answers_no_read_from_the_commit_index_that_it_knew_as_a_fo
     let (firewall, network) =
         Firewall::closed(Fault::Reset, |message| message.kind == "append" && message.from == "node-2");
     let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
-    increment(&cluster, &[1], 5).await;
+    write_five_in_step(&cluster).await;
     let last = cluster.last_entry(1);
     until("node 2 holds the log", || (cluster.last_entry(2) == last).then_some(())).await;
     assert!(cluster.node(2).status().applied < 5, "the commit index was not held back");
@@ -151,7 +164,7 @@ async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
 #[tokio::test]
 async fn a_held_commit_index_goes_at_once_to_a_follower_where_somebody_waits() {
     let cluster = Cluster::start_with(3, without_timers(), |_| Sum::default()).await;
-    increment(&cluster, &[1], 5).await;
+    write_five_in_step(&cluster).await;
     assert_eq!(cluster.client_at("reader", &[2]).query((), Read::AtLeast(5)).await.unwrap().answer, 5);
     assert!(cluster.node(3).status().applied < 5, "the commit index was not held back");
     tokio::time::timeout(LONG, cluster.node(3).client().subscribe(5).next()).await.unwrap().unwrap();

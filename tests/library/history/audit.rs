@@ -3,8 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
 use lovebird::{Audit, Context, Divergence, Health, Options, Read, StartError, StateMachine, Stopped};
+use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::transport::{
+    Comparison, HistoryReply, HistoryRequest, Probe, Proof, Question, Route,
+};
 use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -44,6 +49,32 @@ pub(super) async fn wait_for_alarm(cluster: &Cluster<Mixer>, node: u64, is_expec
 
 pub(super) fn serves(cluster: &Cluster<Mixer>, node: u64) -> bool {
     cluster.node(node).health() != Health::Stopped
+}
+
+/// Asks a node for the digest of its state at a mark, as the audit of another node does.
+async fn proof_of_state(cluster: &Cluster<Mixer>, node: u64, mark: u64) -> Proof {
+    // In this cluster, the number of a node's first incarnation equals the node's id.
+    let [from, to] = [node % 3 + 1, node].map(|id| RaftId::new(id, id));
+    let route = Route { cluster: cluster.node(node).status().cluster.id, cluster_key: 0, group: 0, from, to };
+    let comparisons = vec![Comparison { group: 0, to, probe: Probe::State(mark) }];
+    let question = Question::Compare { route, comparisons };
+    let request = HistoryRequest { cluster: Default::default(), group: 0, question };
+    let mut replies = cluster.node(node).endpoint().history(request).await.unwrap();
+    match replies.next().await {
+        Some(Ok(HistoryReply::Compared { mut testimonies, .. })) => testimonies.remove(0).proof,
+        reply => panic!("{reply:?}"),
+    }
+}
+
+/// Waits until all serving nodes have hashed their state at this mark. A node that is still hashing would skip the next mark.
+async fn wait_for_mark(cluster: &Cluster<Mixer>, mark: u64) {
+    let begun = Instant::now();
+    for node in ALL {
+        while serves(cluster, node) && matches!(proof_of_state(cluster, node, mark).await, Proof::Later) {
+            assert!(begun.elapsed() < LONG, "node {node} does not hash its state at log index {mark}");
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,6 +181,9 @@ async fn a_digest_of_the_state_finds_what_no_reply_shows() {
     let client = cluster.client();
     for index in 1..=200 {
         write(&client, index..=index).await;
+        if index == 100 {
+            wait_for_mark(&cluster, index).await;
+        }
     }
     let found = finding(&cluster, 2, |found| found.has_stopped).await;
     assert_eq!((found.is_of_state, found.last), (true, 200));
@@ -178,7 +212,7 @@ async fn the_audit_keeps_up_with_marks_that_come_faster_than_its_rounds() {
     let client = cluster.client();
     for index in 1..=16 {
         write(&client, index..=index).await;
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait_for_mark(&cluster, index).await;
     }
     let begun = Instant::now();
     finding(&cluster, 2, |found| found.has_stopped).await;

@@ -40,6 +40,7 @@ async fn the_last_records_stay_covered_also_after_a_restart() {
     let status = || cluster.node(1).status();
     until("only the needed snapshots stay", || (status().history.unwrap().snapshots == 4).then_some(()))
         .await;
+    until("the log is purged", || (status().first > 300).then_some(())).await;
     assert_eq!(status().first, 301);
 }
 

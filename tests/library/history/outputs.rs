@@ -82,6 +82,8 @@ async fn outputs_that_no_node_can_replay_end_with_an_error() {
     options.replays.count = 0;
     let (cluster, _) = start(3, options).await;
     write(&cluster.client(), 1..=3).await;
+    // A follower that applies the records later would send their outputs without a replay.
+    cluster.applied(3).await;
     // If all nodes have failed, there is nobody to wait for.
     let (mut outputs, soon) = (cluster.client().outputs::<u64>(2), Duration::from_secs(9));
     let error = tokio::time::timeout(soon, outputs.next()).await.unwrap().unwrap_err();
@@ -98,6 +100,11 @@ async fn failing_outputs_wait_ten_seconds_for_nodes_that_are_down_or_cut_off() {
     // Clients reach node 4, but it lacks record 3, and has no leader. So it ends their streams with an error.
     cluster.isolate(4);
     write(&writer, 3..=3).await;
+    // A node that applies the record later would send its output without a replay.
+    until("nodes 1 and 2 have applied record 3", || {
+        [1, 2].iter().all(|node| cluster.node(*node).status().applied == 3).then_some(())
+    })
+    .await;
     let mut outputs = cluster.client().outputs::<u64>(3);
     probes.poison.store(3, Ordering::SeqCst);
     cluster.kill(3).await;

@@ -13,7 +13,7 @@ use lovebird_tests::harness::ports;
 use lovebird_tests::in_memory::{ALL, Cluster, Gate, HookedSum, LONG, ServiceCall, operator, quick, until};
 
 use super::service::{
-    Command, EVERYTHING, Mixer, Probes, State, keeping, mix, snapshot, start, state_at, write,
+    Command, EVERYTHING, Mixer, Probes, State, first, keeping, mix, snapshot, start, state_at, write,
 };
 
 async fn at(client: &Client<Mixer>, index: u64) -> State {
@@ -101,6 +101,8 @@ async fn the_error_names_the_earliest_index_and_who_has_more() {
     snapshot(&cluster, &ALL, 10).await;
     write(&client, 11..=20).await;
     snapshot(&cluster, &[1, 2], 20).await;
+    until("the logs are purged", || (ALL.map(|node| first(&cluster, node)) == [20, 20, 10]).then_some(()))
+        .await;
     let one = cluster.client_at("reader", &[1]);
     let error = one.query((), Read::AsOf(5)).await.unwrap_err();
     assert!(matches!(error, QueryError::NotKept { index: 5, .. }) && !error.is_retryable(), "{error:?}");

@@ -232,11 +232,9 @@ async fn a_replacement_continues_after_a_restart_of_the_node() {
     cluster.kill(lost).await;
     cluster.lose_disk(lost);
     cluster.start_again(lost, IfEmpty::Replace).await.unwrap();
-    until("the new disk is a member", || {
-        let members = cluster.node(leader).status().members;
-        members.iter().any(|member| member.incarnation > 1000).then_some(())
-    })
-    .await;
+    // The new log may still be empty. Then a node that knows only the old disk would refuse the restart.
+    let knows_new_disk = |id: &u64| cluster.node(*id).status().members.iter().any(|m| m.incarnation > 1000);
+    until("the new disk is a member", || cluster.others(lost).iter().all(knows_new_disk).then_some(())).await;
     cluster.kill(lost).await;
     cluster.restart(lost).await;
     until("the new disk is a voter", || {

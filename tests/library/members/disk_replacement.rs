@@ -109,6 +109,8 @@ async fn the_later_of_two_new_disks_becomes_the_member_and_the_earlier_one_stops
         (incarnations(&cluster, leader, replaced) == [600]).then_some(())
     })
     .await;
+    // The leader refuses the earlier disk only after it has applied this membership. The command comes later in the log.
+    cluster.client_at("client", &[leader]).propose(0).await.unwrap();
     let version = cluster.node(leader).status().version;
     let error = earlier.start(&cluster).await.unwrap_err();
     assert!(matches!(error, StartError::Removed { is_replaced: true, .. }), "{error}");

@@ -14,7 +14,7 @@ use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::Space;
 
 use lovebird_tests::fake_node::empty_append;
-use lovebird_tests::in_memory::{Cluster, Sum, increment, quick, steady, stop_reason, until};
+use lovebird_tests::in_memory::{Cluster, LONG, Sum, increment, quick, steady, stop_reason, until};
 
 /// Returns three nodes that have applied `writes` records. Also returns the ids of the leader and of one follower.
 async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
@@ -24,6 +24,15 @@ async fn cluster(options: Options, writes: u64) -> (Cluster<Sum>, u64, u64) {
     let leader = cluster.leader().await;
     let follower = cluster.others(leader)[0];
     (cluster, leader, follower)
+}
+
+/// Waits until `follower` has acknowledged the record `index`. A follower may apply a record before that.
+async fn until_acknowledged(cluster: &Cluster<Sum>, leader: u64, follower: u64, index: u64) {
+    until("the leader has the acknowledgement", || {
+        let member = cluster.node(leader).status().members.into_iter().find(|m| m.id == follower)?;
+        (member.following?.held >= index).then_some(())
+    })
+    .await;
 }
 
 fn assert_refused(started: Result<(), StartError>, reason: &str) {
@@ -58,6 +67,7 @@ async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowl
     let copy = cluster.disk(follower).copy();
     increment(&cluster, &[leader], 3).await;
     cluster.applied(5).await;
+    until_acknowledged(&cluster, leader, follower, 5).await;
     cluster.kill(follower).await;
     cluster.put_disk(follower, copy);
     assert_refused(cluster.start_again(follower, IfEmpty::Form).await, "which it held");
@@ -68,10 +78,20 @@ async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowl
 /// directly which entries are in its own log. So the other nodes can also detect an older copy of a leader's disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
-    let (mut cluster, leader, _) = cluster(steady(), 2).await;
+    let (mut cluster, leader, follower) = cluster(steady(), 2).await;
     let copy = cluster.disk(leader).copy();
+    let copied = cluster.last_entry(leader);
     increment(&cluster, &[leader], 3).await;
     cluster.applied(5).await;
+    // Two followers can commit without the leader's disk. So wait until the leader has reported a newer entry as durable.
+    let (witness, id) = (cluster.node(follower).endpoint(), cluster.node(follower).status().cluster.id);
+    let hello = Hello { cluster: id, from: RaftId::new(leader, leader), ..Hello::default() };
+    let reported = async {
+        while witness.hello(hello.clone()).await.unwrap().held.map(|held| held.last) <= copied {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(LONG, reported).await.expect("the leader reports its durable entries");
     cluster.kill(leader).await;
     let others = cluster.others(leader);
     let next = cluster.leader_among(&others).await;
@@ -111,6 +131,9 @@ async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
         }
         increment(&cluster, &[leader], 3).await;
         cluster.applied(5).await;
+        if !from_earlier_run {
+            until_acknowledged(&cluster, leader, follower, 5).await;
+        }
         cluster.kill(follower).await;
         cluster.put_disk(follower, copy);
         cluster.isolate(follower);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use lovebird::{
     Change, Client, Context, Node, Operator, Options, ProposeError, Read, Service, Standing, StartError,
@@ -123,7 +123,13 @@ impl MixedCluster {
 
     async fn make_leader(&self, id: u64) {
         let addresses = (1..=3).map(|id| format!("node-{id}"));
-        Operator::over(&self.network.transport("operator"), addresses).hand_over(Some(id)).await.unwrap();
+        let operator = Operator::over(&self.network.transport("operator"), addresses);
+        // On a busy machine, the successor may lag, or another node may win the election. The operator does not retry then.
+        let begun = Instant::now();
+        while let Err(error) = operator.hand_over(Some(id)).await {
+            assert!(begun.elapsed() < TIMEOUT, "node {id} does not become the leader: {error}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     fn client<S: Service>(&self, ids: &[u64]) -> Client<S> {

@@ -241,6 +241,8 @@ fn a_subscriber_that_comes_too_late_gets_an_error_and_can_read_the_snapshot() {
     for _ in 0..60 {
         cluster.propose(1, "x+=1");
     }
+    // If node 1 is a follower, it may acknowledge a command before it applies the command.
+    cluster.agree(&[]);
     until("all logs are purged", || {
         let mut nodes = cluster.nodes.iter();
         nodes.all(|node| node.status().is_some_and(|status| status.first > 20)).then_some(())

@@ -76,6 +76,8 @@ fn a_paused_leader_and_a_lost_majority_show_in_log_metrics_and_readiness() {
     let other = cluster.others(paused)[0];
     let leader =
         until("another node leads", || cluster.node(other).status()?.leader.filter(|id| *id != paused));
+    // The paused node never answers the new leader. So its lag counts only the records after the leader's first sample of it.
+    cluster.node(leader).wait_for_metric("peer_lag_records", &format!("peer=\"{paused}\""), 0.0);
     cluster.propose(leader, "x+=1");
     let leader = until("the leader reports the lost node and its lag", || {
         let id = cluster.node(other).status()?.leader.filter(|id| *id != paused)?;

@@ -104,7 +104,8 @@ struct Proxy {
 
 impl Proxy {
     fn start(target: SocketAddr) -> Proxy {
-        let listener = TcpListener::bind(("127.0.0.1", super::ports::free())).unwrap();
+        // The system chooses the port. A port from `ports::free` may stay busy for a moment, if another test has just forked a process.
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (requests, answers) = (Valve::new(), Valve::new());
         let streams = Arc::new(Mutex::new(Vec::new()));

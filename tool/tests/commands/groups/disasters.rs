@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use lovebird::Read;
-use lovebird_tests::harness::until;
+use lovebird_tests::harness::{WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 
 use super::nodes::{Nodes, column};
@@ -116,8 +116,10 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     nodes.stop(1);
     let mut sums = sums;
     sums[shared] = nodes.add("orders", shared as u32, 100);
-    nodes.runtime.block_on(nodes.node(2).client().propose(1)).unwrap();
-    nodes.runtime.block_on(nodes.node(2).client().query((), Read::Linearizable)).unwrap();
+    // Group 0 may have lost its leader, and may need several elections.
+    let client = nodes.node(2).client().with_timeout(WAIT_TIMEOUT);
+    nodes.runtime.block_on(client.propose(1)).unwrap();
+    nodes.runtime.block_on(client.query((), Read::Linearizable)).unwrap();
     until("node 2 has the command", || {
         let replicas = nodes.node(2).groups_report().replicas;
         replicas
