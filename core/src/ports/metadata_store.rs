@@ -125,7 +125,8 @@ pub trait MetadataStore: Send + Sync + 'static {
     fn load(&self) -> io::Result<Metadata>;
 
     /// Replaces the saved metadata in one step. Returns when the new metadata is durable. Never called twice at the same time. May wait for
-    /// the disk. A node never changes `disputes` or `received` together with other fields. So a store may keep those two apart.
+    /// the disk. A store may keep `disputes`, `received` and `fetched` in a second file, if it saves these three in one step. A node
+    /// never changes them together with other fields.
     ///
     /// # Errors
     /// Returns an error if the new metadata is possibly not durable. The store then holds either the earlier or the new metadata.

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use lovebird::{Audit, Event, Health, Options, Read};
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_storage::disk::Fault;
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
+use lovebird_storage::disk::{Call, Fault};
+use lovebird_tests::in_memory::{ALL, Cluster, Gate, LONG, until};
 
 use super::audit::{finding, flip, options, serves, wait_for_alarm};
 use super::service::{Command, Mixer, alarms, snapshot, start, state_at, write};
@@ -194,8 +194,7 @@ async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
     snapshot(&cluster, &[1], 53).await;
     finding(&cluster, 1, |found| found.outvoted == [2]).await;
     // The leader replaces its snapshot in the background. Until then, it would send the damaged one to the new disk.
-    let renewed = tokio::time::timeout(LONG, wait_for_sound_snapshot(&cluster, 1, 53)).await;
-    renewed.expect("the leader keeps the damaged snapshot");
+    wait_for_sound_snapshot(&cluster, 1, 53).await;
     probes.flips.lock().unwrap().clear();
     replace(&mut cluster, 2).await;
     cluster.applied(53).await;
@@ -231,10 +230,21 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
     let client = cluster.client_at("writer", &[1]);
     write(&client, 1..=51).await;
     snapshot(&cluster, &[1], 51).await;
+    // Node 1 applies record 52, but loses it in a power failure. The pause lets the purge after the snapshot end first.
+    tokio::time::sleep(options().election).await;
+    let gate = Gate::default();
+    let (closed, syncs) = (gate.close(), gate.clone());
+    cluster.disk(1).on_call(move |call| {
+        if matches!(call, Call::Sync(_)) {
+            syncs.pass();
+        }
+    });
     write(&client, 52..=52).await;
     cluster.applied(52).await;
     // Meanwhile, node 3 compares itself with the live state of node 1, which is sound.
     tokio::time::sleep(options().election * 3).await;
+    cluster.disk(1).crash();
+    drop(closed);
     cluster.kill(1).await;
     let client = cluster.client();
     write(&client, 53..=60).await;

@@ -35,7 +35,7 @@ impl State {
         answers: impl Iterator<Item = (RaftId, &'a Testimony)>,
     ) {
         self.first_difference.get_or_insert_with(|| {
-            let agreed = self.cursors.iter().map(|(id, cursor)| (*id, cursor.agreed));
+            let agreed = self.cursors.iter().map(|(id, cursor)| (*id, cursor.harmless_until));
             let harmless_until =
                 agreed.chain(answers.map(|(id, testimony)| (id, testimony.received_at))).collect();
             FirstDifference { index, harmless_until }

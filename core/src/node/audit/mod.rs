@@ -99,8 +99,8 @@ struct Finding {
 struct Cursor {
     index: u64,
     mark: u64,
-    /// The last record of the latest comparison in which the two agreed.
-    agreed: u64,
+    /// The other replica's [`Testimony::received_at`] when the two last agreed, but at most the last record of that comparison.
+    harmless_until: u64,
     rounds: u32,
     /// The time of the last inquiry that has come to an end.
     inquired: Option<Instant>,
@@ -307,7 +307,7 @@ impl Auditor {
             };
             handler.audit.with_cursor(comparison.to, |cursor| {
                 cursor.pass(passed);
-                cursor.agreed = cursor.agreed.max(agreed);
+                cursor.harmless_until = cursor.harmless_until.max(agreed.min(testimony.received_at));
             });
         }
         self.first.replica.telemetry().labels.counter(metrics::AUDITED_RECORDS).increment(audited);

@@ -24,17 +24,17 @@ pub(crate) struct Provenance {
 }
 
 impl Provenance {
-    /// Called at the start, with the log index of the snapshot that the replica will load, and that of the log's last record.
-    pub(crate) async fn recall(&self, loaded: Option<u64>, last: u64) -> io::Result<()> {
+    /// Called at the start, with the log index of the snapshot that the replica will load.
+    pub(crate) async fn recall(&self, loaded: Option<u64>) -> io::Result<()> {
         let fetched = self.read(&self.metadata.get().fetched);
         if let Some(loaded) = loaded.filter(|loaded| Some(*loaded) <= fetched) {
             crate::sometimes!("a replica starts from a snapshot that it has fetched");
-            // The other replicas have compared themselves with the state of the last run, perhaps up to the end of the log. That state
-            // is gone. So the note must lie behind all these records.
-            let (this, index) = (self.clone(), loaded.max(last) + 1);
+            let this = self.clone();
             let note = move |metadata: &mut Metadata| {
                 metadata.fetched.remove(&this.group);
-                this.raise(&mut metadata.received, index);
+                // The others have compared themselves with the state of the last run. Only a higher note tells them that it is gone.
+                let earlier = this.read(&metadata.received).unwrap_or(0);
+                this.raise(&mut metadata.received, loaded.max(earlier + 1));
             };
             self.metadata.change(note).await?;
         }
