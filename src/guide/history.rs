@@ -182,8 +182,8 @@
 //! - **A snapshot copies damage.** If a damaged leader sends its snapshot before any reply has shown the damage, the two can outvote the
 //!   sound replica. `lovebird audit` then says that the replays differ, too. Digests of the whole state make that window short.
 //! - A replica may be a copy if it has received a snapshot that covers the first difference, or any snapshot since then.
-//!   If it was down or behind when the difference was found, an older snapshot may count, too. The damaged replica then only warns.
-//!   A node knows nothing of snapshots that it has received under a build without the audit.
+//!   If it could not answer for that record when the difference was found, an older snapshot may count, too. The damaged replica then
+//!   only warns. A node knows nothing of snapshots that it has received under a build without the audit.
 //! - **A node remembers the first undecided difference of each group,** if both nodes run the same build. It warns again at each start.
 //!   It forgets the difference when a majority outvotes the other node, when you replace one of the two, or when you deploy another build.
 //! - **After that, copies count again, and can outvote the sound replica.** So repair first. Find the sound node with `lovebird audit`, and

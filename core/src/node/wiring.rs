@@ -136,12 +136,12 @@ impl Foundation {
 
     /// Refuses a replica that the audit has stopped. Otherwise tells the audit where the replica's state comes from.
     async fn prepare_audit(&self) -> Result<Provenance, StartError> {
-        let Foundation { identity, group, options, snapshots, metadata, replica, .. } = self;
+        let Foundation { identity, group, options, log, snapshots, metadata, replica, .. } = self;
         check_not_diverged(metadata, *group, identity.id, options.audit)?;
         let (incarnation, replica, metadata) = (identity.id.incarnation, replica.clone(), metadata.clone());
         let provenance = Provenance { group: *group, incarnation, replica, metadata };
         let loaded = snapshots.list().last().map(|newest| newest.index);
-        provenance.recall(loaded).await.map_err(StartError::Storage)?;
+        provenance.recall(loaded, log.state().last_index).await.map_err(StartError::Storage)?;
         Ok(provenance)
     }
 }

@@ -51,7 +51,7 @@ pub struct Dispute {
     pub other: RaftId,
     /// The log index of the difference.
     pub index: u64,
-    /// For each replica, the highest log index of a snapshot that it can have received before the difference was found.
+    /// For each replica, its [`Metadata::received`] note from before the difference was found. A higher note means a newer copy.
     pub harmless_until: BTreeMap<RaftId, u64>,
 }
 
@@ -80,9 +80,10 @@ pub struct Metadata {
     pub diverged: BTreeMap<GroupId, (u64, u64)>,
     /// For each group, the first difference that the audit could not decide.
     pub disputes: BTreeMap<GroupId, Dispute>,
-    /// For each group, the incarnation of this node's replica, and the log index at which it last took the state of another replica.
+    /// For each group, the incarnation of this node's replica, and the log index up to which its state may come from another replica.
     pub received: BTreeMap<GroupId, (u64, u64)>,
     /// For each group, the incarnation of this node's replica, and the log index of the last snapshot that it has fetched as leader.
+    /// A start from that snapshot moves the note to `received`.
     pub fetched: BTreeMap<GroupId, (u64, u64)>,
 }
 

@@ -51,7 +51,7 @@ struct State {
     recent_bytes: usize,
     /// The log index of each recent mark, and the digest of its state. `None` while a thread computes it.
     marks: VecDeque<(u64, Option<u64>)>,
-    /// The log index of the last snapshot from another replica.
+    /// The log index up to which the state may come from another replica.
     received_at: u64,
     /// The digests that are in dispute. They stay when the sums and marks are forgotten.
     pinned: VecDeque<(Probe, u64)>,

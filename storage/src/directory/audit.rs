@@ -12,8 +12,8 @@
 //!
 //! | line | further content |
 //! |---|---|
-//! | `received` | the log index at which the replica last took the state of another one |
-//! | `fetched` | the log index of the last snapshot that the replica has fetched as leader |
+//! | `received` | the log index up to which the replica's state may come from another one |
+//! | `fetched` | the log index of the last snapshot that the replica has fetched as leader, until the node starts from it |
 //! | `dispute` | the build, the other replica, and the log index of the difference. Then each replica, with its last harmless log index |
 //!
 //! These facts are not in the metadata file, because older builds refuse unknown lines there. They ignore this file, so a rollback works.

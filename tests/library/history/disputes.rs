@@ -262,6 +262,29 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
     assert!(found.outvoted.is_empty() && serves(&cluster, 3), "{found:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_from_a_fetched_snapshot_makes_a_copy_for_all_records_in_the_log() {
+    let options = Options { keep_records: 1000, ..options() };
+    let (mut cluster, probes) = start(3, options).await;
+    cluster.set_options(Options { audit: Audit::Off, snapshot_fetch_timeout: Some(LONG), ..options });
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    cluster.make_leader(1).await;
+    cluster.kill(3).await;
+    flip(&probes, 2);
+    let client = cluster.client_at("writer", &[1]);
+    write(&client, 1..=51).await;
+    snapshot(&cluster, &[1], 51).await;
+    write(&client, 52..=60).await;
+    cluster.set_options(options);
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    cluster.applied(60).await;
+    cluster.restart(3).await;
+    let found = finding(&cluster, 3, |_| true).await;
+    assert!(found.outvoted.is_empty() && serves(&cluster, 3), "{found:?}");
+}
+
 /// Waits until the newest snapshot of a node holds the right state. While no entry follows, a subscriber causes no new snapshot.
 async fn wait_for_sound_snapshot(cluster: &Cluster<Mixer>, node: u64, index: u64) {
     let client = cluster.node(node).client();

@@ -6,7 +6,8 @@
 //! - The witness has received a leader's snapshot since the difference was found. That snapshot may hold damage that showed only later.
 //!
 //! A snapshot that the witness has written itself does no harm. The witness stores what it has received, and the disputing replica
-//! stores its dispute. So a restart forgets nothing. A snapshot that a leader has fetched counts as received when the node starts from it.
+//! stores its dispute. So a restart forgets nothing. A snapshot that a leader has fetched counts as received when the node starts from it,
+//! or from its own snapshot of the same record.
 
 use std::collections::BTreeMap;
 
@@ -35,9 +36,9 @@ impl State {
         answers: impl Iterator<Item = (RaftId, &'a Testimony)>,
     ) {
         self.first_difference.get_or_insert_with(|| {
-            let agreed = self.cursors.iter().map(|(id, cursor)| (*id, cursor.harmless_until));
+            let earlier = self.cursors.iter().map(|(id, cursor)| (*id, cursor.harmless_until));
             let harmless_until =
-                agreed.chain(answers.map(|(id, testimony)| (id, testimony.received_at))).collect();
+                earlier.chain(answers.map(|(id, testimony)| (id, testimony.received_at))).collect();
             FirstDifference { index, harmless_until }
         });
     }

@@ -99,7 +99,8 @@ struct Finding {
 struct Cursor {
     index: u64,
     mark: u64,
-    /// The other replica's [`Testimony::received_at`] when the two last agreed, but at most the last record of that comparison.
+    /// The other replica's [`Testimony::received_at`] when the two last agreed. At most the last record of that comparison, because a
+    /// replica notes a snapshot before it installs it.
     harmless_until: u64,
     rounds: u32,
     /// The time of the last inquiry that has come to an end.

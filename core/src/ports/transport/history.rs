@@ -212,7 +212,7 @@ pub struct Testimony {
     pub proof: Proof,
     /// Whether the answer counts towards stopping another replica. False if this replica has stopped, or is about to stop.
     pub counts_for_stop: bool,
-    /// The log index of the last snapshot that the replica has got from another one. 0 if there was none.
+    /// The log index up to which the replica's state may come from another replica. Rises with each such state. 0 if there was none.
     pub received_at: u64,
 }
 

@@ -24,17 +24,18 @@ pub(crate) struct Provenance {
 }
 
 impl Provenance {
-    /// Called at the start, with the log index of the snapshot that the replica will load.
-    pub(crate) async fn recall(&self, loaded: Option<u64>) -> io::Result<()> {
+    /// Called at the start, with the log index of the snapshot that the replica will load, and that of the log's last record.
+    pub(crate) async fn recall(&self, loaded: Option<u64>, last: u64) -> io::Result<()> {
         let fetched = self.read(&self.metadata.get().fetched);
         if let Some(loaded) = loaded.filter(|loaded| Some(*loaded) <= fetched) {
             crate::sometimes!("a replica starts from a snapshot that it has fetched");
             let this = self.clone();
             let note = move |metadata: &mut Metadata| {
                 metadata.fetched.remove(&this.group);
-                // The others have compared themselves with the state of the last run. Only a higher note tells them that it is gone.
+                // The note covers the whole log, because the replica applies these records to the copy again. And the note must rise:
+                // only that tells the others that the state with which they have agreed is gone.
                 let earlier = this.read(&metadata.received).unwrap_or(0);
-                this.raise(&mut metadata.received, loaded.max(earlier + 1));
+                this.raise(&mut metadata.received, loaded.max(last).max(earlier + 1));
             };
             self.metadata.change(note).await?;
         }
