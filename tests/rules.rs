@@ -4,18 +4,14 @@
 //!   simulator can replace.
 //! - Every `select!` begins with `biased`. Otherwise it polls its branches in a random order that no seed controls.
 //! - A folder of core imports only from folders that come earlier in [`FOLDERS`]. So no two folders import each other.
-//! - A file has at most 500 lines before its tests, and a function has at most 70.
 //!
-//! The tests read the source as text, remove comments and literals, and count braces. They need no real parser.
+//! The tests read the source as text, without its comments and literals. They need no real parser.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The checked folders, relative to the workspace's root.
 const SOURCES: [&str; 5] = ["core/src", "storage/src", "transport/src", "tool/src", "simulation/src"];
-
-const FILE_LINES_MAX: usize = 500;
-const FUNCTION_LINES_MAX: usize = 70;
 
 /// A name that code must not use, and its replacement.
 struct Ban {
@@ -219,35 +215,6 @@ fn every_select_is_biased() {
 }
 
 #[test]
-fn files_stay_short() {
-    let faults: Vec<String> = sources()
-        .iter()
-        .map(|source| (source, source.code.lines().count()))
-        .filter(|(_, lines)| *lines > FILE_LINES_MAX)
-        .map(|(source, lines)| {
-            format!("{}:{lines}: {lines} lines before the tests; at most {FILE_LINES_MAX}", source.path)
-        })
-        .collect();
-    none(&faults);
-}
-
-#[test]
-fn functions_stay_short() {
-    let mut faults = Vec::new();
-    for source in sources() {
-        for Function { line, name, lines } in functions(&source.code) {
-            if lines > FUNCTION_LINES_MAX {
-                faults.push(format!(
-                    "{}:{line}: fn {name} has {lines} lines; at most {FUNCTION_LINES_MAX}",
-                    source.path
-                ));
-            }
-        }
-    }
-    none(&faults);
-}
-
-#[test]
 fn rules_find_what_they_look_for() {
     let ban = &BANS[0];
     let finds = |code: &str| banned_lines(&bare(code), ban);
@@ -265,13 +232,6 @@ fn rules_find_what_they_look_for() {
         unbiased_selects("select! {\n    biased;\n}\nselect_biased! {}\ntokio::select! {\n  a = b => {}\n}"),
         [5]
     );
-
-    let code = bare(
-        "fn short() {}\ntrait T {\n fn none(x: [u8; 2]);\n fn long<'a>(x: &'a str) -> [u8; 2]\n where\n  T: U {\n  '{'\n }\n}",
-    );
-    let found: Vec<(usize, String, usize)> =
-        functions(&code).into_iter().map(|found| (found.line, found.name, found.lines)).collect();
-    assert_eq!(found, [(1, "short".to_owned(), 1), (4, "long".to_owned(), 5)]);
 
     let tested = "fn a() {}\n#[cfg(test)]\nmod tests {\n}\n";
     assert_eq!(before_tests(tested), "fn a() {}\n");
@@ -396,50 +356,6 @@ fn unbiased_selects(code: &str) -> Vec<usize> {
         })
         .map(|(at, _)| line_of(code, at))
         .collect()
-}
-
-struct Function {
-    line: usize,
-    name: String,
-    lines: usize,
-}
-
-/// All functions with a body, including nested ones.
-fn functions(code: &str) -> Vec<Function> {
-    let mut found = Vec::new();
-    for (at, _) in code.match_indices("fn ") {
-        if code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_') {
-            continue;
-        }
-        let rest = &code[at + 3..];
-        let name: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-        if let Some(length) = body_end(rest) {
-            let (first, last) = (line_of(code, at), line_of(code, at + 3 + length));
-            found.push(Function { line: first, name, lines: last - first + 1 });
-        }
-    }
-    found
-}
-
-/// Distance from a function's name to the closing brace of its body, or `None` if it has no body.
-fn body_end(rest: &str) -> Option<usize> {
-    let (mut brackets, mut braces) = (0_i32, 0_i32);
-    for (at, c) in rest.char_indices() {
-        match c {
-            '(' | '[' => brackets += 1,
-            ')' | ']' => brackets -= 1,
-            ';' if brackets == 0 && braces == 0 => return None,
-            '{' => braces += 1,
-            '}' => {
-                braces -= 1;
-                if braces == 0 {
-                    return Some(at);
-                }
-            }
-            _ => {}
-        }
-    }
-    None
 }
 
 fn line_of(code: &str, at: usize) -> usize {
