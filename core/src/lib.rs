@@ -16,7 +16,11 @@
 //! | [`history`] | replays of past states, and how much history a node keeps |
 //! | `raft` | the adapters for openraft; log time; taking, fetching and receiving snapshots |
 //! | `members` | changes of the members and of the versions, and handing over leadership |
-//! | [`node`] | builds, starts and stops a node; forms a cluster; hosts [many groups](node::groups); audits the replicas |
+//! | [`formation`] | how nodes form a cluster, and the checks before a node may take part |
+//! | `audit` | replicas compare their replies and events, and a replica that a majority outvotes stops |
+//! | `instance` | one group as it runs on one node: builds its parts, supervises them, and ends them |
+//! | [`groups`] | many groups on one node: the directory, moves, pulses and sleep |
+//! | [`node`] | the handle of a node. Opens and stops its instances, answers its calls, and takes its samples |
 //! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
 //! | [`mod@error`] | the errors that users see, with their HTTP statuses and gRPC codes |
 //!
@@ -86,6 +90,10 @@ mod peers;
 pub mod history;
 mod raft;
 mod members;
+pub mod formation;
+mod audit;
+mod instance;
+pub mod groups;
 pub mod node;
 pub mod monitoring;
 pub mod error;

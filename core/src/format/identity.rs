@@ -243,10 +243,7 @@ pub enum Standing {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-    use crate::service::context::Context;
 
     #[test]
     fn a_majority_is_more_than_half_of_each_set_of_voters() {
@@ -261,30 +258,5 @@ mod tests {
         let joint: &[&[u64]] = &[&[1, 2, 3], &[1, 4, 5]];
         assert!(is_majority(joint, &[1, 2, 4]));
         assert!(!is_majority(joint, &[1, 2, 3]) && !is_majority(joint, &[1, 4, 5]));
-    }
-
-    #[test]
-    fn a_rescued_cluster_draws_the_same_random_numbers() {
-        let initial_members = BTreeSet::from([1, 2, 3]);
-        let before = Identity {
-            cluster: ClusterId::of("doves", &initial_members),
-            cluster_name: "doves".to_owned(),
-            initial_members,
-            id: RaftId::new(2, 7),
-            model: Model::StateMachine,
-            starts: 4,
-        };
-        let rescued = Identity { cluster: ClusterId(0xfeed), ..before.clone() };
-        assert_eq!(
-            before.origin(),
-            before.cluster,
-            "a cluster that was never rescued has the id it began with"
-        );
-        let draw =
-            |identity: &Identity| Context::new(identity.origin(), 9, 3, Duration::ZERO).random().next_u64();
-        assert_eq!(draw(&rescued), draw(&before));
-        // An older build drew this number, before clusters could be rescued. Newer builds must draw the same number. Otherwise, a replay of
-        // an existing log would give another state.
-        assert_eq!(draw(&before), 4_610_858_134_364_866_602);
     }
 }

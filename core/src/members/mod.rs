@@ -23,7 +23,7 @@
 //!    gets a result.
 //! 3. Only one change is in progress at a time. The leader refuses a second change, and says which one is in progress.
 //! 4. A change of the voters never stays half done. If the leader fails during a change, the next leader completes the change
-//!    ([`crate::node::supervisor`]). The next leader never undoes the change, because a majority of the old voters and a majority of the
+//!    ([`crate::instance::supervisor`]). The next leader never undoes the change, because a majority of the old voters and a majority of the
 //!    new voters have agreed on the new set.
 //! 5. The leader refuses a new set of voters if no majority of that set answers. Otherwise the group could not continue after the change.
 //! 6. If a change removes the leader, the leader first hands over to another node ([`hand_over`]). The new leader then makes the change.
@@ -43,7 +43,7 @@
 //!
 //! The other nodes send nothing to a removed node, not even the news that it was removed. If a node hears from no leader for a while, it
 //! asks the members that it knows. If one of these members has applied a later membership without this node, the node stops
-//! ([`crate::node::supervisor`]).
+//! ([`crate::instance::supervisor`]).
 
 pub(crate) mod goal;
 pub(crate) mod catch_up;

@@ -6,11 +6,11 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::Semaphore;
 
-use super::formation::{FirstEntryGuard, Formation};
 use super::handler::Handler;
-use super::supervisor::LeaderContact;
 use crate::error::Stopped;
 use crate::format::entry::Entry;
+use crate::formation::{FirstEntryGuard, Formation};
+use crate::instance::supervisor::LeaderContact;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::access::CallerRole;
@@ -31,17 +31,17 @@ impl Handler {
         let admission = Admission {
             route,
             caller: self.permissions.caller.role,
-            formation: self.formation.clone(),
-            consensus: self.consensus.clone(),
-            peers: self.peers.clone(),
-            leader_contact: self.leader_contact.clone(),
-            stop: self.stop.clone(),
+            formation: self.instance.formation.clone(),
+            consensus: self.instance.consensus.clone(),
+            peers: self.instance.peers.clone(),
+            leader_contact: self.instance.leader_contact.clone(),
+            stop: self.instance.stop.clone(),
             unread: Arc::new(Semaphore::new(UNREAD_MAX)),
         };
         let unread = admission.unread.clone();
         let admitted = admission.filter(requests);
-        let replies = self.consensus.append(match planted::is(Bug::SkipConsistencyCheck) {
-            true => follow_anything(admitted, self.log.clone()),
+        let replies = self.instance.consensus.append(match planted::is(Bug::SkipConsistencyCheck) {
+            true => follow_anything(admitted, self.instance.log.clone()),
             false => admitted,
         });
         replies.inspect(move |_| unread.add_permits(1)).boxed()

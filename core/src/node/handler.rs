@@ -1,85 +1,67 @@
 //! Answers all messages from peers and clients.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
 
-use super::audit::AuditRecord;
-use crate::client::queue::Queue;
 use crate::format::entry::EntryId;
-use crate::format::identity::{ClusterName, GroupId, Identity};
-use crate::format::versions::VersionEntry;
-use crate::history::History;
-use crate::members::changer::Changer;
+use crate::format::identity::{ClusterName, GroupId};
+use crate::instance::{Instance, Servers};
 use crate::monitoring::{NodeState, Summary};
-use crate::node::formation::Formation;
 use crate::node::permissions::{Origin, Permissions};
-use crate::node::supervisor::LeaderContact;
-use crate::peers::Peers;
 use crate::ports::access::{Action, Caller, CallerRole, Rejection};
 use crate::ports::budget::{Account, Budget};
-use crate::ports::log_store::LogStore;
+use crate::ports::limits::{Limits, OPERATOR_HELD_BYTES};
 use crate::ports::runtime::lock;
 use crate::ports::transport::{
-    AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, ClusterInfo, Confirm, Endpoint,
-    ExportPiece, GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply,
-    HistoryReply, HistoryRequest, Measurements, Member, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen,
-    QueryReply, QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk,
-    SnapshotOffer, SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest,
-    TransportError, TransportResult, VoteReply, VoteRequest,
+    AppendReply, AppendRequest, Change, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
+    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Health, Hello, HelloReply, HistoryReply,
+    HistoryRequest, Measurements, ProposeOpen, ProposeReply, ProposeRequest, QueryOpen, QueryReply,
+    QueryRequest, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
+    SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest, TransportError,
+    TransportResult, VoteReply, VoteRequest,
 };
-use crate::raft::snapshots::{self, SnapshotInstaller};
-use crate::raft::{Consensus, check_candidate, check_leader};
-use crate::read::query_server::QueryServer;
-use crate::read::round::RoundRunner;
-use crate::read::subscription_server::{self, Source};
-use crate::replica::Replica;
-use crate::replica::stop::Stop;
-use crate::write::proposal::Proposal;
+use crate::raft::snapshots;
+use crate::raft::{check_candidate, check_leader};
+use crate::read::subscription_server;
 use crate::write::propose_server::ProposeServer;
 
-/// Answers the messages that a node receives. It only refers to the parts of the node, and has no state of its own. All clones answer for
-/// the same node.
+/// Answers the messages of one caller for one instance. It only refers to the parts of the node, and has no state of its own.
 #[derive(Clone)]
-pub(crate) struct Handler {
-    pub(crate) identity: Identity,
-    pub(crate) group: GroupId,
-    pub(crate) formation: Arc<Formation>,
-    pub(crate) consensus: Consensus,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) log: Arc<dyn LogStore>,
-    pub(crate) queue: Arc<Queue<Proposal>>,
-    pub(crate) query_server: QueryServer,
-    pub(crate) rounds: Arc<RoundRunner>,
-    pub(crate) receiving: Arc<SnapshotInstaller>,
-    pub(crate) source: Arc<Source>,
-    pub(crate) history: Arc<History>,
-    pub(crate) audit: Arc<AuditRecord>,
-    pub(crate) changer: Arc<Changer>,
-    pub(crate) leader_contact: Arc<LeaderContact>,
-    pub(crate) stop: Arc<Stop>,
-    pub(crate) budget: Budget,
+pub(super) struct Handler {
+    pub(super) instance: Arc<Instance>,
+    pub(super) servers: Arc<Servers>,
+    pub(super) budget: Budget,
     /// Operators have their own memory, so that greedy clients cannot prevent a backup or a repair.
-    pub(crate) operator_budget: Budget,
+    pub(super) operator_budget: Budget,
     /// Counts the memory that the caller's requests use.
-    pub(crate) account: Account,
-    pub(crate) permissions: Permissions,
-    pub(crate) states: watch::Receiver<NodeState>,
-    /// In the first group: whether the node's further groups have caught up since its start.
-    pub(crate) groups_are_ready: Arc<AtomicBool>,
+    pub(super) account: Account,
+    pub(super) permissions: Permissions,
+    /// The monitor's latest sample of the node.
+    pub(super) states: watch::Receiver<NodeState>,
 }
 
 impl Handler {
+    /// Creates the handler for callers within this process. Their account has no limit.
+    pub(super) fn new(servers: Arc<Servers>, limits: Limits, states: watch::Receiver<NodeState>) -> Self {
+        let (budget, operator_budget) = (Budget::new(limits.held_bytes), Budget::new(OPERATOR_HELD_BYTES));
+        let (instance, account) = (servers.instance.clone(), budget.account());
+        account.trust();
+        let permissions = Permissions::new(instance.replica.telemetry().clone());
+        Handler { instance, servers, budget, operator_budget, account, permissions, states }
+    }
+
     pub(super) fn admit(&self, route: &Route) -> TransportResult<()> {
         self.permissions.check_sender(route.from.node)?;
         self.running()?;
         self.check_group(route.group)?;
-        self.formation.check_route(&self.consensus, route).map_err(TransportError::Refused)?;
+        self.instance
+            .formation
+            .check_route(&self.instance.consensus, route)
+            .map_err(TransportError::Refused)?;
         // The sender claims to be another node of this cluster. Its account gets no limit, because votes and entries must not wait for
         // memory.
         self.account.trust();
@@ -87,7 +69,7 @@ impl Handler {
     }
 
     fn check_takes_part(&self) -> TransportResult<()> {
-        if !self.formation.takes_part() {
+        if !self.instance.formation.takes_part() {
             crate::sometimes!("a request arrives before a starting node has asked its peers");
             return Err(TransportError::Refused(
                 "this node has just started and must first ask the other nodes: try again".to_owned(),
@@ -98,21 +80,21 @@ impl Handler {
 
     fn check_election(&self, route: &Route, request: &VoteRequest) -> TransportResult<()> {
         self.admit(route)?;
-        self.consensus.check_terms(request.vote, request.last)?;
+        self.instance.consensus.check_terms(request.vote, request.last)?;
         check_candidate(route, request.vote)?;
         self.check_takes_part()?;
-        self.peers.check_runs(route.from, &request.runs).map_err(TransportError::Refused)
+        self.instance.peers.check_runs(route.from, &request.runs).map_err(TransportError::Refused)
     }
 
     pub(super) fn check_group(&self, group: GroupId) -> TransportResult<()> {
-        if group != self.group {
+        if group != self.instance.group {
             return Err(TransportError::Refused(format!("this node does not host group {group}")));
         }
         Ok(())
     }
 
     pub(super) fn check_cluster(&self, meant: ClusterName) -> TransportResult<()> {
-        let name = &self.identity.cluster_name;
+        let name = &self.instance.identity.cluster_name;
         if !meant.includes(name) {
             return Err(TransportError::Refused(format!(
                 "this node belongs to the cluster {name:?}, not to the client's cluster: correct the name or the address"
@@ -122,7 +104,7 @@ impl Handler {
     }
 
     pub(super) fn check_incarnation(&self, incarnation: u64) -> TransportResult<()> {
-        if incarnation != 0 && incarnation != self.identity.id.incarnation {
+        if incarnation != 0 && incarnation != self.instance.identity.id.incarnation {
             crate::sometimes!("a forwarded request reaches the wrong node");
             return Err(TransportError::Refused(
                 "the message is meant for another node, not for the one at this address".to_owned(),
@@ -132,68 +114,20 @@ impl Handler {
     }
 
     pub(super) fn running(&self) -> TransportResult<()> {
-        match self.stop.get() {
-            Some(reason) => Err(TransportError::Refused(self.stop.summary(&reason))),
+        match self.instance.stop.get() {
+            Some(reason) => Err(TransportError::Refused(self.instance.stop.summary(&reason))),
             None => Ok(()),
         }
     }
 
-    pub(crate) fn status_now(&self) -> Status {
-        let VersionEntry { versions, hold, .. } = self.replica.version_entry();
-        let leadership = self.consensus.leadership();
-        let log = self.log.state();
-        let index_at = |raft_index| self.log.numbering_at(raft_index).map(|n| n.last_index);
-        let (version, membership) = self.consensus.membership_and_version();
-        let members = membership
-            .members
-            .iter()
-            .map(|(id, recorded)| Member {
-                id: id.node,
-                incarnation: id.incarnation,
-                address: self.peers.address(*id, recorded),
-                standing: membership.standing(*id),
-                following: self.changer.following(*id),
-            })
-            .collect();
-        // The commit index from consensus may be out of date. The replica may already have applied later entries.
-        let applied = self.replica.applied_index();
-        let committed =
-            self.consensus.committed().and_then(|id| index_at(id.raft_index)).unwrap_or(0).max(applied);
-        Status {
-            id: self.identity.id.node,
-            role: leadership.role,
-            term: leadership.term,
-            leader: leadership.leader.map(|id| id.node),
-            committed,
-            applied,
-            snapshot: self.replica.snapshot_index(),
-            first: log.first_index,
-            last: log.last_index,
-            members,
-            version,
-            cluster: self.cluster_info(),
-            versions,
-            supported: Some(self.replica.supported()),
-            hold,
-            clock: Some(self.consensus.clock().reading()),
-            history: Some(self.history.status()),
-        }
-    }
-
     pub(crate) fn health(&self) -> Health {
-        match self.consensus.on_demand() {
-            _ if self.stop.get().is_some() => Health::Stopped,
+        match self.instance.consensus.on_demand() {
+            _ if self.instance.stop.get().is_some() => Health::Stopped,
             None => self.states.borrow().health,
             // The further groups have no monitor.
-            Some(_) if self.seems_available() => Health::Ready,
+            Some(_) if self.instance.seems_available() => Health::Ready,
             Some(_) => Health::NoLeader,
         }
-    }
-
-    /// Whether this group has a leader, and the pulses say that this leader and a majority run.
-    pub(super) fn seems_available(&self) -> bool {
-        self.consensus.leadership().leader.is_some_and(|leader| self.peers.seems_up(leader))
-            && self.consensus.membership().is_majority(|id| self.peers.seems_up(id))
     }
 
     /// Checks whether the caller may make this change now.
@@ -221,15 +155,6 @@ impl Handler {
         handler.permissions.caller = caller;
         (handler, account)
     }
-
-    fn cluster_info(&self) -> ClusterInfo {
-        let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
-        // A further group shows its own key. So its subscribers notice if an operator creates the group again.
-        let is_further = self.consensus.on_demand().is_some();
-        let key =
-            if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
-        ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
-    }
 }
 
 #[async_trait]
@@ -244,7 +169,7 @@ impl Endpoint for Handler {
     }
 
     fn count_rejection(&self, reason: Rejection, text: &str) {
-        self.replica.telemetry().reject(reason, 1, text);
+        self.instance.replica.telemetry().reject(reason, 1, text);
     }
 
     async fn append(
@@ -258,12 +183,20 @@ impl Endpoint for Handler {
 
     async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
         self.check_election(&route, &request)?;
-        self.consensus.vote(request).await.map(|reply| VoteReply { runs: self.peers.runs(), ..reply })
+        self.instance
+            .consensus
+            .vote(request)
+            .await
+            .map(|reply| VoteReply { runs: self.instance.peers.runs(), ..reply })
     }
 
     async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
         self.check_election(&route, &request)?;
-        self.consensus.pre_vote(request).await.map(|reply| VoteReply { runs: self.peers.runs(), ..reply })
+        self.instance
+            .consensus
+            .pre_vote(request)
+            .await
+            .map(|reply| VoteReply { runs: self.instance.peers.runs(), ..reply })
     }
 
     async fn snapshot(
@@ -273,48 +206,53 @@ impl Endpoint for Handler {
         chunks: BoxStream<'static, SnapshotChunk>,
     ) -> TransportResult<Replies<SnapshotReply>> {
         self.admit(&route)?;
-        self.consensus.check_terms(offer.vote, [offer.id.last])?;
+        self.instance.consensus.check_terms(offer.vote, [offer.id.last])?;
         check_leader(&route, offer.vote)?;
         self.check_takes_part()?;
-        Ok(self.receiving.receive(self.consensus.clone(), offer, chunks))
+        Ok(self.servers.receiving.receive(self.instance.consensus.clone(), offer, chunks))
     }
 
     async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
         self.admit(&route)?;
         tokio::select! {
             biased;
-            reason = self.stop.wait() => Err(TransportError::Refused(self.stop.summary(&reason))),
-            pieces = self.source.snapshots.send_to_leader(route, last, &self.account) => pieces,
+            reason = self.instance.stop.wait() => Err(TransportError::Refused(self.instance.stop.summary(&reason))),
+            pieces = self.instance.snapshots.send_to_leader(route, last, &self.account) => pieces,
         }
     }
 
     async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {
         self.admit(&route)?;
-        self.consensus.check_terms(request.from_leader, request.last)?;
+        self.instance.consensus.check_terms(request.from_leader, request.last)?;
         check_leader(&route, request.from_leader)?;
         self.check_takes_part()?;
-        self.consensus.transfer(request).await
+        self.instance.consensus.transfer(request).await
     }
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
         self.permissions.check_sender(hello.from.node)?;
         self.running()?;
         self.check_group(hello.group)?;
-        let mut answer = self.formation.answer(&self.consensus, &self.peers, &hello).await?;
-        if !self.peers.cluster().excludes(hello.cluster, hello.cluster_key) {
+        let mut answer =
+            self.instance.formation.answer(&self.instance.consensus, &self.instance.peers, &hello).await?;
+        if !self.instance.peers.cluster().excludes(hello.cluster, hello.cluster_key) {
             // An applied membership is always committed.
-            let applied = self.replica.position();
+            let applied = self.instance.replica.position();
             let is_later = hello.members_at.is_some_and(|at| applied.membership_at >= Some(at));
             answer.removed = !applied.membership.members.contains_key(&hello.from)
                 && (is_later || applied.membership.replacement(hello.from).is_some());
-            answer.leads = answer.removed && self.consensus.read_index(Confirm::Lease).await.is_ok();
+            answer.leads = answer.removed && self.instance.consensus.read_index(Confirm::Lease).await.is_ok();
         }
         Ok(answer)
     }
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
         self.admit(&route)?;
-        let found = self.rounds.read_index_for(route.from, confirm, 0, &self.query_server.reads).await;
+        let found = self
+            .servers
+            .rounds
+            .read_index_for(route.from, confirm, 0, &self.servers.query_server.reads)
+            .await;
         Ok(ReadIndex { raft_index: found.map_err(TransportError::Refused)? })
     }
 
@@ -324,7 +262,11 @@ impl Endpoint for Handler {
         requests: BoxStream<'static, RoundRequest>,
     ) -> TransportResult<Replies<RoundReply>> {
         self.admit(&route)?;
-        let (rounds, reads, stop) = (self.rounds.clone(), self.query_server.reads.clone(), self.stop.clone());
+        let (rounds, reads, stop) = (
+            self.servers.rounds.clone(),
+            self.servers.query_server.reads.clone(),
+            self.instance.stop.clone(),
+        );
         let replies = requests.then(move |request| {
             let (rounds, reads) = (rounds.clone(), reads.clone());
             async move { Ok(rounds.answer(route.from, request, &reads).await) }
@@ -346,12 +288,12 @@ impl Endpoint for Handler {
             // The sender claims to be another node, so its account gets no limit.
             self.account.trust();
         }
-        let (queue, consensus) = (self.queue.clone(), self.consensus.clone());
+        let (queue, consensus) = (self.instance.queue.clone(), self.instance.consensus.clone());
         let server = ProposeServer {
             queue,
             consensus,
             account: self.account.clone(),
-            telemetry: self.replica.telemetry().clone(),
+            telemetry: self.instance.replica.telemetry().clone(),
         };
         Ok(server.serve(open, requests))
     }
@@ -365,7 +307,7 @@ impl Endpoint for Handler {
         self.running()?;
         self.check_cluster(open.cluster)?;
         self.check_group(open.group)?;
-        Ok(self.query_server.clone().serve(self.account.clone(), requests))
+        Ok(self.servers.query_server.clone().serve(self.account.clone(), requests))
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
@@ -374,7 +316,12 @@ impl Endpoint for Handler {
         self.check_cluster(request.cluster)?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
-        Ok(subscription_server::serve(self.source.clone(), self.account.clone(), self.stop.clone(), request))
+        Ok(subscription_server::serve(
+            self.servers.source.clone(),
+            self.account.clone(),
+            self.instance.stop.clone(),
+            request,
+        ))
     }
 
     async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
@@ -383,22 +330,22 @@ impl Endpoint for Handler {
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {
         self.check_group(group)?;
-        Ok(self.status_now())
+        Ok(self.instance.status_now())
     }
 
     async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
         self.check_cluster(request.cluster)?;
-        Ok(GroupsReport { node: self.identity.id.node, ..GroupsReport::default() })
+        Ok(GroupsReport { node: self.instance.identity.id.node, ..GroupsReport::default() })
     }
 
     async fn report(&self, group: GroupId) -> TransportResult<Report> {
         self.check_group(group)?;
-        let telemetry = self.replica.telemetry();
+        let telemetry = self.instance.replica.telemetry();
         let Summary { measurements, mut troubles } = lock(&telemetry.summary).clone();
         troubles.extend(telemetry.alarms());
-        let measurements = Measurements { log_bytes: self.log.bytes(), ..measurements };
+        let measurements = Measurements { log_bytes: self.instance.log.bytes(), ..measurements };
         Ok(Report {
-            status: self.status_now(),
+            status: self.instance.status_now(),
             health: self.health(),
             measurements,
             troubles,
@@ -408,7 +355,7 @@ impl Endpoint for Handler {
 
     async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
         self.admit_change(&request)?;
-        Ok(self.changer.serve(request).await)
+        Ok(self.instance.changer.serve(request).await)
     }
 
     async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
@@ -416,13 +363,13 @@ impl Endpoint for Handler {
         self.running()?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
-        Ok(self.changer.hand_over.serve(request).await)
+        Ok(self.instance.changer.hand_over.serve(request).await)
     }
 
     async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {
         self.running()?;
         self.check_group(group)?;
-        self.source.snapshots.take_now().await
+        self.instance.snapshots.take_now().await
     }
 
     async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
@@ -431,7 +378,7 @@ impl Endpoint for Handler {
         let held = self.account.hold(snapshots::EXPORT_BYTES);
         let held = held.ok_or_else(|| TransportError::Refused(self.account.refuse()))?;
         // An idle node takes no new snapshot, so it would send the same damaged file every time.
-        self.consensus.replace_damaged_snapshot().await;
-        Ok(snapshots::export(self.source.snapshots.snapshot_with(0).await?, held))
+        self.instance.consensus.replace_damaged_snapshot().await;
+        Ok(snapshots::export(self.instance.snapshots.snapshot_with(0).await?, held))
     }
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 
-use super::audit::{COMPARISONS_MAX, Replicas, testify};
 use super::handler::Handler;
 use super::permissions::Origin;
+use crate::audit::{Audited, COMPARISONS_MAX, testify};
 use crate::error::Stopped;
 use crate::format::identity::GroupId;
+use crate::instance::{Instance, Servers};
 use crate::monitoring::metrics;
 use crate::ports::access::{Action, CallerRole};
 use crate::ports::runtime;
@@ -29,14 +30,17 @@ impl Handler {
     pub(super) fn serve_history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
         let HistoryRequest { cluster, group, question } = request;
         if let Question::Compare { route, comparisons } = &question {
-            return self
-                .compare(route, comparisons, |group| (group == self.group).then(|| Arc::new(self.clone())));
+            return self.compare(route, comparisons, |group| {
+                (group == self.instance.group).then(|| self.servers.audit.clone())
+            });
         }
         self.admit_question(&question)?;
         self.check_cluster(cluster)?;
         self.check_group(group)?;
         if question == Question::Divergences {
-            return Ok(stream::iter([Ok(HistoryReply::Divergences(self.audit.divergences()))]).boxed());
+            return Ok(
+                stream::iter([Ok(HistoryReply::Divergences(self.servers.audit.divergences()))]).boxed()
+            );
         }
         // A replica that has diverged serves no client. But it still shows how it differs.
         let is_for_audit = matches!(
@@ -46,10 +50,10 @@ impl Handler {
                 | Question::Digest { .. }
                 | Question::Subscribers
         );
-        if !(is_for_audit && matches!(self.stop.get(), Some(Stopped::Diverged { .. }))) {
+        if !(is_for_audit && matches!(self.instance.stop.get(), Some(Stopped::Diverged { .. }))) {
             self.running()?;
         }
-        history_server::serve(self.source.clone(), group, self.account.clone(), question)
+        history_server::serve(self.servers.source.clone(), group, self.account.clone(), question)
     }
 
     /// A client needs the permission to query or to subscribe. An operator needs the permission to export the state.
@@ -74,11 +78,13 @@ impl Handler {
         &self,
         route: &Route,
         comparisons: &[Comparison],
-        replica_of: impl Fn(GroupId) -> Option<Arc<Handler>>,
+        replica_of: impl Fn(GroupId) -> Option<Arc<Audited>>,
     ) -> TransportResult<Replies<HistoryReply>> {
         self.permissions.check(Action::Replicate)?;
         self.permissions.check_sender(route.from.node)?;
-        if route.to != self.identity.id || self.peers.cluster().excludes(route.cluster, route.cluster_key) {
+        if route.to != self.instance.identity.id
+            || self.instance.peers.cluster().excludes(route.cluster, route.cluster_key)
+        {
             return Err(TransportError::Refused("the message is meant for another node".to_owned()));
         }
         let has_entry = comparisons.iter().any(|comparison| matches!(comparison.probe, Probe::Entry(_)));
@@ -88,7 +94,7 @@ impl Handler {
         let testimonies =
             comparisons.iter().map(|comparison| testify(replica_of(comparison.group).as_deref(), comparison));
         Ok(stream::iter([Ok(HistoryReply::Compared {
-            build: self.audit.build,
+            build: self.servers.audit.build,
             testimonies: testimonies.collect(),
         })])
         .boxed())
@@ -96,14 +102,13 @@ impl Handler {
 }
 
 /// Warns of subscribers that need old records, and saves their places. Runs for ever, but costs nothing without subscribers.
-pub(super) async fn watch_subscribers(first: Arc<Handler>, replicas: Replicas) {
+pub(super) async fn watch_subscribers(first: Arc<Instance>, all: impl Fn() -> Vec<Arc<Servers>>) {
     let bookmarks = &first.history.node.bookmarks;
     let endangered = first.replica.telemetry().labels.gauge(metrics::ENDANGERED_SUBSCRIBERS);
     for check in (0..CHECKS_PER_SAVE).cycle() {
-        endangered.set(
-            replicas().iter().map(|handler| handler.history.retention.warn_of_subscribers()).sum::<usize>()
-                as f64,
-        );
+        endangered
+            .set(all().iter().map(|one| one.instance.history.retention.warn_of_subscribers()).sum::<usize>()
+                as f64);
         if check == 0
             && let Err(error) = bookmarks.save().await
         {

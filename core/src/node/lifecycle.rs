@@ -3,7 +3,9 @@
 //! Rust compiles an `async fn` in the crate that polls it. The methods here return boxed futures instead, so that users do not compile
 //! the node and openraft again after each change to their service.
 
+use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -11,29 +13,35 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::audit::{Audit, Auditor, Replicas};
-use super::groups::{self, Groups, Hosting, OpenStores};
+use super::clients::{OwnClients, local_client};
+use super::handler::Handler;
 use super::history::watch_subscribers;
-use super::wiring::{Foundation, GroupKind};
+use super::monitor::Monitor;
+use super::router::Router;
 use super::{Options, Parts};
-use crate::client::{ClientOptions, Core};
-use crate::error::{StartError, Stopped};
-use crate::format::identity::{GroupId, Identity, NodeId};
+use crate::audit::Auditor;
+use crate::client::{ClientOptions, NameClients};
+use crate::error::{GroupsError, StartError, Stopped};
+use crate::format::identity::{Identity, NodeId};
+use crate::groups::{self, Groups, Hosting, OpenStores, SharedParts};
 use crate::history::bookmarks::Bookmarks;
 use crate::history::{NodeHistory, ReplayPool};
+use crate::instance::lifecycle::{close, new_replica, stop_on_drop, watch};
+use crate::instance::shutdown::{Shutdown, Tasks};
+use crate::instance::wiring::{Foundation, GroupKind};
+use crate::instance::{Instance, Servers};
 use crate::members::replace_lost_disk::replace_lost_disk;
-use crate::node::handler::Handler;
-use crate::node::shutdown::{OpenStorage, Shutdown, Tasks};
+use crate::monitoring::NodeState;
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
+use crate::planted::{self, Bug};
+use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Signal};
+use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role};
-use crate::raft::Consensus;
-use crate::replica::digests::Digests;
+use crate::replica::Surroundings;
 use crate::replica::stop::Stop;
-use crate::replica::{Replica, SnapshotPolicy, Surroundings};
-use crate::service::machine::Machine;
 use crate::service::{Erased, Model};
 
 /// During its shutdown, a node waits at most this long for the results of its clients' last requests.
@@ -44,8 +52,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The part of a node that does not depend on the service's types.
 pub(super) struct UntypedNode {
-    pub(super) handler: Arc<Handler>,
-    pub(super) client: Core,
+    pub(super) first: Arc<Instance>,
+    /// Answers the callers within this process, for the first group.
+    pub(super) handler: Handler,
+    pub(super) clients: Arc<OwnClients>,
     /// `None` if the node has only its first group.
     pub(super) groups: Option<Arc<Groups>>,
     pub(super) tasks: Arc<Tasks>,
@@ -69,14 +79,27 @@ impl UntypedNode {
     /// The endpoint of all groups. `first` answers for the first group.
     pub(super) fn endpoint(&self, first: Handler) -> Arc<dyn Endpoint> {
         match &self.groups {
-            Some(groups) => groups.endpoint(first),
+            Some(groups) => Arc::new(Router { first, groups: groups.clone() }),
             None => Arc::new(first),
         }
     }
 
+    /// Returns this node's own clients for the groups of a name.
+    pub(super) fn clients_of<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<NameClients>, GroupsError>> {
+        Box::pin(async move {
+            if self.groups.is_none() {
+                return Err(GroupsError::UnknownName { name: name.to_owned(), known: Vec::new() });
+            }
+            self.clients.of_name(name, &self.first, self.endpoint(self.handler.clone())).await
+        })
+    }
+
     pub(super) fn join(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
-            let Handler { formation, peers, consensus, stop, .. } = &*self.handler;
+            let Instance { formation, peers, consensus, stop, .. } = &*self.first;
             // The node may stop meanwhile, for example because it learns of its removal. That reason says more than "raft stopped".
             formation.take_part(consensus, peers).await.map_err(|error| match (error, stop.get()) {
                 (StartError::Internal(_), Some(reason)) => StartError::Stopped(reason),
@@ -88,7 +111,7 @@ impl UntypedNode {
                 stop.clone(),
             )));
             if formation.replaces() {
-                let group = self.handler.group;
+                let group = self.first.group;
                 self.tasks.add(runtime::spawn(replace_lost_disk(consensus.clone(), peers.clone(), group)));
             }
             if let Some(groups) = &self.groups {
@@ -100,9 +123,9 @@ impl UntypedNode {
 
     pub(super) fn hand_over(&self, to: Option<NodeId>) -> BoxFuture<'_, Result<NodeId, String>> {
         Box::pin(async move {
-            let group = self.handler.group;
+            let group = self.first.group;
             let request = HandOverRequest { group, to, forwarded: true, incarnation: 0 };
-            match self.handler.changer.hand_over.serve(request).await {
+            match self.first.changer.hand_over.serve(request).await {
                 HandOverReply::Done { leader } => Ok(leader),
                 HandOverReply::Refused { reason, .. } => Err(reason),
             }
@@ -111,12 +134,12 @@ impl UntypedNode {
 
     pub(super) fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if self.handler.stop.get().is_none() {
+            if self.first.stop.get().is_none() {
                 if let Some(groups) = &self.groups {
                     groups.hand_over_all().await;
                 }
-                if self.handler.status_now().role == Role::Leader {
-                    match self.handler.changer.hand_over.run_briefly().await {
+                if self.first.status_now().role == Role::Leader {
+                    match self.first.changer.hand_over.run_briefly().await {
                         Ok(successor) => tracing::info!(leader = successor.node, "handed leadership over"),
                         Err(refusal) => {
                             tracing::info!(reason = refusal.reason, "could not hand leadership over")
@@ -124,9 +147,7 @@ impl UntypedNode {
                     }
                 }
                 let answered = async {
-                    while self.client.is_awaited()
-                        || self.groups.as_ref().is_some_and(|groups| groups.is_awaited())
-                    {
+                    while self.clients.is_awaited() {
                         runtime::sleep(POLL_INTERVAL).await;
                     }
                 };
@@ -149,37 +170,40 @@ impl UntypedNode {
 
     /// Waits until the node has stopped. A node that has diverged counts only after its shutdown.
     pub(super) async fn stopped(&self) -> Stopped {
-        let reason = self.handler.stop.wait().await;
+        let reason = self.first.stop.wait().await;
         if matches!(reason, Stopped::Diverged { .. }) {
             self.closed.after(0).await;
         }
         reason
     }
 
-    /// Returns a function that lists all replicas of this node.
-    pub(super) fn replicas(&self) -> Replicas {
-        let (first, groups) = (self.handler.clone(), self.groups.as_ref().map(Arc::downgrade));
-        Arc::new(move || {
-            let further = groups.as_ref().and_then(Weak::upgrade).map(|groups| groups.handlers());
+    /// Returns a function that lists the servers of all instances, those of the first group first.
+    pub(super) fn servers(&self) -> impl Fn() -> Vec<Arc<Servers>> + Send + Sync + use<> {
+        let (first, groups) = (self.handler.servers.clone(), self.groups.as_ref().map(Arc::downgrade));
+        move || {
+            let further = groups.as_ref().and_then(Weak::upgrade).map(|groups| groups.servers());
             [first.clone()].into_iter().chain(further.into_iter().flatten()).collect()
-        })
+        }
     }
 
     /// Starts the tasks that look at the history of all groups.
     fn watch_history(&self, metadata: Arc<NodeMetadata>, options: &Options) {
-        let first = &self.handler;
-        let auditor = Auditor::new(first.clone(), self.replicas(), metadata, options);
+        let (first, all) = (self.handler.servers.audit.clone(), self.servers());
+        let replicas = Arc::new(move || Vec::from_iter(all().iter().map(|servers| servers.audit.clone())));
+        let peers = self.first.peers.clone();
+        let auditor = Auditor::new(first, peers, replicas, metadata, options.audit, options.election);
         self.tasks.add(runtime::spawn(auditor.run()));
-        self.tasks.add(runtime::spawn(watch_subscribers(first.clone(), self.replicas())));
-        self.tasks.add(runtime::spawn(first.history.node.replays.clone().tidy()));
+        self.tasks.add(runtime::spawn(watch_subscribers(self.first.clone(), self.servers())));
+        self.tasks.add(runtime::spawn(self.first.history.node.replays.clone().tidy()));
     }
 
     fn close(&self) {
-        let reason = close(&self.handler, Some(&self.client), Stopped::Shutdown);
-        self.handler.history.close();
+        let reason = close(&self.first, Stopped::Shutdown);
+        self.clients.close(&reason);
+        self.first.history.close();
         self.closed.raise();
         if let Some(groups) = &self.groups {
-            groups.close(&reason);
+            groups.close();
         }
     }
 }
@@ -239,16 +263,33 @@ async fn open(
         replica,
         stop,
     };
-    let handler = foundation.start(&tasks).await?;
-    let client = local_client(&handler, &options);
-    tasks.add(runtime::spawn(watch(handler.clone(), Some(client.clone())).map(drop)));
-    let shutdown = Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), storage);
-    let _alive = stop_on_drop(handler.consensus.clone());
-    let mut node =
-        UntypedNode { handler, client, groups: None, tasks, closed: Signal::default(), shutdown, _alive };
+    let servers = foundation.start(&tasks).await?;
+    let (publisher, states) = tokio::sync::watch::channel(NodeState::at_start());
+    let (first, handler) = (servers.instance.clone(), Handler::new(servers, options.limits, states.clone()));
+    let budgets = [handler.budget.clone(), handler.operator_budget.clone()];
+    let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
+    let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);
+    tasks.add(runtime::spawn(monitor.run()));
+    let clients = Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client));
+    let closing = clients.clone();
+    tasks.add(runtime::spawn(watch(first.clone(), move |reason| closing.close(reason)).map(drop)));
+    let shutdown = Shutdown::new(first.consensus.clone(), tasks.clone(), first.replica.clone(), storage);
+    let _alive = stop_on_drop(first.consensus.clone());
+    let mut node = UntypedNode {
+        first,
+        handler,
+        clients,
+        groups: None,
+        tasks,
+        closed: Signal::default(),
+        shutdown,
+        _alive,
+    };
     if let Some((hosting, stores)) = hosting.zip(stores) {
-        match Groups::open(node.handler.clone(), hosting, stores, metadata.clone(), transport, options).await
-        {
+        let parts = SharedParts::new(node.first.clone(), options, stores, metadata.clone());
+        let connect =
+            |servers| local_client(Handler::new(servers, options.limits, states), ClientOptions::default());
+        match Groups::open(parts, hosting, transport, are_ready, connect).await {
             Ok(groups) => node.groups = Some(groups),
             Err(error) => {
                 node.abort().await;
@@ -258,52 +299,6 @@ async fn open(
     }
     node.watch_history(metadata, &options);
     Ok(node)
-}
-
-pub(super) fn new_replica(
-    identity: &Identity,
-    group: GroupId,
-    machine: Box<dyn Machine>,
-    options: &Options,
-    stop: Arc<Stop>,
-    surroundings: Surroundings,
-) -> Arc<Replica> {
-    let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
-    let replica =
-        Replica::new(identity, group, machine, snapshot_policy(options), digests, stop, surroundings);
-    if options.applies_in_place {
-        replica.allow_in_place();
-    }
-    Arc::new(replica)
-}
-
-/// Creates a client that uses this handler without the network.
-pub(super) fn local_client(handler: &Arc<Handler>, options: &Options) -> Core {
-    let endpoint: Arc<dyn Endpoint> = handler.clone();
-    Core::new(vec![(String::new(), endpoint)], ClientOptions { group: handler.group, ..options.client })
-}
-
-/// Stops consensus when the result is dropped. Otherwise a dropped leader would send heartbeats for as long as one of its clients exists.
-pub(super) fn stop_on_drop(consensus: Consensus) -> oneshot::Sender<()> {
-    let (alive, dropped) = oneshot::channel();
-    runtime::spawn(async move {
-        // Nothing is ever sent, so the result is always an error.
-        let _ = dropped.await;
-        consensus.shutdown().await;
-    });
-    alive
-}
-
-/// Refuses new requests. Ends the waiting requests with an error. Returns the reason for the stop, or the first reason if there are
-/// several.
-pub(super) fn close(handler: &Handler, client: Option<&Core>, reason: Stopped) -> Stopped {
-    handler.stop.set(reason.clone());
-    let reason = handler.stop.get().unwrap_or(reason);
-    handler.queue.close(&handler.stop.summary(&reason));
-    if let Some(client) = client {
-        client.close(reason.summary());
-    }
-    reason
 }
 
 fn check(identity: &Identity, model: Model, members: &BTreeMap<NodeId, String>) -> Result<(), StartError> {
@@ -337,37 +332,28 @@ async fn begin_run(metadata: &Arc<NodeMetadata>, identity: &Identity) -> Result<
     Ok(())
 }
 
-fn snapshot_policy(options: &Options) -> SnapshotPolicy {
-    SnapshotPolicy {
-        records: options.snapshot_records.max(1),
-        bytes: options.snapshot_bytes.max(1),
-        keep_bytes: options.keep_bytes,
-        catch_up_bytes: options.catch_up_bytes,
-    }
+/// A node's open files. Dropping this value closes the files for good, even if nobody shuts the node down. Closing may wait for the disk.
+struct OpenStorage {
+    log: Arc<dyn LogStore>,
+    snapshots: Arc<dyn SnapshotStore>,
+    metadata: Arc<NodeMetadata>,
+    /// The files of the further groups.
+    groups: Option<Arc<OpenStores>>,
+    /// The lock on the directory. The lock is released after the files are closed.
+    #[expect(dead_code, reason = "held for what dropping it does")]
+    guard: Box<dyn Any + Send + Sync>,
 }
 
-/// Waits until consensus or another part has failed, and records the reason. If another part failed, this also stops consensus. Otherwise
-/// the broken node could remain leader without answering clients, and the other nodes would not elect a working leader.
-pub(super) async fn watch(handler: Arc<Handler>, client: Option<Core>) -> Stopped {
-    let Handler { consensus, log, stop, .. } = &*handler;
-    let reason = tokio::select! {
-        biased;
-        reason = stop.wait() => reason,
-        fatal = consensus.stopped() => {
-            // openraft reports only that something failed. If the log has failed, the log knows the reason. A panic of the state machine is
-            // already recorded.
-            match log.failure() {
-                Some(failure) => {
-                    crate::sometimes!("a log fails, and its node stops");
-                    Stopped::Storage(failure)
-                }
-                None => Stopped::Internal(fatal),
-            }
+impl Drop for OpenStorage {
+    fn drop(&mut self) {
+        if planted::is(Bug::WriteAfterEnd) {
+            return;
         }
-    };
-    let reason = close(&handler, client.as_ref(), reason);
-    if reason != Stopped::Shutdown {
-        consensus.shutdown().await;
+        if let Some(groups) = &self.groups {
+            groups.close_all();
+        }
+        self.log.close();
+        self.snapshots.close();
+        self.metadata.close();
     }
-    reason
 }

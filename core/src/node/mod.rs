@@ -5,40 +5,36 @@
 //! and a log on the local disk.) If any part breaks, the whole node stops, and [`Node::stopped`] returns the reason. The process continues.
 
 mod lifecycle;
-mod wiring;
+mod clients;
+mod monitor;
+mod router;
 mod handler;
 mod appends;
-mod permissions;
-pub mod formation;
-mod supervisor;
-mod monitor;
 mod history;
-mod audit;
-pub mod groups;
-mod shutdown;
+mod permissions;
 
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::client::{Client, ClientOptions, GroupClient};
+pub use crate::audit::Audit;
+use crate::client::{Client, GroupClient};
 use crate::error::{GroupsError, StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
-use crate::history::{Keep, ReplayLimits};
+use crate::formation::IfEmpty;
+use crate::groups::Hosting;
+pub use crate::instance::Options;
+use crate::instance::Servers;
 use crate::monitoring::NodeWatch;
-use crate::node::formation::IfEmpty;
 use crate::ports::access::Authorizer;
-use crate::ports::limits::Limits;
 use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
-use crate::ports::runtime::{self, Task, lock};
+use crate::ports::runtime::{Task, lock};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
 use crate::service::Service;
-pub use audit::Audit;
-use groups::Hosting;
+pub use crate::{formation, groups};
 use lifecycle::UntypedNode;
 
 /// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
@@ -65,95 +61,6 @@ pub struct Parts {
     /// A value that must live as long as the node, such as the lock on its directory. The node drops this value last. Log and snapshots are
     /// closed by then, so the node cannot write any more.
     pub guard: Box<dyn Any + Send + Sync>,
-}
-
-/// The settings of a node. They may differ between nodes and between starts, except for [`Options::election`].
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// The node takes a snapshot after this many records. A follower takes it up to a third earlier.
-    pub snapshot_records: u64,
-    /// The node also takes a snapshot after this many bytes of entries. A follower takes it up to a third earlier.
-    pub snapshot_bytes: u64,
-    /// If this is set, a leader fetches its snapshots from its followers, and gives each follower this much time. See
-    /// `lovebird::NodeBuilder::leave_snapshots_to_followers`. By default, each node takes its own snapshots.
-    pub snapshot_fetch_timeout: Option<Duration>,
-    /// Number of records that the log keeps although a snapshot covers them. So a follower that was away briefly needs no snapshot.
-    pub keep_records: u64,
-    /// Maximum size in bytes of the records that the log keeps although a snapshot covers them. [`Options::keep_records`] also limits these
-    /// records. A leader may keep more: see [`Options::catch_up_bytes`].
-    pub keep_bytes: u64,
-    /// A leader keeps the entries that a follower still needs, if this follower is slow or has just received a snapshot. If these entries
-    /// have more than this many bytes, the leader purges them, and sends the follower a snapshot.
-    pub catch_up_bytes: u64,
-    /// The rate at which this node sends the snapshots of its further groups, all together. Values below 1 MiB count as 1 MiB.
-    pub move_bytes_per_second: u64,
-    /// The history that the node keeps of each group; see `lovebird::NodeBuilder::keep`. By default, the history begins at the newest
-    /// snapshot.
-    pub keep: Option<Keep>,
-    /// The history of one group never has more bytes of log than this, whatever `keep` says. `lovebird::NodeBuilder` sets it, because each
-    /// file of the log stays open.
-    pub history_log_bytes: u64,
-    /// Limits on the replays that compute past states.
-    pub replays: ReplayLimits,
-    /// What the node does about replicas that differ.
-    pub audit: Audit,
-    /// If this is set, the audit also compares the whole state, after each so many records. All nodes need the same value.
-    pub audit_states_every: Option<u64>,
-    /// Identifies the program. Only nodes with the same value can outvote this one. `lovebird::NodeBuilder` takes it from the executable.
-    pub build: u64,
-    /// Interval of the leader's heartbeats. Must be longer than two round trips between any two nodes. Otherwise an answer may arrive after
-    /// the next heartbeat, and the leader ignores such an answer.
-    pub heartbeat: Duration,
-    /// Election timeout. If a follower hears nothing from the leader, it stands for election. It first waits for a random time between one
-    /// and a half and two election timeouts. Should be several heartbeat intervals.
-    ///
-    /// A leader's lease lasts one election timeout. A node may have granted such a lease before it was restarted. So a restarted node
-    /// neither votes nor stands for election until that lease has ended. If the whole cluster restarts, its former leader can be elected at
-    /// once. Without the former leader, the cluster takes up to one election timeout longer to start.
-    ///
-    /// All nodes of a cluster need the same value. While the nodes have different values, for example during a rolling restart,
-    /// [`crate::ports::transport::Read::Lease`] may return old answers.
-    pub election: Duration,
-    /// The node's wall clock. Returns nanoseconds since the Unix epoch. The default is the system's clock. Some tests use a clock that
-    /// shows a wrong time.
-    pub wall_clock: fn() -> u64,
-    /// Whether `apply` and `query` may run on the async runtime for small batches. `lovebird::NodeBuilder::apply_in_place` says when this
-    /// is safe.
-    pub applies_in_place: bool,
-    /// Settings of the clients that [`Node::client`] returns.
-    pub client: ClientOptions,
-    /// Limits on the connections and the memory of callers on other machines.
-    pub limits: Limits,
-    /// Whether a founder first listens for members of a former cluster. Only tests on a new network may switch this off.
-    #[doc(hidden)]
-    pub listens_before_founding: bool,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Options {
-            snapshot_records: 100_000,
-            snapshot_bytes: 64 << 20,
-            snapshot_fetch_timeout: None,
-            keep_records: 10_000,
-            keep_bytes: 256 << 20,
-            catch_up_bytes: 4 << 30,
-            move_bytes_per_second: 64 << 20,
-            keep: None,
-            history_log_bytes: u64::MAX,
-            replays: ReplayLimits::default(),
-            audit: Audit::default(),
-            audit_states_every: None,
-            build: 0,
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_millis(500),
-            wall_clock: runtime::unix_time,
-            applies_in_place: false,
-            client: ClientOptions::default(),
-            limits: Limits::default(),
-            listens_before_founding: true,
-        }
-    }
 }
 
 /// A running node. Clones refer to the same node. Many tasks and threads may use the node at the same time.
@@ -188,7 +95,7 @@ impl<S> Clone for Node<S> {
 
 impl<S> std::fmt::Debug for Node<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Node").field("id", &self.inner.handler.identity.id).finish_non_exhaustive()
+        f.debug_struct("Node").field("id", &self.inner.first.identity.id).finish_non_exhaustive()
     }
 }
 
@@ -227,15 +134,15 @@ impl<S: Service> Node<S> {
     /// Lets the node compute past states. `make` creates the service in its initial state, once for each replay. Without this call, the
     /// node refuses [`Read::AsOf`](crate::ports::transport::Read::AsOf). `lovebird::NodeBuilder` calls it for you.
     pub fn replay_with(&self, make: impl Fn() -> S + Send + Sync + 'static) {
-        self.inner.handler.history.replay_with(Arc::new(move || make().erase()));
+        self.inner.first.history.replay_with(Arc::new(move || make().erase()));
     }
 
     /// The differences between replicas that this node's audit has found, for all its groups. Works on a stopped node, too.
     pub fn divergences(&self) -> Vec<(GroupId, Divergence)> {
-        let of = |handler: Arc<handler::Handler>| {
-            handler.audit.divergences().into_iter().map(move |found| (handler.group, found))
+        let of = |servers: Arc<Servers>| {
+            servers.audit.divergences().into_iter().map(move |found| (servers.audit.group, found))
         };
-        self.inner.replicas()().into_iter().flat_map(of).collect()
+        self.inner.servers()().into_iter().flat_map(of).collect()
     }
 
     /// Introduces the node to the others. If the node's log is empty, [`IfEmpty`] decides what the node does next. Returns when every
@@ -256,12 +163,12 @@ impl<S: Service> Node<S> {
     /// Returns the endpoint of this node. A transport passes incoming calls to it. After the node has stopped, all calls except `status`
     /// fail.
     pub fn endpoint(&self) -> Arc<dyn Endpoint> {
-        self.inner.endpoint((*self.inner.handler).clone())
+        self.inner.endpoint(self.inner.handler.clone())
     }
 
     /// Like [`Node::endpoint`], but `rules` decide what callers may do. `lovebird::NodeBuilder::authorize` describes such rules.
     pub fn endpoint_with(&self, rules: Authorizer) -> Arc<dyn Endpoint> {
-        let mut handler = (*self.inner.handler).clone();
+        let mut handler = self.inner.handler.clone();
         handler.permissions.rules = rules;
         self.inner.endpoint(handler)
     }
@@ -272,7 +179,7 @@ impl<S: Service> Node<S> {
     /// All clients of a node share one session. When the node stops, their commands and queries fail at once. To continue with other nodes,
     /// create a client from the addresses of those nodes ([`Client::over`]).
     pub fn client(&self) -> Client<S> {
-        Client::of(self.inner.client.clone())
+        Client::of(self.inner.clients.first.clone())
     }
 
     /// Returns a client for the groups of `name`. `G` is the type of their state machine. The client uses this node's own replicas, and
@@ -283,13 +190,12 @@ impl<S: Service> Node<S> {
     /// # Errors
     /// [`GroupsError`] says whether the name is unknown or has not been created yet.
     pub async fn groups<G: Service>(&self, name: &str) -> Result<GroupClient<G>, GroupsError> {
-        let unknown = || GroupsError::UnknownName { name: name.to_owned(), known: Vec::new() };
-        self.inner.groups.as_ref().ok_or_else(unknown)?.clients(name).await.map(GroupClient::of)
+        self.inner.clients_of(name).await.map(GroupClient::of)
     }
 
     /// Returns this node's view of the directory and of its own replicas. This method asks no other node.
     pub fn groups_report(&self) -> GroupsReport {
-        let alone = || GroupsReport { node: self.inner.handler.identity.id.node, ..GroupsReport::default() };
+        let alone = || GroupsReport { node: self.inner.first.identity.id.node, ..GroupsReport::default() };
         let request = GroupsRequest { with_replicas: true, ..GroupsRequest::default() };
         self.inner.groups.as_ref().map_or_else(alone, |groups| groups.report(request))
     }
@@ -303,26 +209,26 @@ impl<S: Service> Node<S> {
     /// Stops the node because something that it needs has broken, for example its listening socket. Returns at once. After that,
     /// [`Node::stopped`] returns `reason`, which should be a sentence. Has no effect on a node that has stopped already.
     pub fn fail(&self, reason: impl Into<String>) {
-        self.inner.handler.stop.set(Stopped::Internal(reason.into()));
+        self.inner.first.stop.set(Stopped::Internal(reason.into()));
     }
 
     /// Moves this node's log time forward to `time_ns`. Only for tests of services that depend on time.
     #[doc(hidden)]
     pub fn advance_log_time(&self, time_ns: u64) {
-        self.inner.handler.consensus.clock().skip_to(time_ns);
-        self.inner.handler.replica.check_next_wake();
+        self.inner.first.consensus.clock().skip_to(time_ns);
+        self.inner.first.replica.check_next_wake();
     }
 
     /// The log time of the service's next wake, in nanoseconds since the Unix epoch. Only for tests.
     #[doc(hidden)]
     pub fn next_wake_ns(&self) -> Option<u64> {
-        self.inner.handler.replica.next_wake()
+        self.inner.first.replica.next_wake()
     }
 
     /// Returns the node's view of itself and its cluster. This method asks no other node, so its result may be out of date. For example, a
     /// leader may have lost its connection to the other nodes, and notices that only after a while. Works on a stopped node, too.
     pub fn status(&self) -> Status {
-        self.inner.handler.status_now()
+        self.inner.first.status_now()
     }
 
     /// Says whether the node can serve its clients. Use this for a readiness probe. The node updates its health four times a second.
@@ -337,7 +243,7 @@ impl<S: Service> Node<S> {
 
     /// Tells the node how much space its disk has left, for its metrics and warnings. `lovebird::NodeBuilder` calls this regularly.
     pub fn set_free_disk_bytes(&self, bytes: Option<u64>) {
-        *lock(&self.inner.handler.replica.telemetry().free_disk_bytes) = bytes;
+        *lock(&self.inner.first.replica.telemetry().free_disk_bytes) = bytes;
     }
 
     /// Waits until the node has stopped, by itself or by [`Node::shutdown`], and returns the reason. Several tasks may wait. You can

@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::handler::Handler;
 use crate::format::identity::{NodeId, Standing};
+use crate::instance::Instance;
 use crate::members::replace_lost_disk::is_replacing;
 use crate::monitoring::journal::{Journal, Severity};
 use crate::monitoring::troubles::Sample;
 use crate::monitoring::{NodeState, Summary, Telemetry, metrics};
 use crate::ports::access::Rejection;
+use crate::ports::budget::Budget;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::throttle::Throttle;
 use crate::ports::transport::{Health, Measurements, Member, Role, Status, Timings};
@@ -33,7 +34,12 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The task that takes the samples. Dropping it tells all watches that the node has stopped.
 pub(super) struct Monitor {
-    handler: Arc<Handler>,
+    /// The node's first group.
+    instance: Arc<Instance>,
+    /// The memory of the clients, and that of the operators.
+    budgets: [Budget; 2],
+    /// Whether the node's further groups have caught up since its start.
+    groups_are_ready: Arc<AtomicBool>,
     telemetry: Arc<Telemetry>,
     states: watch::Sender<NodeState>,
     /// A peer or a leader is lost after this silence.
@@ -53,10 +59,18 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(handler: Arc<Handler>, states: watch::Sender<NodeState>, election: Duration) -> Self {
+    pub(super) fn new(
+        instance: Arc<Instance>,
+        budgets: [Budget; 2],
+        groups_are_ready: Arc<AtomicBool>,
+        states: watch::Sender<NodeState>,
+        election: Duration,
+    ) -> Self {
         Monitor {
-            telemetry: handler.replica.telemetry().clone(),
-            handler,
+            telemetry: instance.replica.telemetry().clone(),
+            instance,
+            budgets,
+            groups_are_ready,
             states,
             silence_max: election * 2,
             began: Instant::now(),
@@ -72,8 +86,8 @@ impl Monitor {
 
     /// Runs until the node stops.
     pub(super) async fn run(mut self) {
-        let mut leadership = self.handler.consensus.watch();
-        while self.handler.stop.get().is_none() && !leadership.has_ended() {
+        let mut leadership = self.instance.consensus.watch();
+        while self.instance.stop.get().is_none() && !leadership.has_ended() {
             let now = Instant::now();
             // A sample calls the program's exporter and its subscriber. Their panics must not end the monitor.
             if let Err(panic) = contain(|| self.take_sample(now)) {
@@ -98,7 +112,7 @@ impl Monitor {
     }
 
     fn take_sample(&mut self, now: Instant) {
-        let status = self.handler.status_now();
+        let status = self.instance.status_now();
         let health = self.health(&status, now);
         let state = NodeState {
             role: status.role,
@@ -122,7 +136,7 @@ impl Monitor {
             snapshot_fails: self.telemetry.snapshot_fails.load(Ordering::Relaxed),
             clock_ahead_ms: status.clock.and_then(|clock| clock.ahead_ms()).unwrap_or(0),
             certificate_seconds_left: self
-                .handler
+                .instance
                 .peers
                 .certificate_expiry_s()
                 .map(|end| end as i64 - wall_s as i64),
@@ -135,7 +149,7 @@ impl Monitor {
     }
 
     fn health(&mut self, status: &Status, now: Instant) -> Health {
-        let Handler { consensus, log, leader_contact, replica, identity, .. } = &*self.handler;
+        let Instance { consensus, log, leader_contact, replica, identity, .. } = &*self.instance;
         let target = match status.role {
             Role::Leader if consensus.has_majority(identity.id, self.silence_max) => log.state().last,
             Role::Leader | Role::Candidate => None,
@@ -153,7 +167,7 @@ impl Monitor {
         let applied = replica.position().last.map(|entry| entry.raft_index);
         // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
         let is_replacing = is_replacing(identity.id, &consensus.membership());
-        let is_complete = !is_replacing && self.handler.groups_are_ready.load(Ordering::Relaxed);
+        let is_complete = !is_replacing && self.groups_are_ready.load(Ordering::Relaxed);
         if applied >= Some(self.targets[0].1) && is_complete { Health::Ready } else { Health::CatchingUp }
     }
 
@@ -178,9 +192,7 @@ impl Monitor {
 
     fn measure(&mut self, now: Instant) -> Measurements {
         let telemetry = &self.telemetry;
-        if let refusals @ 1.. =
-            self.handler.budget.take_refusals() + self.handler.operator_budget.take_refusals()
-        {
+        if let refusals @ 1.. = self.budgets.iter().map(Budget::take_refusals).sum() {
             telemetry.reject(
                 Rejection::Memory,
                 refusals,
@@ -194,9 +206,9 @@ impl Monitor {
         Measurements {
             reply: self.timings.iter().fold(Timings::default(), |all, (_, reply, _)| all.merge(*reply)),
             sync: self.timings.iter().fold(unfinished, |all, (_, _, sync)| all.merge(*sync)),
-            queued_commands: self.handler.queue.sum(|proposal| proposal.count.into()),
+            queued_commands: self.instance.queue.sum(|proposal| proposal.count.into()),
             in_flight_commands: telemetry.in_flight_commands.load(Ordering::Relaxed),
-            log_bytes: self.handler.log.bytes(),
+            log_bytes: self.instance.log.bytes(),
             free_disk_bytes: *lock(&telemetry.free_disk_bytes),
         }
     }
@@ -242,9 +254,9 @@ impl Monitor {
             (metrics::HISTORY_BYTES, status.history.map(|history| history.bytes)),
             (metrics::DISK_FREE_BYTES, measurements.free_disk_bytes),
             (metrics::SNAPSHOT_BYTES, Some(self.telemetry.snapshot_bytes.load(Ordering::Relaxed))),
-            (metrics::SESSIONS, self.handler.replica.session_count()),
-            (metrics::HELD_BYTES, Some(self.handler.budget.held() as u64)),
-            (metrics::CERTIFICATE_EXPIRY, self.handler.peers.certificate_expiry_s()),
+            (metrics::SESSIONS, self.instance.replica.session_count()),
+            (metrics::HELD_BYTES, Some(self.budgets[0].held() as u64)),
+            (metrics::CERTIFICATE_EXPIRY, self.instance.peers.certificate_expiry_s()),
         ];
         for (metric, value) in values {
             if let Some(value) = value {

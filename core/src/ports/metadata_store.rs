@@ -30,7 +30,7 @@ pub struct Run {
     pub token: u64,
 }
 
-/// A founder's claim to form the cluster ([`crate::node::formation`]). The founder sends it to the other initial members. The highest claim
+/// A founder's claim to form the cluster ([`crate::formation`]). The founder sends it to the other initial members. The highest claim
 /// wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Claim {

@@ -38,7 +38,7 @@
 //! - openraft refuses all proposals while it transfers leadership. So [`crate::members::hand_over`] first waits until the successor has
 //!   almost the whole log. Then `hand_over` keeps new proposals in the queue, and begins the transfer.
 //! - If a node no longer receives messages, openraft's `current_leader` on this node never changes. Even the node's own pre-votes do not
-//!   change this value. So [`crate::node::supervisor`] itself measures how long the leader has been silent.
+//!   change this value. So [`crate::instance::supervisor`] itself measures how long the leader has been silent.
 //! - `allow_log_reversion` is never used. With this option, a voter that has lost its disk could come back with the same id, which is not
 //!   safe.
 //! - After the error `LogEntryDiscarded`, the outcome of the entry is unknown. After the error `ForwardToLeader`, it is certain that the

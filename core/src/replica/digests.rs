@@ -1,4 +1,4 @@
-//! The digests with which a replica takes part in the audit (`node/audit`).
+//! The digests with which a replica takes part in the audit (`crate::audit`).
 //!
 //! The replica hashes the replies and events of each entry, and keeps a running sum of these hashes. The sum begins anywhere, because
 //! replicas start from different snapshots. But the *difference* of the sums at two log indexes is the same on all replicas. So the audit

@@ -198,3 +198,37 @@ impl Random {
         }
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::format::identity::{Identity, RaftId};
+    use crate::format::model::Model;
+
+    #[test]
+    fn a_rescued_cluster_draws_the_same_random_numbers() {
+        let initial_members = BTreeSet::from([1, 2, 3]);
+        let before = Identity {
+            cluster: ClusterId::of("doves", &initial_members),
+            cluster_name: "doves".to_owned(),
+            initial_members,
+            id: RaftId::new(2, 7),
+            model: Model::StateMachine,
+            starts: 4,
+        };
+        let rescued = Identity { cluster: ClusterId(0xfeed), ..before.clone() };
+        assert_eq!(
+            before.origin(),
+            before.cluster,
+            "a cluster that was never rescued has the id it began with"
+        );
+        let draw =
+            |identity: &Identity| Context::new(identity.origin(), 9, 3, Duration::ZERO).random().next_u64();
+        assert_eq!(draw(&rescued), draw(&before));
+        // An older build drew this number, before clusters could be rescued. Newer builds must draw the same number. Otherwise, a replay of
+        // an existing log would give another state.
+        assert_eq!(draw(&before), 4_610_858_134_364_866_602);
+    }
+}

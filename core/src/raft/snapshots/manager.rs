@@ -287,6 +287,7 @@ impl SnapshotManager {
 }
 
 /// Asks the [`SnapshotManager`] for snapshots.
+#[derive(Clone)]
 pub(crate) struct SnapshotManagerHandle {
     consensus: Consensus,
     replica: Arc<Replica>,

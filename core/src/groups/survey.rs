@@ -12,8 +12,8 @@ use super::readiness::Readiness;
 use super::replicas::STARTING;
 use crate::format::directory::{DIRECTORY_GROUP, Directory};
 use crate::format::identity::GroupId;
+use crate::instance::Instance;
 use crate::monitoring::metrics;
-use crate::node::handler::Handler;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role};
 use crate::raft::OnDemand;
@@ -37,8 +37,8 @@ impl Groups {
             let replicas = self.all();
             let declining = replicas
                 .iter()
-                .filter(|hosted| hosted.handler.consensus.on_demand().is_some_and(OnDemand::declines));
-            *lock(&self.declined) = declining.map(|hosted| hosted.handler.group).collect();
+                .filter(|hosted| hosted.instance.consensus.on_demand().is_some_and(OnDemand::declines));
+            *lock(&self.declined) = declining.map(|hosted| hosted.instance.group).collect();
             if let Some(directory) = self.directory() {
                 replicas
                     .iter()
@@ -54,9 +54,7 @@ impl Groups {
                 }
             }
             // In a rolling restart that adds the first groups, no directory can exist before the last node has the new program.
-            self.first()
-                .groups_are_ready
-                .store(readiness.is_ready || self.knows_of_no_directory(), Ordering::Relaxed);
+            self.are_ready.store(readiness.is_ready || self.knows_of_no_directory(), Ordering::Relaxed);
             tokio::select! {
                 biased;
                 () = self.local.changes.after(changes) => {}
@@ -70,9 +68,9 @@ impl Groups {
     /// Gives each name its share of its rates, and closes the doors of groups that are too large.
     fn keep_limits(&self, replicas: &[Arc<Hosted>], directory: &Directory) {
         for (text, name) in &directory.names {
-            let from = replicas.partition_point(|hosted| hosted.handler.group < name.first);
+            let from = replicas.partition_point(|hosted| hosted.instance.group < name.first);
             let of_name =
-                replicas[from..].iter().take_while(|hosted| name.groups().contains(&hosted.handler.group));
+                replicas[from..].iter().take_while(|hosted| name.groups().contains(&hosted.instance.group));
             let led = of_name
                 .inspect(|hosted| keep_state_limit(hosted, name))
                 .filter(|hosted| hosted.leads())
@@ -84,7 +82,7 @@ impl Groups {
     }
 
     /// This node's view of the groups.
-    pub(in crate::node) fn report(&self, request: GroupsRequest) -> GroupsReport {
+    pub(crate) fn report(&self, request: GroupsRequest) -> GroupsReport {
         let directory = self.directory().filter(|directory| directory.index > request.newer_than);
         GroupsReport {
             node: self.disk().node,
@@ -103,7 +101,7 @@ impl Groups {
             let activity = ReplicaActivity::Stopped(failure.unwrap_or_else(|| STARTING.to_owned()));
             ReplicaStatus { group, role: Role::Follower, term: 0, leader: None, applied: 0, activity }
         });
-        let statuses = self.all().into_iter().map(|hosted| status(&hosted.handler)).chain(unopened);
+        let statuses = self.all().into_iter().map(|hosted| status(&hosted.instance)).chain(unopened);
         statuses.map(|status| (status.group, status)).collect()
     }
 
@@ -139,12 +137,12 @@ impl Groups {
     }
 }
 
-fn status(handler: &Handler) -> ReplicaStatus {
-    let leadership = handler.consensus.leadership();
+fn status(instance: &Instance) -> ReplicaStatus {
+    let leadership = instance.consensus.leadership();
     // A replica remembers its leader after that leader's node has failed. And a leader keeps its role after it has lost its majority.
-    let leader = leadership.leader.filter(|_| handler.seems_available());
-    let leader = leader.filter(|leader| *leader != handler.identity.id || leadership.role == Role::Leader);
-    let (group, applied) = (handler.group, handler.replica.applied_index());
+    let leader = leadership.leader.filter(|_| instance.seems_available());
+    let leader = leader.filter(|leader| *leader != instance.identity.id || leadership.role == Role::Leader);
+    let (group, applied) = (instance.group, instance.replica.applied_index());
     let running = ReplicaStatus {
         group,
         role: leadership.role,
@@ -153,12 +151,12 @@ fn status(handler: &Handler) -> ReplicaStatus {
         applied,
         activity: ReplicaActivity::Awake,
     };
-    match handler.stop.get() {
+    match instance.stop.get() {
         Some(reason) => {
-            let activity = ReplicaActivity::Stopped(handler.stop.summary(&reason));
+            let activity = ReplicaActivity::Stopped(instance.stop.summary(&reason));
             ReplicaStatus { role: Role::Follower, leader: None, activity, ..running }
         }
-        None if handler.consensus.is_asleep() => {
+        None if instance.consensus.is_asleep() => {
             ReplicaStatus { activity: ReplicaActivity::Asleep, ..running }
         }
         None => running,

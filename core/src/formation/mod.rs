@@ -35,7 +35,6 @@ use crate::error::StartError;
 use crate::format::entry::EntryId;
 use crate::format::identity::{Identity, NodeId, RaftId};
 use crate::format::versions::Versions;
-use crate::node::Options;
 use crate::peers::Peers;
 use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
@@ -47,7 +46,7 @@ use crate::ports::transport::{Hello, HelloReply, MembershipVersion, TransportErr
 use crate::raft::{Consensus, STOPPED};
 use crate::replica::stop::Stop;
 
-pub(crate) use founding::FirstEntryGuard;
+pub(crate) use founding::{FirstEntryGuard, listen_time};
 use old_copies::Leaders;
 
 /// Timeout for the answer of one node.
@@ -100,10 +99,9 @@ impl Formation {
         metadata: Arc<NodeMetadata>,
         if_empty: IfEmpty,
         versions: Versions,
-        options: &Options,
+        listen_time: Duration,
     ) -> Self {
         let (next_claim, entering, leaders) = (AtomicU64::new(1), Arc::default(), Leaders::default());
-        let listen_time = founding::listen_time(&identity, options);
         Formation {
             identity,
             cluster,

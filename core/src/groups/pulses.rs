@@ -45,7 +45,7 @@ impl Drop for Watcher {
 
 impl Groups {
     /// The stream of this node's pulses. It ends when the node stops.
-    pub(super) fn pulses(self: &Arc<Self>) -> Replies<Pulse> {
+    pub(crate) fn pulses(self: &Arc<Self>) -> Replies<Pulse> {
         let pulses = stream::unfold((self.clone(), None), async |(groups, seen)| {
             let changes = &groups.parts.not_running.changes;
             if let Some(seen) = seen {
@@ -70,15 +70,14 @@ impl Groups {
         );
         let knows_directory = self.knows_directory();
         let has_directory = self.is_founding.load(Ordering::SeqCst)
-            || self.directory_replica.handler.formation.is_formed()
+            || self.directory_replica.instance.formation.is_formed()
             || knows_directory;
         Pulse {
             run: self.parts.metadata.get().runs.last().map_or(0, |run| run.token),
             term,
             members_at,
             has_directory,
-            takes_leaders: self.first().groups_are_ready.load(Ordering::Relaxed)
-                && !self.is_leaving.load(Ordering::SeqCst),
+            takes_leaders: self.are_ready.load(Ordering::Relaxed) && !self.is_leaving.load(Ordering::SeqCst),
             machines: self.definitions.keys().cloned().collect(),
             stopped: self.parts.not_running.list(),
             declined: lock(&self.declined).clone(),

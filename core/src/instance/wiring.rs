@@ -1,35 +1,28 @@
-//! Connects the parts of a node.
+//! Connects the parts of an instance.
 
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::watch;
 
-use super::Options;
-use super::audit::{AuditRecord, check_not_diverged};
+use super::shutdown::Tasks;
+use super::supervisor::{LeaderContact, Supervisor};
+use super::{Instance, Options, Servers};
+use crate::audit::{Audited, check_not_diverged};
 use crate::client::queue::Queue;
 use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity};
+use crate::formation::{Formation, IfEmpty, listen_time};
 use crate::history::{History, KeepSettings, LivePast, NodeHistory};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
-use crate::monitoring::NodeState;
-use crate::node::formation::{Formation, IfEmpty};
-use crate::node::handler::Handler;
-use crate::node::monitor::Monitor;
-use crate::node::permissions::Permissions;
-use crate::node::shutdown::Tasks;
-use crate::node::supervisor::{LeaderContact, Supervisor};
 use crate::peers::Peers;
 use crate::peers::metadata::NodeMetadata;
-use crate::ports::budget::Budget;
-use crate::ports::limits::OPERATOR_HELD_BYTES;
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Task};
 use crate::ports::snapshot_store::SnapshotStore;
@@ -51,30 +44,30 @@ use crate::write::proposal::Proposal;
 use crate::write::proposer::{Proposer, Tokens};
 
 /// The parts from which a node builds one of its groups.
-pub(super) struct Foundation {
-    pub(super) identity: Identity,
-    pub(super) group: GroupId,
-    pub(super) kind: GroupKind,
-    pub(super) options: Options,
-    pub(super) log: Arc<dyn LogStore>,
-    pub(super) snapshots: Arc<dyn SnapshotStore>,
-    pub(super) metadata: Arc<NodeMetadata>,
-    pub(super) shared_history: Arc<NodeHistory>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) replica: Arc<Replica>,
-    pub(super) stop: Arc<Stop>,
+pub(crate) struct Foundation {
+    pub(crate) identity: Identity,
+    pub(crate) group: GroupId,
+    pub(crate) kind: GroupKind,
+    pub(crate) options: Options,
+    pub(crate) log: Arc<dyn LogStore>,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    pub(crate) metadata: Arc<NodeMetadata>,
+    pub(crate) shared_history: Arc<NodeHistory>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) stop: Arc<Stop>,
 }
 
 /// Says whether a group is the node's first one.
-pub(super) enum GroupKind {
+pub(crate) enum GroupKind {
     First(IfEmpty),
-    /// One of the [further groups](super::groups). The directory has no door.
+    /// One of the [further groups](crate::groups). The directory has no door.
     Further(Option<Arc<Door>>),
 }
 
 impl Foundation {
     /// Starts consensus and the group's tasks. Returns when the replica has applied all records that it knows to be committed.
-    pub(super) async fn start(self, tasks: &Tasks) -> Result<Arc<Handler>, StartError> {
+    pub(crate) async fn start(self, tasks: &Tasks) -> Result<Arc<Servers>, StartError> {
         let provenance = self.prepare_audit().await?;
         let Foundation {
             identity,
@@ -112,8 +105,9 @@ impl Foundation {
         .await
         .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
         let (cluster, versions) = (peers.cluster().clone(), replica.supported());
+        let listen_time = listen_time(&identity, election, options.listens_before_founding);
         let formation =
-            Formation::new(identity.clone(), cluster, log.clone(), metadata, if_empty, versions, &options);
+            Formation::new(identity.clone(), cluster, log.clone(), metadata, if_empty, versions, listen_time);
         let formation = Arc::new(if is_further { formation.further() } else { formation });
         let model = replica.model();
         let wiring = Wiring {
@@ -164,8 +158,8 @@ struct Wiring {
 }
 
 impl Wiring {
-    /// Starts the node's tasks. Returns the handler for the node's messages.
-    fn start(self, model: Model, tasks: &Tasks) -> Arc<Handler> {
+    /// Starts the instance's tasks.
+    fn start(self, model: Model, tasks: &Tasks) -> Arc<Servers> {
         let election = self.options.election;
         let queue = Arc::new(Queue::default());
         let planner = Arc::new(Planner::new(model, self.stop.clone()));
@@ -181,46 +175,31 @@ impl Wiring {
         tasks.add(spawn_critical(&stop, self.consensus.clone().enable_elections(takes_part, election / 2)));
         tasks.add(spawn_critical(&stop, proposer.run()));
         let rounds = self.serve_reads(&reads, &lease_reads, tasks);
-        let budget = Budget::new(self.options.limits.held_bytes);
-        // This account is for callers within this process, so it has no limit. Each connection from outside gets an account of its own.
-        let account = budget.account();
-        account.trust();
-        let (publisher, states) = watch::channel(NodeState::at_start());
-        let handler = Arc::new(Handler {
-            permissions: Permissions::new(self.replica.telemetry().clone()),
-            states,
-            groups_are_ready: Arc::new(AtomicBool::new(true)),
+        let (id, build) = (self.identity.id, self.options.build);
+        let audit =
+            Arc::new(Audited::new(self.group, id, build, self.consensus.clone(), &source, stop.clone()));
+        let query_server = QueryServer::new(self.replica.clone(), reads.clone(), lease_reads, stop.clone());
+        let (snapshots, provenance) = (self.snapshots, self.provenance);
+        let receiving = Arc::new(SnapshotInstaller { snapshots, provenance, transfers: AtomicU64::new(0) });
+        let instance = Arc::new(Instance {
             identity: self.identity,
             group: self.group,
             formation: self.formation,
             consensus: self.consensus,
             peers: self.peers,
-            query_server: QueryServer::new(self.replica.clone(), reads, lease_reads, self.stop.clone()),
-            rounds,
             replica: self.replica,
             log: self.log,
-            queue,
-            receiving: Arc::new(SnapshotInstaller {
-                snapshots: self.snapshots,
-                provenance: self.provenance,
-                transfers: AtomicU64::new(0),
-            }),
-            source,
+            snapshots: source.snapshots.clone(),
             history: self.history,
-            audit: Arc::new(AuditRecord::new(self.options.build)),
+            queue,
             changer,
             leader_contact: Arc::new(LeaderContact::default()),
             stop: self.stop,
-            budget,
-            operator_budget: Budget::new(OPERATOR_HELD_BYTES),
-            account,
+            reads,
         });
         tasks.add(spawn_critical(&stop, snapshot_manager.run()));
-        tasks.add(spawn_critical(&stop, supervisor(&handler, planner, election).run()));
-        if handler.consensus.on_demand().is_none() {
-            tasks.add(runtime::spawn(Monitor::new(handler.clone(), publisher, election).run()));
-        }
-        handler
+        tasks.add(spawn_critical(&stop, supervisor(&instance, planner, election).run()));
+        Arc::new(Servers { instance, query_server, rounds, receiving, source, audit })
     }
 
     fn proposer(
@@ -342,8 +321,8 @@ impl Wiring {
     }
 }
 
-fn supervisor(handler: &Handler, planner: Arc<Planner>, election: Duration) -> Supervisor {
-    let Handler { group, consensus, peers, changer, formation, leader_contact, stop, .. } = handler;
+fn supervisor(instance: &Instance, planner: Arc<Planner>, election: Duration) -> Supervisor {
+    let Instance { group, consensus, peers, changer, formation, leader_contact, stop, .. } = instance;
     Supervisor {
         group: *group,
         consensus: consensus.clone(),
@@ -358,7 +337,7 @@ fn supervisor(handler: &Handler, planner: Arc<Planner>, election: Duration) -> S
 }
 
 /// Starts a task that is necessary for the node. If the task panics, the node stops.
-pub(super) fn spawn_critical(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
+pub(crate) fn spawn_critical(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
     let stop = stop.clone();
     runtime::spawn(async move {
         if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {

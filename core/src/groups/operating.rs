@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Groups;
 use super::directory::{CANCELLED, Command, changed};
-use super::leading::{catch_up, wanted};
+use super::leading::wanted;
 use super::planner::{Planner, groups};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Placement};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
@@ -48,7 +48,7 @@ type Progress = mpsc::Sender<TransportResult<ChangeReply>>;
 
 impl Groups {
     /// Changes the members of the first group, and moves the further groups accordingly.
-    pub(super) fn change_nodes(self: &Arc<Self>, request: ChangeRequest) -> Replies<ChangeReply> {
+    pub(crate) fn change_nodes(self: &Arc<Self>, request: ChangeRequest) -> Replies<ChangeReply> {
         let (progress, replies) = mpsc::channel(16);
         let groups = self.clone();
         self.spawn(async move {
@@ -75,7 +75,8 @@ impl Groups {
         {
             return self.change_first_group(request, progress).await;
         }
-        catch_up(self.first(), REPLY_TIMEOUT)
+        self.first()
+            .catch_up(REPLY_TIMEOUT)
             .await
             .map_err(|reason| Refusal::temporary(format!("the members cannot change now: {reason}")))?;
         let (version, membership) = self.first().consensus.membership_and_version();
@@ -89,7 +90,7 @@ impl Groups {
             let after = self.change_first_group(request, progress).await?;
             if cancels && Some(after) == version {
                 // With an old copy of the directory, this node could miss the mark that it must remove.
-                catch_up(&self.directory_replica.handler, REPLY_TIMEOUT).await.map_err(|reason| {
+                self.directory_replica.instance.catch_up(REPLY_TIMEOUT).await.map_err(|reason| {
                     Refusal::temporary(format!("the directory is unavailable: {reason}"))
                 })?;
             }
@@ -364,7 +365,7 @@ impl Groups {
                 || ((repair.is_some() || !placement.is_settled)
                     && placement.replicas().any(|id| nodes.contains(&id.node)))
         });
-        let members = self.directory_replica.handler.replica.position().membership;
+        let members = self.directory_replica.instance.replica.position().membership;
         // A node that leaves need not become a learner first. It may never have answered.
         let has_followed = wanted(directory, DIRECTORY_GROUP)
             .is_some_and(|(wanted, _)| members.voters == [wanted.voters])

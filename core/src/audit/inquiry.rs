@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{join_all, select};
 
 use super::verdict::{Ballot, Verdict, verdict};
-use super::{Audit, Auditor, Finding, alarm_subject};
+use super::{Audit, Audited, Auditor, Finding, alarm_subject};
 use crate::error::Stopped;
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::entry::EntryKind;
@@ -18,7 +18,6 @@ use crate::format::identity::{NodeId, RaftId};
 use crate::format::record::records_in;
 use crate::format::reply::{Reply, replies};
 use crate::monitoring::metrics;
-use crate::node::handler::Handler;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{Comparison, Divergence, EntryOutcomes, Probe, Proof, Testimony};
 
@@ -36,20 +35,20 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
 
 impl Auditor {
     /// Called when the replica `found.to` has another digest for `found.probe`.
-    pub(super) async fn inquire(&self, handler: &Arc<Handler>, found: Comparison) {
-        let Handler { audit, replica, stop, .. } = &**handler;
+    pub(super) async fn inquire(&self, audited: &Arc<Audited>, found: Comparison) {
+        let Audited { replica, stop, .. } = &**audited;
         replica.telemetry().labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
         let is_recent = |at: Instant| at.until(Instant::now()) < self.election * PAUSE_ELECTIONS;
         if stop.get().is_some()
-            || audit.with_cursor(found.to, |cursor| cursor.inquired.is_some_and(is_recent))
+            || audited.with_cursor(found.to, |cursor| cursor.inquired.is_some_and(is_recent))
         {
-            return audit.with_cursor(found.to, |cursor| cursor.pass(found.probe));
+            return audited.with_cursor(found.to, |cursor| cursor.pass(found.probe));
         }
-        let narrowed = self.bisect(handler, found).await;
-        let divergence = self.describe(handler, narrowed).await;
+        let narrowed = self.bisect(audited, found).await;
+        let divergence = self.describe(audited, narrowed).await;
         // Without a verdict, the cursor stays. So the next round tries again.
-        if self.judge(handler, narrowed, divergence).await {
-            audit.with_cursor(found.to, |cursor| {
+        if self.judge(audited, narrowed, divergence).await {
+            audited.with_cursor(found.to, |cursor| {
                 cursor.pass(found.probe);
                 cursor.inquired = Some(Instant::now());
             });
@@ -57,70 +56,68 @@ impl Auditor {
     }
 
     /// Polls again about the earliest difference that has no verdict yet. A voter that was missing may answer by now.
-    pub(super) async fn reopen(&self, handler: &Arc<Handler>) {
-        let open = lock(&handler.audit.state)
+    pub(super) async fn reopen(&self, audited: &Arc<Audited>) {
+        let open = lock(&audited.state)
             .findings
             .iter()
             .filter(|finding| finding.is_open)
             .min_by_key(|finding| finding.divergence.last)
             .cloned();
         if let Some(Finding { comparison, divergence, .. }) = open {
-            self.judge(handler, comparison, divergence).await;
+            self.judge(audited, comparison, divergence).await;
         }
     }
 
     /// Polls the voters about a difference, and publishes the result. Returns whether another poll would add nothing.
-    async fn judge(&self, handler: &Arc<Handler>, found: Comparison, mut divergence: Divergence) -> bool {
-        let Handler { identity, group, .. } = &**handler;
-        handler.replica.digests().inspect(|digests| digests.pin(found.probe));
-        let Some((mut verdict, other_counts)) = self.poll(handler, found, divergence.first).await else {
+    async fn judge(&self, audited: &Arc<Audited>, found: Comparison, mut divergence: Divergence) -> bool {
+        let Audited { id, group, .. } = &**audited;
+        audited.replica.digests().inspect(|digests| digests.pin(found.probe));
+        let Some((mut verdict, other_counts)) = self.poll(audited, found, divergence.first).await else {
             return false;
         };
         if verdict.stops && self.mode == Audit::Stop {
-            divergence.has_stopped = self.may_stop(handler, found, divergence.first).await;
+            divergence.has_stopped = self.may_stop(audited, found, divergence.first).await;
             verdict.is_complete = false;
         }
         divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
         if divergence.has_stopped {
-            let (group, stopped) = (*group, (identity.id.incarnation, divergence.first));
+            let (group, stopped) = (*group, (id.incarnation, divergence.first));
             self.store(move |metadata| _ = metadata.diverged.insert(group, stopped)).await;
         } else {
-            distrust_fetched_snapshots(handler);
+            distrust_fetched_snapshots(audited);
             if verdict.outvoted.is_empty() && other_counts {
-                self.store_dispute(handler, found.to, divergence.first).await;
+                self.store_dispute(audited, found.to, divergence.first).await;
             }
-            self.end_dispute(handler, |other| verdict.outvoted.contains(&other)).await;
+            self.end_dispute(audited, |other| verdict.outvoted.contains(&other)).await;
         }
         let is_final =
-            verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(&identity.id));
-        publish(handler, Finding { comparison: found, divergence, is_open: !is_final });
+            verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(id));
+        publish(audited, Finding { comparison: found, divergence, is_open: !is_final });
         is_final
     }
 
     /// Marks this replica as accused, and polls again. If its stop would end the node, also checks that all other groups can spare it.
-    async fn may_stop(&self, handler: &Arc<Handler>, found: Comparison, index: u64) -> bool {
-        let ends_node = [self.first.group, DIRECTORY_GROUP].contains(&handler.group);
-        let mut accused = if ends_node { (self.replicas)() } else { vec![handler.clone()] };
+    async fn may_stop(&self, audited: &Arc<Audited>, found: Comparison, index: u64) -> bool {
+        let ends_node = [self.first.group, DIRECTORY_GROUP].contains(&audited.group);
+        let mut accused = if ends_node { (self.replicas)() } else { vec![audited.clone()] };
         accused.retain(|replica| replica.stop.get().is_none());
         let accuse = |is_accused| {
-            accused.iter().for_each(|replica| replica.audit.is_accused.store(is_accused, Ordering::SeqCst))
+            accused.iter().for_each(|replica| replica.is_accused.store(is_accused, Ordering::SeqCst))
         };
         accuse(true);
-        let stops = self.poll(handler, found, index).await.is_some_and(|(again, _)| again.stops)
+        let stops = self.poll(audited, found, index).await.is_some_and(|(again, _)| again.stops)
             && (accused.len() == 1 || self.keep_their_majorities(&accused).await);
         accuse(stops);
         stops
     }
 
     /// Whether each of these groups has a majority of other replicas that run and are not accused.
-    async fn keep_their_majorities(&self, own: &[Arc<Handler>]) -> bool {
+    async fn keep_their_majorities(&self, own: &[Arc<Audited>]) -> bool {
         let mut batches: BTreeMap<RaftId, Vec<Comparison>> = BTreeMap::new();
-        for handler in own {
-            for to in
-                handler.consensus.membership().members.into_keys().filter(|id| *id != handler.identity.id)
-            {
+        for audited in own {
+            for to in audited.consensus.membership().members.into_keys().filter(|id| *id != audited.id) {
                 // Only the testimony matters, not its proof.
-                let comparison = Comparison { group: handler.group, to, probe: Probe::State(0) };
+                let comparison = Comparison { group: audited.group, to, probe: Probe::State(0) };
                 self.disk_of(to)
                     .into_iter()
                     .for_each(|disk| batches.entry(disk).or_default().push(comparison));
@@ -135,8 +132,8 @@ impl Auditor {
                 .map(|(asked, _)| (asked.group, asked.to))
         });
         let staying: BTreeSet<_> = join_all(staying).await.into_iter().flatten().collect();
-        own.iter().all(|handler| {
-            handler.consensus.membership().is_majority(|id| staying.contains(&(handler.group, id)))
+        own.iter().all(|audited| {
+            audited.consensus.membership().is_majority(|id| staying.contains(&(audited.group, id)))
         })
     }
 
@@ -146,9 +143,9 @@ impl Auditor {
     }
 
     /// Narrows records that differ down to the first entry that differs. Ends early if the other replica does not answer.
-    async fn bisect(&self, handler: &Handler, found: Comparison) -> Comparison {
+    async fn bisect(&self, audited: &Audited, found: Comparison) -> Comparison {
         let (Probe::Outcomes { mut after, mut last }, Some(digests)) =
-            (found.probe, handler.replica.digests())
+            (found.probe, audited.replica.digests())
         else {
             return found;
         };
@@ -169,9 +166,9 @@ impl Auditor {
 
     /// Asks all voters and `found.to` for their digests. `index` is the log index of the difference.
     /// Returns the verdict, and whether the ballot of `found.to` counts for a stop. `None` if this replica has forgotten its digest.
-    async fn poll(&self, handler: &Handler, found: Comparison, index: u64) -> Option<(Verdict, bool)> {
-        let (own, membership) = (handler.identity.id, handler.consensus.membership());
-        let digests = handler.replica.digests()?;
+    async fn poll(&self, audited: &Audited, found: Comparison, index: u64) -> Option<(Verdict, bool)> {
+        let (own, membership) = (audited.id, audited.consensus.membership());
+        let digests = audited.replica.digests()?;
         let proof = Proof::Digest(found.probe, digests.digest(found.probe)?);
         let testimony = Testimony { proof, counts_for_stop: false, received_at: digests.received_at() };
         let others: BTreeSet<RaftId> =
@@ -179,20 +176,16 @@ impl Auditor {
         let asked = others
             .into_iter()
             .map(|to| async move { Some((to, self.ask_replica(Comparison { to, ..found }).await?)) });
-        let answers: Vec<_> = join_all(asked)
-            .await
-            .into_iter()
-            .flatten()
-            .chain([(own, (handler.audit.build, testimony))])
-            .collect();
-        let mut state = lock(&handler.audit.state);
+        let answers: Vec<_> =
+            join_all(asked).await.into_iter().flatten().chain([(own, (audited.build, testimony))]).collect();
+        let mut state = lock(&audited.state);
         // A replica without the digest may have noted a snapshot that it will install only later.
         let applied =
             answers.iter().filter(|(_, (_, testimony))| digest_in(testimony, found.probe).is_some());
         state.note_difference(index, applied.map(|(id, (_, testimony))| (*id, testimony)));
         let ballot = |(id, (build, testimony)): &(RaftId, (u64, Testimony))| {
             let digest = digest_in(testimony, found.probe)?;
-            let counts_for_stop = testimony.counts_for_stop && *build == handler.audit.build;
+            let counts_for_stop = testimony.counts_for_stop && *build == audited.build;
             Some((
                 *id,
                 Ballot { digest, counts_for_stop, may_be_copy: state.may_be_copy(own, *id, testimony) },
@@ -206,12 +199,12 @@ impl Auditor {
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.
-    async fn describe(&self, handler: &Arc<Handler>, found: Comparison) -> Divergence {
+    async fn describe(&self, audited: &Arc<Audited>, found: Comparison) -> Divergence {
         let (first, last, is_of_state) = match found.probe {
             Probe::Outcomes { after, last } => (after + 1, last, false),
             Probe::State(index) | Probe::Entry(index) => (index, index, true),
         };
-        let (node, other) = (handler.identity.id.node, found.to.node);
+        let (node, other) = (audited.id.node, found.to.node);
         let rough = Divergence {
             node,
             other,
@@ -223,7 +216,7 @@ impl Auditor {
             command: None,
             outcomes: None,
         };
-        let digests = handler
+        let digests = audited
             .replica
             .digests()
             .filter(|digests| !is_of_state && digests.between(first - 1, last).is_none());
@@ -238,13 +231,13 @@ impl Auditor {
         let Some((index, outcomes)) = first_differing_record(first, last, [&own, &theirs]) else {
             return rough;
         };
-        let handler = handler.clone();
+        let audited = audited.clone();
         let (command, outcomes) = runtime::blocking(move || {
             let mut texts = (None, None);
             runtime::on_large_stack(&mut || {
                 texts = (
-                    command_text(&handler, index),
-                    Some([&outcomes[0], &outcomes[1]].map(|outcome| outcome_text(&handler, outcome))),
+                    command_text(&audited, index),
+                    Some([&outcomes[0], &outcomes[1]].map(|outcome| outcome_text(&audited, outcome))),
                 );
             });
             texts
@@ -263,17 +256,17 @@ fn digest_in(testimony: &Testimony, probe: Probe) -> Option<u64> {
 }
 
 /// A snapshot from a follower may contain that follower's damage. So a leader that has fetched one takes its own, and fetches no more.
-fn distrust_fetched_snapshots(handler: &Arc<Handler>) {
-    if handler.replica.digests().is_some_and(|digests| digests.distrust_others()) {
-        let handler = handler.clone();
+fn distrust_fetched_snapshots(audited: &Arc<Audited>) {
+    if audited.replica.digests().is_some_and(|digests| digests.distrust_others()) {
+        let audited = audited.clone();
         runtime::spawn(async move {
             let renew = async {
                 // The snapshot manager reports its own failures.
-                while handler.source.snapshots.renew().await.is_err() {
+                while audited.snapshots.renew().await.is_err() {
                     runtime::sleep(RENEWAL_PAUSE).await;
                 }
             };
-            select(pin!(renew), pin!(handler.stop.wait())).await;
+            select(pin!(renew), pin!(audited.stop.wait())).await;
         });
     }
 }
@@ -309,17 +302,17 @@ fn first_differing_record(
 }
 
 /// Reads a command from the log. `None` for a wake.
-fn command_text(handler: &Handler, index: u64) -> Option<String> {
-    let raft_index = handler.log.find(index)?;
-    let entry = handler.log.read(raft_index..raft_index + 1, 0).ok()?.pop()?;
+fn command_text(audited: &Audited, index: u64) -> Option<String> {
+    let raft_index = audited.log.find(index)?;
+    let entry = audited.log.read(raft_index..raft_index + 1, 0).ok()?.pop()?;
     let record = records_in(&entry.body).nth(index.checked_sub(entry.header.first_index)? as usize)?.ok()?;
-    (entry.header.kind != EntryKind::Wake).then(|| (handler.replica.describer.command)(record.payload))
+    (entry.header.kind != EntryKind::Wake).then(|| (audited.replica.describer.command)(record.payload))
 }
 
 /// The node does not know the type of the events, so it shows their first bytes.
-fn outcome_text(handler: &Handler, (reply, events): &Outcome) -> String {
+fn outcome_text(audited: &Audited, (reply, events): &Outcome) -> String {
     let reply = match reply {
-        Some(Reply::Reply(bytes)) => (handler.replica.describer.reply)(bytes),
+        Some(Reply::Reply(bytes)) => (audited.replica.describer.reply)(bytes),
         Some(Reply::Undecodable(text)) => format!("({text})"),
         None => "(a wake)".to_owned(),
     };
@@ -337,12 +330,12 @@ fn outcome_text(handler: &Handler, (reply, events): &Outcome) -> String {
 }
 
 /// Remembers a divergence, tells the operator, and stops the replica if it must. Texts for the log contain no user data.
-fn publish(handler: &Handler, finding: Finding) {
+fn publish(audited: &Audited, finding: Finding) {
     let (found, Divergence { first, has_stopped, .. }) = (finding.comparison, &finding.divergence);
     let (first, has_stopped) = (*first, *has_stopped);
-    let (telemetry, text) = (handler.replica.telemetry(), warning(&finding.divergence));
+    let (telemetry, text) = (audited.replica.telemetry(), warning(&finding.divergence));
     {
-        let known = &mut lock(&handler.audit.state).findings;
+        let known = &mut lock(&audited.state).findings;
         // A later difference must not take the place of the first one in the warning.
         let is_first =
             known.iter().all(|other| other.comparison.to != found.to || other.divergence.last >= first);
@@ -357,7 +350,7 @@ fn publish(handler: &Handler, finding: Finding) {
     if has_stopped {
         telemetry.labels.gauge(metrics::DIVERGED).set(1);
         telemetry.raise_alarm("audit", text, Duration::MAX);
-        handler.stop.set(Stopped::Diverged { index: first });
+        audited.stop.set(Stopped::Diverged { index: first });
     } else {
         telemetry.raise_alarm(&alarm_subject(found.to), text, WARNING_TIME);
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use super::Groups;
 use super::directory::Command;
-use super::leading::{catch_up, wanted};
+use super::leading::wanted;
 use super::planner::{Availability, Planner};
 use crate::error::ProposeError;
 use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
@@ -40,7 +40,7 @@ impl Groups {
             let news = self.parts.liveness.changes.count() + self.parts.not_running.changes.count();
             let changes = self.local.changes.count();
             members.now();
-            let is_formed = self.directory_replica.handler.formation.is_formed();
+            let is_formed = self.directory_replica.instance.formation.is_formed();
             let outcome = match is_formed {
                 false => self.found_directory().await,
                 true if self.directory_replica.leads() => {
@@ -124,7 +124,7 @@ impl Groups {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }
         self.is_founding.store(true, Ordering::SeqCst);
-        let (directory, founders) = (&self.directory_replica.handler, &membership.voters[0]);
+        let (directory, founders) = (&self.directory_replica.instance, &membership.voters[0]);
         let founded = match (first.consensus.leadership() == leadership, directory.log.state().vote) {
             // An earlier founder has lost its disk before it could send its first entry.
             (true, Some(vote)) => directory.consensus.initialize_after(vote, founders.clone()).await,
@@ -180,11 +180,11 @@ impl Groups {
 
     /// Gives this cluster's id to a new directory, or to the directory of the cluster before a rescue or an import.
     async fn adopt_directory(&self) -> Result<(), Refusal> {
-        let handler = &self.directory_replica.handler;
+        let instance = &self.directory_replica.instance;
         // This replica may only be behind. It must not adopt a directory twice.
-        catch_up(handler, self.parts.options.election * 2).await.map_err(Refusal::temporary)?;
+        instance.catch_up(self.parts.options.election * 2).await.map_err(Refusal::temporary)?;
         let (directory, cluster) = (self.local.get(), self.first().identity.cluster);
-        let is_alone = handler.consensus.membership().members.len() == 1;
+        let is_alone = instance.consensus.membership().members.len() == 1;
         if directory.cluster == cluster || !(is_alone || directory.cluster == ClusterId::default()) {
             return Ok(());
         }

@@ -11,20 +11,14 @@
 //! consensus waits. Second, a task of the leader waits while the user's code decodes commands. Therefore the shutdown has a timeout for
 //! each of these parts ([`STEP_TIMEOUT`]). Code that still runs after that does no harm, because the stores are closed.
 
-use std::any::Any;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 
-use super::groups::OpenStores;
-use crate::peers::metadata::NodeMetadata;
-use crate::planted::{self, Bug};
-use crate::ports::log_store::LogStore;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Task};
-use crate::ports::snapshot_store::SnapshotStore;
 use crate::raft::Consensus;
 use crate::replica::Replica;
 
@@ -96,31 +90,5 @@ impl Tasks {
         for task in self.abort() {
             task.ended().await;
         }
-    }
-}
-
-/// A node's open files. Dropping this value closes the files for good, even if nobody shuts the node down. Closing may wait for the disk.
-pub(crate) struct OpenStorage {
-    pub(crate) log: Arc<dyn LogStore>,
-    pub(crate) snapshots: Arc<dyn SnapshotStore>,
-    pub(crate) metadata: Arc<NodeMetadata>,
-    /// The files of the further groups.
-    pub(crate) groups: Option<Arc<OpenStores>>,
-    /// The lock on the directory. The lock is released after the files are closed.
-    #[expect(dead_code, reason = "held for what dropping it does")]
-    pub(crate) guard: Box<dyn Any + Send + Sync>,
-}
-
-impl Drop for OpenStorage {
-    fn drop(&mut self) {
-        if planted::is(Bug::WriteAfterEnd) {
-            return;
-        }
-        if let Some(groups) = &self.groups {
-            groups.close_all();
-        }
-        self.log.close();
-        self.snapshots.close();
-        self.metadata.close();
     }
 }

@@ -24,7 +24,7 @@ use super::hosted::SharedParts;
 use crate::error::Stopped;
 use crate::format::directory::{Placement, mix};
 use crate::format::identity::RaftId;
-use crate::node::handler::Handler;
+use crate::instance::Instance;
 use crate::peers::liveness::Liveness;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant, Signal, lock};
@@ -59,7 +59,7 @@ impl Founding {
 
 /// The task of one replica.
 pub(super) struct Sleeper {
-    handler: Arc<Handler>,
+    instance: Arc<Instance>,
     liveness: Arc<Liveness>,
     leaderships: Arc<Signal>,
     election_turns: Arc<Semaphore>,
@@ -74,10 +74,10 @@ pub(super) struct Sleeper {
 }
 
 impl Sleeper {
-    pub(super) fn new(handler: Arc<Handler>, parts: &SharedParts, founding: Option<Founding>) -> Self {
+    pub(super) fn new(instance: Arc<Instance>, parts: &SharedParts, founding: Option<Founding>) -> Self {
         Sleeper {
-            led_term: AtomicU64::new(handler.consensus.leadership().term),
-            handler,
+            led_term: AtomicU64::new(instance.consensus.leadership().term),
+            instance,
             liveness: parts.liveness.clone(),
             leaderships: parts.leaderships.clone(),
             election_turns: parts.election_turns.clone(),
@@ -91,7 +91,7 @@ impl Sleeper {
 
     /// Runs until consensus has stopped.
     pub(super) async fn run(self) {
-        let mut watch = self.handler.consensus.watch();
+        let mut watch = self.instance.consensus.watch();
         while !watch.has_ended() {
             let now = watch.now();
             self.leaderships.raise();
@@ -105,7 +105,7 @@ impl Sleeper {
     }
 
     async fn act(&self, now: Leadership) {
-        let leader = now.leader.filter(|leader| *leader != self.handler.identity.id);
+        let leader = now.leader.filter(|leader| *leader != self.instance.identity.id);
         if leader.is_some() || now.role == Role::Leader {
             self.led_term.store(now.term, Ordering::Relaxed);
             self.end_turn();
@@ -113,7 +113,7 @@ impl Sleeper {
         match leader {
             _ if now.role == Role::Leader => self.lead(now.term).await,
             Some(leader) => self.follow(leader, now.term).await,
-            None if self.handler.formation.is_formed() => {
+            None if self.instance.formation.is_formed() => {
                 if now.term == 0 {
                     self.wait_for_earlier_founders().await;
                 }
@@ -126,7 +126,7 @@ impl Sleeper {
     }
 
     fn on_demand(&self) -> &OnDemand {
-        self.handler.consensus.on_demand().expect("only further groups sleep")
+        self.instance.consensus.on_demand().expect("only further groups sleep")
     }
 
     /// Sleeps until a request arrives, or until the pulses have brought more than `news` changes.
@@ -142,11 +142,11 @@ impl Sleeper {
     }
 
     fn up_since(&self, id: RaftId) -> Option<Instant> {
-        self.liveness.up_since(id, self.handler.group)
+        self.liveness.up_since(id, self.instance.group)
     }
 
     fn has_majority(&self) -> bool {
-        self.handler.consensus.membership().is_majority(|id| self.up_since(id).is_some())
+        self.instance.consensus.membership().is_majority(|id| self.up_since(id).is_some())
     }
 
     async fn wait_for_earlier_founders(&self) {
@@ -158,7 +158,7 @@ impl Sleeper {
 
     /// Writes the first entry of a new group and stands for election, unless another founder is faster.
     async fn found(&self) {
-        let Handler { consensus, formation, stop, .. } = &*self.handler;
+        let Instance { consensus, formation, stop, .. } = &*self.instance;
         self.end_turn();
         if let Some(Founding { founders, .. }) = &self.founding {
             // The first entry begins an election.
@@ -167,7 +167,7 @@ impl Sleeper {
             // Consensus refuses this if the replica has voted already. That candidate will send the first entry.
             if let Err(error) = consensus.initialize(members).await
                 && !formation.is_formed()
-                && self.handler.log.state().vote.is_none()
+                && self.instance.log.state().vote.is_none()
             {
                 stop.set(Stopped::Internal(format!("the group cannot be founded: {error}")));
             }
@@ -179,7 +179,7 @@ impl Sleeper {
     }
 
     async fn lead(&self, term: u64) {
-        let Handler { consensus, log, replica, identity, .. } = &*self.handler;
+        let Instance { consensus, log, replica, identity, .. } = &*self.instance;
         loop {
             let (news, before) = (self.liveness.changes.count(), log.state().last);
             self.on_demand().take_demand();
@@ -211,7 +211,7 @@ impl Sleeper {
     /// Only an election ends a transfer of the leadership. If the successor has failed, the sleeping followers would not begin one. So this
     /// leader asks the other voters in turn.
     async fn repeat_transfer(&self) {
-        let Handler { consensus, identity, .. } = &*self.handler;
+        let Instance { consensus, identity, .. } = &*self.instance;
         for turn in 0_usize.. {
             runtime::sleep(self.election * 2).await;
             let mut voters = consensus.membership().voters.pop().unwrap_or_default();
@@ -234,7 +234,7 @@ impl Sleeper {
             let has_demand = self.on_demand().take_demand();
             let since = if has_demand { Instant::now() } else { up_since.max(self.started) };
             let has_heard =
-                || confirmed >= Some(since) || self.handler.leader_contact.has_followed_since(term, since);
+                || confirmed >= Some(since) || self.instance.leader_contact.has_followed_since(term, since);
             if !has_demand && has_heard() {
                 self.sleep(news).await;
                 continue;
@@ -249,7 +249,7 @@ impl Sleeper {
 
     /// Stands for election until a leader that seems to run shows that it still leads. Returns the time of that proof.
     async fn doubt(&self, leader: RaftId, term: u64) -> Instant {
-        let Handler { consensus, peers, leader_contact, .. } = &*self.handler;
+        let Instance { consensus, peers, leader_contact, .. } = &*self.instance;
         let begun = Instant::now();
         loop {
             let asked = Instant::now();
@@ -269,7 +269,7 @@ impl Sleeper {
     /// Stands for election as long as the leader's node is down.
     async fn replace(&self, leader: RaftId) {
         // The election timers of all followers have expired long ago. If they all stood at once, they would split the vote.
-        let Handler { consensus, identity, group, .. } = &*self.handler;
+        let Instance { consensus, identity, group, .. } = &*self.instance;
         let order = |id: &RaftId| mix(id.node ^ (u64::from(*group) << 32));
         let goes_first = |id: &&RaftId| self.up_since(**id).is_some() && order(id) < order(&identity.id);
         let rank =
@@ -284,7 +284,7 @@ impl Sleeper {
 
     /// Runs the election timer for a while. If this replica cannot win and nobody needs it, sleeps instead.
     async fn campaign(&self) {
-        let (consensus, news) = (&self.handler.consensus, self.liveness.changes.count());
+        let (consensus, news) = (&self.instance.consensus, self.liveness.changes.count());
         let may_win = consensus.leadership().role != Role::Learner && self.has_majority();
         let stands = self.on_demand().take_demand() || may_win;
         if may_win {
@@ -307,10 +307,10 @@ impl Sleeper {
         if let Some((_, end)) = *lock(&self.turn) {
             return end;
         }
-        self.handler.consensus.set_ticks(false);
+        self.instance.consensus.set_ticks(false);
         // A term without a leader suggests that the nodes are too busy. Each such term halves the number of elections beside this one.
         let failed =
-            self.handler.consensus.leadership().term.saturating_sub(self.led_term.load(Ordering::Relaxed));
+            self.instance.consensus.leadership().term.saturating_sub(self.led_term.load(Ordering::Relaxed));
         let permits = 1 << failed.min(ELECTIONS_AT_ONCE.ilog2().into());
         let permit = self
             .election_turns
@@ -323,7 +323,7 @@ impl Sleeper {
 
     /// Stops the election timer, and lets another replica of this node stand.
     fn end_turn(&self) {
-        self.handler.consensus.set_ticks(false);
+        self.instance.consensus.set_ticks(false);
         *lock(&self.turn) = None;
     }
 }

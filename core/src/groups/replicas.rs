@@ -20,8 +20,8 @@ use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
 use crate::history::MakeService;
+use crate::instance::wiring::spawn_critical;
 use crate::monitoring::metrics;
-use crate::node::wiring::spawn_critical;
 use crate::ports::runtime::{self, Task, lock};
 use crate::replica::stop::Stop;
 use crate::service::panics::contain;
@@ -248,12 +248,11 @@ impl Groups {
             made.await.map_err(|_| Stopped::Internal("a state machine could not be created".to_owned()))?;
         let machine = made.map_err(|panic| Stopped::StateMachine { index: 0, panic })?;
         let opened = self.parts.open(new, machine).await;
-        opened.inspect(|hosted| hosted.handler.history.replay_with(for_replays)).map_err(
-            |error| match error {
-                StartError::Stopped(reason) => reason,
-                StartError::Storage(error) => Stopped::Storage(error.to_string()),
-                error => Stopped::Internal(error.to_string()),
-            },
-        )
+        opened.inspect(|hosted| hosted.instance.history.replay_with(for_replays)).map_err(|error| match error
+        {
+            StartError::Stopped(reason) => reason,
+            StartError::Storage(error) => Stopped::Storage(error.to_string()),
+            error => Stopped::Internal(error.to_string()),
+        })
     }
 }

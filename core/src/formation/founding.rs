@@ -11,7 +11,6 @@ use super::claims::{bind, next_number};
 use super::{Formation, IfEmpty};
 use crate::error::Stopped;
 use crate::format::identity::{Identity, Membership, NodeId, RaftId};
-use crate::node::Options;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Claim;
@@ -48,11 +47,11 @@ pub(crate) struct FirstEntryGuard(
     #[expect(dead_code, reason = "held for what dropping it does")] Option<OwnedRwLockReadGuard<()>>,
 );
 
-pub(super) fn listen_time(identity: &Identity, options: &Options) -> Duration {
-    let time = options.election * LISTEN_ELECTION_TIMEOUTS;
+pub(crate) fn listen_time(identity: &Identity, election: Duration, listens: bool) -> Duration {
+    let time = election * LISTEN_ELECTION_TIMEOUTS;
     match identity.initial_members.len() {
         // The other members need a moment before they may vote.
-        _ if !options.listens_before_founding => RETRY_INTERVAL,
+        _ if !listens => RETRY_INTERVAL,
         1 => time.max(LISTEN_TIME_MIN),
         _ => time.min(LISTEN_TIME_MAX),
     }

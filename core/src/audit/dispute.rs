@@ -12,9 +12,8 @@
 use std::collections::BTreeMap;
 
 use super::inquiry::WARNING_TIME;
-use super::{Auditor, State, alarm_subject};
+use super::{Audited, Auditor, State, alarm_subject};
 use crate::format::identity::RaftId;
-use crate::node::handler::Handler;
 use crate::ports::metadata_store::{Dispute, Metadata};
 use crate::ports::runtime::{self, lock};
 use crate::ports::transport::Testimony;
@@ -57,11 +56,10 @@ impl State {
 
 impl Auditor {
     /// Stores that this replica differs from `other`, and that no majority has decided. Only the first such difference counts.
-    pub(super) async fn store_dispute(&self, handler: &Handler, other: RaftId, index: u64) {
-        if self.stored_dispute(handler).is_none() {
-            let (group, incarnation, build) =
-                (handler.group, handler.identity.id.incarnation, handler.audit.build);
-            let first = lock(&handler.audit.state).first_difference.clone();
+    pub(super) async fn store_dispute(&self, audited: &Audited, other: RaftId, index: u64) {
+        if self.stored_dispute(audited).is_none() {
+            let (group, incarnation, build) = (audited.group, audited.id.incarnation, audited.build);
+            let first = lock(&audited.state).first_difference.clone();
             let harmless_until = first.map(|first| first.harmless_until).unwrap_or_default();
             let dispute = Dispute { incarnation, build, other, index, harmless_until };
             self.store(move |metadata| _ = metadata.disputes.insert(group, dispute)).await;
@@ -69,25 +67,25 @@ impl Auditor {
     }
 
     /// Removes the stored dispute if `is_settled` returns true for the other replica.
-    pub(super) async fn end_dispute(&self, handler: &Handler, is_settled: impl Fn(RaftId) -> bool) {
+    pub(super) async fn end_dispute(&self, audited: &Audited, is_settled: impl Fn(RaftId) -> bool) {
         if let Some(Dispute { other, .. }) =
-            self.stored_dispute(handler).filter(|dispute| is_settled(dispute.other))
+            self.stored_dispute(audited).filter(|dispute| is_settled(dispute.other))
         {
-            let group = handler.group;
-            handler.replica.telemetry().end_alarm(&earlier_run_subject(other));
+            let group = audited.group;
+            audited.replica.telemetry().end_alarm(&earlier_run_subject(other));
             self.store(move |metadata| _ = metadata.disputes.remove(&group)).await;
         }
     }
 
     /// Restores the dispute of an earlier run. Forgets differences with replicas that have left the group.
-    pub(super) async fn review_disputes(&self, handler: &Handler) {
+    pub(super) async fn review_disputes(&self, audited: &Audited) {
         let is_gone = |other: RaftId| {
-            let members = handler.consensus.membership().members;
+            let members = audited.consensus.membership().members;
             !members.is_empty() && !members.contains_key(&other)
         };
-        self.end_dispute(handler, is_gone).await;
-        let (stored, telemetry) = (self.stored_dispute(handler), handler.replica.telemetry());
-        let state = &mut *lock(&handler.audit.state);
+        self.end_dispute(audited, is_gone).await;
+        let (stored, telemetry) = (self.stored_dispute(audited), audited.replica.telemetry());
+        let state = &mut *lock(&audited.state);
         for finding in state.findings.extract_if(.., |finding| is_gone(finding.comparison.to)) {
             telemetry.end_alarm(&alarm_subject(finding.comparison.to));
         }
@@ -97,7 +95,7 @@ impl Auditor {
                 let text = format!(
                     "before this restart, node {} differed from node {} at log index {index}, and no majority has decided: \
                      make the sound node the leader, and then replace the damaged one",
-                    handler.identity.id.node, other.node
+                    audited.id.node, other.node
                 );
                 telemetry.raise_alarm(&earlier_run_subject(other), text, WARNING_TIME);
             }
@@ -107,12 +105,12 @@ impl Auditor {
     }
 
     /// A dispute ends with a new build, because that is the cure for an `apply` that is not deterministic.
-    fn stored_dispute(&self, handler: &Handler) -> Option<Dispute> {
-        let own = (handler.identity.id.incarnation, handler.audit.build);
+    fn stored_dispute(&self, audited: &Audited) -> Option<Dispute> {
+        let own = (audited.id.incarnation, audited.build);
         self.metadata
             .get()
             .disputes
-            .get(&handler.group)
+            .get(&audited.group)
             .filter(|dispute| (dispute.incarnation, dispute.build) == own)
             .cloned()
     }

@@ -9,19 +9,18 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::directory::DirectoryMachine;
 use super::leading::ReturnPace;
-use super::sleep::{Founding, Sleeper};
+use super::sleep::{ELECTIONS_AT_ONCE, Founding, Sleeper};
 use super::stores::{OpenStores, Stores};
-use crate::client::{ClientOptions, Core};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
 use crate::history::origin_of;
+use crate::instance::Instance;
+use crate::instance::lifecycle::{close, new_replica, stop_on_drop, watch};
+use crate::instance::shutdown::{Shutdown, Tasks};
+use crate::instance::wiring::{Foundation, GroupKind, spawn_critical};
+use crate::instance::{Options, Servers};
 use crate::monitoring::journal::Severity;
-use crate::node::Options;
-use crate::node::handler::Handler;
-use crate::node::lifecycle::{close, local_client, new_replica, stop_on_drop, watch};
-use crate::node::shutdown::{Shutdown, Tasks};
-use crate::node::wiring::{Foundation, GroupKind, spawn_critical};
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::{NodeShares, Shares};
@@ -36,10 +35,13 @@ use crate::write::door::Door;
 /// The directory takes a snapshot after at most this many records.
 const DIRECTORY_SNAPSHOT_RECORDS: u64 = 200;
 
+/// Lowest value of [`Options::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
+const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+
 /// The parts that all further groups of a node share.
 #[derive(Clone)]
-pub(super) struct SharedParts {
-    pub(super) first: Arc<Handler>,
+pub(crate) struct SharedParts {
+    pub(super) first: Arc<Instance>,
     pub(super) options: Options,
     pub(super) stores: Arc<OpenStores>,
     pub(super) metadata: Arc<NodeMetadata>,
@@ -103,11 +105,29 @@ pub(super) struct NewReplica {
 }
 
 impl SharedParts {
-    /// Opens the replica of the directory, and a client for it.
-    pub(super) async fn open_directory(
-        &self,
-        machine: DirectoryMachine,
-    ) -> Result<(Arc<Hosted>, Core), StartError> {
+    pub(crate) fn new(
+        first: Arc<Instance>,
+        options: Options,
+        stores: Arc<OpenStores>,
+        metadata: Arc<NodeMetadata>,
+    ) -> Self {
+        let listed = metadata.get().replicas.keys().copied().chain([DIRECTORY_GROUP]).collect();
+        SharedParts {
+            liveness: Arc::new(Liveness::new(first.identity.id)),
+            workers: WorkerPool::new("lovebird-apply"),
+            shares: Arc::new(NodeShares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
+            not_running: Arc::new(NotRunning::new(listed)),
+            leaderships: Arc::default(),
+            election_turns: Arc::new(Semaphore::new(ELECTIONS_AT_ONCE)),
+            first,
+            options,
+            stores,
+            metadata,
+        }
+    }
+
+    /// Opens the replica of the directory.
+    pub(super) async fn open_directory(&self, machine: DirectoryMachine) -> Result<Arc<Hosted>, StartError> {
         let (id, label) = (self.first.identity.id, "directory".to_owned());
         // Each record of the directory takes time in proportion to the number of groups. So a start must replay only a few.
         let options = Options {
@@ -117,19 +137,16 @@ impl SharedParts {
             keep: None,
             audit_states_every: None,
             applies_in_place: false,
-            client: ClientOptions::default(),
             ..self.options
         };
         let shares = self.shares.of_lone_group();
         let parts = SharedParts { options, ..self.clone() };
-        let hosted = parts
+        parts
             .open(
                 NewReplica { group: DIRECTORY_GROUP, id, label, door: None, shares, first_voters: None },
                 machine.erase(),
             )
-            .await?;
-        let client = local_client(&hosted.handler, &options);
-        Ok((hosted, client))
+            .await
     }
 
     /// Opens a replica. Returns when it has applied all records that it knows to be committed.
@@ -164,13 +181,15 @@ impl SharedParts {
             replica,
             stop,
         };
-        let handler = foundation.start(&tasks).await?;
-        let (parts, watched) = (self.clone(), handler.clone());
-        tasks.add(runtime::spawn(async move { parts.on_stop(group, &label, watch(watched, None).await) }));
+        let servers = foundation.start(&tasks).await?;
+        let instance = servers.instance.clone();
+        let (parts, watched) = (self.clone(), instance.clone());
+        tasks.add(runtime::spawn(async move { parts.on_stop(group, &label, watch(watched, |_| ()).await) }));
         Ok(Arc::new(Hosted {
-            shutdown: Shutdown::new(handler.consensus.clone(), tasks.clone(), handler.replica.clone(), ()),
-            alive: Mutex::new(Some(stop_on_drop(handler.consensus.clone()))),
-            handler,
+            shutdown: Shutdown::new(instance.consensus.clone(), tasks.clone(), instance.replica.clone(), ()),
+            alive: Mutex::new(Some(stop_on_drop(instance.consensus.clone()))),
+            instance,
+            servers,
             door,
             tasks,
             is_settling: AtomicBool::new(false),
@@ -212,7 +231,8 @@ impl SharedParts {
 
 /// One replica of a further group on this node.
 pub(super) struct Hosted {
-    pub(super) handler: Arc<Handler>,
+    pub(super) instance: Arc<Instance>,
+    pub(super) servers: Arc<Servers>,
     pub(super) door: Option<Arc<Door>>,
     pub(super) tasks: Arc<Tasks>,
     shutdown: Shutdown,
@@ -228,7 +248,7 @@ pub(super) struct Hosted {
 impl Hosted {
     /// Lets the replica vote, stand for election and follow a leader.
     pub(super) async fn take_part(&self, parts: &SharedParts, founding: Option<Founding>) {
-        let Handler { formation, consensus, peers, stop, group, .. } = &*self.handler;
+        let Instance { formation, consensus, peers, stop, group, .. } = &*self.instance;
         match formation.take_part_in_further_group(consensus, peers).await {
             Ok(()) => parts.not_running.remove(*group),
             Err(error @ StartError::OldCopy { .. }) => return stop.set(Stopped::Refused(error.to_string())),
@@ -237,16 +257,16 @@ impl Hosted {
         if stop.get().is_some() {
             return parts.not_running.fail(*group);
         }
-        self.tasks.add(spawn_critical(stop, Sleeper::new(self.handler.clone(), parts, founding).run()));
+        self.tasks.add(spawn_critical(stop, Sleeper::new(self.instance.clone(), parts, founding).run()));
     }
 
     pub(super) fn leads(&self) -> bool {
-        self.handler.consensus.leadership().role == Role::Leader && self.handler.stop.get().is_none()
+        self.instance.consensus.leadership().role == Role::Leader && self.instance.stop.get().is_none()
     }
 
     /// Refuses new requests, ends the waiting ones with an error, and stops consensus and the tasks.
     pub(super) fn close(&self) {
-        close(&self.handler, None, Stopped::Shutdown);
+        close(&self.instance, Stopped::Shutdown);
         drop((lock(&self.alive).take(), self.tasks.abort()));
     }
 

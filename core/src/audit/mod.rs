@@ -27,19 +27,24 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Options;
-use super::handler::Handler;
 use crate::client::history::ask_node;
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{GROUPS_MAX, is_on_disk};
 use crate::format::identity::{ClusterName, GroupId, RaftId};
 use crate::monitoring::metrics;
+use crate::peers::Peers;
 use crate::peers::metadata::NodeMetadata;
+use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
 };
+use crate::raft::Consensus;
+use crate::raft::snapshots::SnapshotManagerHandle;
+use crate::read::subscription_server::Source;
+use crate::replica::Replica;
 use crate::replica::digests::Digests;
+use crate::replica::stop::Stop;
 use dispute::FirstDifference;
 
 /// A replica keeps the replies and events of its records for this many election timeouts, to show how they differ.
@@ -49,7 +54,7 @@ const EVIDENCE_ELECTIONS: u32 = 8;
 const ROUNDS_MAX: u32 = 12;
 
 /// Maximum number of comparisons in one message.
-pub(super) const COMPARISONS_MAX: usize = 4 * (GROUPS_MAX as usize + 2);
+pub(crate) const COMPARISONS_MAX: usize = 4 * (GROUPS_MAX as usize + 2);
 
 /// What a node does about replicas that differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,13 +69,19 @@ pub enum Audit {
 }
 
 /// Returns all replicas of a node, that of its first group first. Empty after the node has ended.
-pub(super) type Replicas = Arc<dyn Fn() -> Vec<Arc<Handler>> + Send + Sync>;
+pub(crate) type Replicas = Arc<dyn Fn() -> Vec<Arc<Audited>> + Send + Sync>;
 
-/// The audit of one replica.
-#[derive(Default)]
-pub(crate) struct AuditRecord {
+/// One replica, and what the audit knows about it.
+pub(crate) struct Audited {
+    pub(crate) group: GroupId,
+    id: RaftId,
     /// Identifies the node's program.
-    pub(super) build: u64,
+    pub(crate) build: u64,
+    consensus: Consensus,
+    replica: Arc<Replica>,
+    log: Arc<dyn LogStore>,
+    snapshots: SnapshotManagerHandle,
+    stop: Arc<Stop>,
     is_accused: AtomicBool,
     state: Mutex<State>,
 }
@@ -118,12 +129,22 @@ impl Cursor {
     }
 }
 
-impl AuditRecord {
-    pub(super) fn new(build: u64) -> Self {
-        AuditRecord { build, ..AuditRecord::default() }
+impl Audited {
+    pub(crate) fn new(
+        group: GroupId,
+        id: RaftId,
+        build: u64,
+        consensus: Consensus,
+        source: &Source,
+        stop: Arc<Stop>,
+    ) -> Self {
+        let (replica, log, snapshots) =
+            (source.replica.clone(), source.log.clone(), source.snapshots.clone());
+        let (is_accused, state) = Default::default();
+        Audited { group, id, build, consensus, replica, log, snapshots, stop, is_accused, state }
     }
 
-    pub(super) fn divergences(&self) -> Vec<Divergence> {
+    pub(crate) fn divergences(&self) -> Vec<Divergence> {
         lock(&self.state).findings.iter().map(|finding| finding.divergence.clone()).collect()
     }
 
@@ -132,20 +153,20 @@ impl AuditRecord {
     }
 }
 
-/// A replica's answer to another one. `handler` is `None` if this node does not hold the group.
-pub(super) fn testify(handler: Option<&Handler>, comparison: &Comparison) -> Testimony {
-    let Some(handler) = handler.filter(|handler| handler.identity.id == comparison.to) else {
+/// A replica's answer to another one. `audited` is `None` if this node does not hold the group.
+pub(crate) fn testify(audited: Option<&Audited>, comparison: &Comparison) -> Testimony {
+    let Some(audited) = audited.filter(|audited| audited.id == comparison.to) else {
         return Testimony { proof: Proof::Later, counts_for_stop: false, received_at: 0 };
     };
     Testimony {
-        proof: handler.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
-        counts_for_stop: !handler.audit.is_accused.load(Ordering::SeqCst) && handler.stop.get().is_none(),
-        received_at: handler.replica.digests().map_or(0, Digests::received_at),
+        proof: audited.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
+        counts_for_stop: !audited.is_accused.load(Ordering::SeqCst) && audited.stop.get().is_none(),
+        received_at: audited.replica.digests().map_or(0, Digests::received_at),
     }
 }
 
 /// Refuses to start a replica that the audit has stopped in an earlier run.
-pub(super) fn check_not_diverged(
+pub(crate) fn check_not_diverged(
     metadata: &NodeMetadata,
     group: GroupId,
     id: RaftId,
@@ -164,8 +185,10 @@ fn alarm_subject(other: RaftId) -> String {
 }
 
 /// The task of one node.
-pub(super) struct Auditor {
-    first: Arc<Handler>,
+pub(crate) struct Auditor {
+    /// The replica of the first group, and its peers. They are the nodes of the cluster.
+    first: Arc<Audited>,
+    peers: Arc<Peers>,
     replicas: Replicas,
     metadata: Arc<NodeMetadata>,
     mode: Audit,
@@ -175,43 +198,42 @@ pub(super) struct Auditor {
 }
 
 /// The comparisons for one other node, each with this node's replica.
-type Batch = Vec<(Arc<Handler>, Comparison)>;
+type Batch = Vec<(Arc<Audited>, Comparison)>;
 
 impl Auditor {
-    pub(super) fn new(
-        first: Arc<Handler>,
+    pub(crate) fn new(
+        first: Arc<Audited>,
+        peers: Arc<Peers>,
         replicas: Replicas,
         metadata: Arc<NodeMetadata>,
-        options: &Options,
+        mode: Audit,
+        election: Duration,
     ) -> Self {
-        let (mode, election) = (options.audit, options.election);
         let labels = &first.replica.telemetry().labels;
         // An alert works only if its metric was exported as 0 before.
         labels.counter(metrics::AUDIT_MISMATCHES).increment(0);
         labels.counter(metrics::AUDITED_RECORDS).increment(0);
         labels.gauge(metrics::DIVERGED).set(0);
-        Auditor { first, replicas, metadata, mode, election, answers: Mutex::default() }
+        Auditor { first, peers, replicas, metadata, mode, election, answers: Mutex::default() }
     }
 
     /// Runs until the node stops.
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         for round in
             (0..usize::MAX).take_while(|_| self.mode != Audit::Off && self.first.stop.get().is_none())
         {
             runtime::sleep(self.election / 2).await;
             let mut open = Vec::new();
             let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
-            for handler in (self.replicas)().into_iter().filter(|handler| handler.stop.get().is_none()) {
-                self.review_disputes(&handler).await;
-                if lock(&handler.audit.state).findings.iter().any(|finding| finding.is_open) {
-                    open.push(handler.clone());
+            for audited in (self.replicas)().into_iter().filter(|audited| audited.stop.get().is_none()) {
+                self.review_disputes(&audited).await;
+                if lock(&audited.state).findings.iter().any(|finding| finding.is_open) {
+                    open.push(audited.clone());
                 }
-                for comparison in self.due_comparisons(&handler) {
+                for comparison in self.due_comparisons(&audited) {
                     match self.disk_of(comparison.to) {
-                        Some(disk) => batches.entry(disk).or_default().push((handler.clone(), comparison)),
-                        None => {
-                            handler.audit.with_cursor(comparison.to, |cursor| cursor.pass(comparison.probe))
-                        }
+                        Some(disk) => batches.entry(disk).or_default().push((audited.clone(), comparison)),
+                        None => audited.with_cursor(comparison.to, |cursor| cursor.pass(comparison.probe)),
                     }
                 }
             }
@@ -219,14 +241,14 @@ impl Auditor {
                 batch.chunks(COMPARISONS_MAX).map(|part| self.compare(*disk, part))
             });
             let mismatches = join_all(messages.collect::<Vec<_>>()).await;
-            for (handler, comparison) in mismatches.into_iter().flatten() {
-                self.inquire(&handler, comparison).await;
+            for (audited, comparison) in mismatches.into_iter().flatten() {
+                self.inquire(&audited, comparison).await;
             }
             // A poll may wait for a dead node. So the groups take turns.
-            if let Some(handler) =
-                open.get(round % open.len().max(1)).filter(|handler| handler.stop.get().is_none())
+            if let Some(audited) =
+                open.get(round % open.len().max(1)).filter(|audited| audited.stop.get().is_none())
             {
-                self.reopen(handler).await;
+                self.reopen(audited).await;
             }
         }
     }
@@ -237,17 +259,17 @@ impl Auditor {
     }
 
     /// What a replica has not compared yet.
-    fn due_comparisons(&self, handler: &Handler) -> Vec<Comparison> {
-        let Some(digests) = handler.replica.digests() else { return Vec::new() };
+    fn due_comparisons(&self, audited: &Audited) -> Vec<Comparison> {
+        let Some(digests) = audited.replica.digests() else { return Vec::new() };
         let (progress @ (last, last_mark), mut due) =
             (digests.progress(self.election * EVIDENCE_ELECTIONS), Vec::new());
-        let mut state = lock(&handler.audit.state);
+        let mut state = lock(&audited.state);
         if state.done_at == progress {
             return due;
         }
-        let members = handler.consensus.membership().members;
+        let members = audited.consensus.membership().members;
         state.cursors.retain(|id, _| members.contains_key(id));
-        for to in members.into_keys().filter(|id| *id != handler.identity.id) {
+        for to in members.into_keys().filter(|id| *id != audited.id) {
             let cursor = state.cursors.entry(to).or_default();
             if cursor.rounds >= ROUNDS_MAX {
                 *cursor = Cursor { index: last, mark: last_mark, rounds: 0, ..*cursor };
@@ -261,7 +283,7 @@ impl Auditor {
                 due.len(),
                 outcomes.into_iter().chain(digests.marks_after(cursor.mark).into_iter().map(Probe::State)),
             );
-            due.extend(probes.map(|probe| Comparison { group: handler.group, to, probe }));
+            due.extend(probes.map(|probe| Comparison { group: audited.group, to, probe }));
             cursor.rounds += u32::from(due.len() > before);
         }
         if due.is_empty() {
@@ -271,16 +293,16 @@ impl Auditor {
     }
 
     /// Sends a batch, and moves the cursors over everything that is equal. Returns the first comparison of each replica that differs.
-    async fn compare(&self, disk: RaftId, batch: &[(Arc<Handler>, Comparison)]) -> Batch {
+    async fn compare(&self, disk: RaftId, batch: &[(Arc<Audited>, Comparison)]) -> Batch {
         let asked = self.ask(disk, batch.iter().map(|(_, comparison)| *comparison).collect()).await;
-        let (mut mismatches, mut audited) = (Batch::new(), 0);
+        let (mut mismatches, mut agreed_records) = (Batch::new(), 0);
         // The replica whose further marks must wait for the next round, because the cursor must not pass an earlier one.
         let mut halted = None;
-        for ((handler, comparison), testimony) in
+        for ((audited, comparison), testimony) in
             batch.iter().zip(asked.map(|(_, all)| all).unwrap_or_default())
         {
             let pair = Some((comparison.group, comparison.to));
-            let Some(digests) = handler.replica.digests().filter(|_| pair != halted) else { continue };
+            let Some(digests) = audited.replica.digests().filter(|_| pair != halted) else { continue };
             let (passed, agreed) = match testimony.proof {
                 Proof::Later => {
                     halted = pair.filter(|_| matches!(comparison.probe, Probe::State(_)));
@@ -292,13 +314,13 @@ impl Auditor {
                         if matches!(probe, Probe::State(_)) {
                             digests.pin(probe);
                         }
-                        mismatches.push((handler.clone(), Comparison { probe, ..*comparison }));
+                        mismatches.push((audited.clone(), Comparison { probe, ..*comparison }));
                         halted = pair;
                         continue;
                     }
                     (Some(_), Probe::Outcomes { after, last }) => {
                         crate::sometimes!("two replicas agree in an audit");
-                        audited += last - after;
+                        agreed_records += last - after;
                         (probe, last)
                     }
                     (Some(_), _) => (probe, 0),
@@ -306,18 +328,18 @@ impl Auditor {
                 },
                 Proof::Never | Proof::Entry(_) => (comparison.probe, 0),
             };
-            handler.audit.with_cursor(comparison.to, |cursor| {
+            audited.with_cursor(comparison.to, |cursor| {
                 cursor.pass(passed);
                 cursor.harmless_until = cursor.harmless_until.max(agreed.min(testimony.received_at));
             });
         }
-        self.first.replica.telemetry().labels.counter(metrics::AUDITED_RECORDS).increment(audited);
+        self.first.replica.telemetry().labels.counter(metrics::AUDITED_RECORDS).increment(agreed_records);
         mismatches
     }
 
     /// Returns the build of another node, and its testimonies.
     async fn ask(&self, disk: RaftId, comparisons: Vec<Comparison>) -> Option<(u64, Vec<Testimony>)> {
-        let (peers, membership) = (&self.first.peers, self.first.consensus.membership());
+        let (peers, membership) = (&self.peers, self.first.consensus.membership());
         // An older build would count the unknown call as that of a broken client, and warn.
         if lock(&self.answers).get(&disk) != Some(&true) {
             peers.status(disk, &membership, self.election).await?.history?;

@@ -11,8 +11,8 @@ use super::directory::{Command, Settled};
 use super::hosted::Hosted;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name};
 use crate::format::identity::{GroupId, RaftId};
+use crate::instance::Instance;
 use crate::members::placement::WantedMembers;
-use crate::node::handler::Handler;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::Role;
 
@@ -83,60 +83,48 @@ pub(super) fn wanted(directory: &Directory, group: GroupId) -> Option<(WantedMem
 }
 
 /// Whether a leader must change the members of its group, or report that they match.
-fn is_unsettled(directory: &Directory, handler: &Handler) -> bool {
-    let placement = directory.placements.get(&handler.group);
+fn is_unsettled(directory: &Directory, instance: &Instance) -> bool {
+    let placement = directory.placements.get(&instance.group);
     // A replica of a group that was created again is no longer in the placement. It must not touch the new group.
-    if placement.is_some_and(|placement| !placement.replicas().any(|id| id == handler.identity.id)) {
+    if placement.is_some_and(|placement| !placement.replicas().any(|id| id == instance.identity.id)) {
         return false;
     }
-    wanted(directory, handler.group).is_some_and(|(wanted, _)| {
+    wanted(directory, instance.group).is_some_and(|(wanted, _)| {
         placement.is_some_and(|placement| !placement.is_settled)
-            || !wanted.matches(&handler.consensus.membership())
+            || !wanted.matches(&instance.consensus.membership())
     })
-}
-
-/// Waits until a replica has applied everything that its group had committed before this call.
-pub(super) async fn catch_up(handler: &Handler, timeout: Duration) -> Result<(), String> {
-    let caught_up = async {
-        let raft_index = handler.query_server.reads.read_index(Instant::now() + timeout).await?;
-        handler.replica.wait_applied(raft_index).await;
-        Ok(())
-    };
-    runtime::timeout(timeout, caught_up)
-        .await
-        .unwrap_or_else(|_| Err("no leader has answered in time".to_owned()))
 }
 
 impl Groups {
     /// Starts the work that a group needs from its leader. Called regularly.
     pub(super) fn tend(self: &Arc<Self>, hosted: &Arc<Hosted>, directory: &Directory) {
-        let handler = &hosted.handler;
-        if is_unsettled(directory, handler) {
+        let instance = &hosted.instance;
+        if is_unsettled(directory, instance) {
             if !hosted.is_settling.swap(true, Ordering::SeqCst) {
                 hosted.tasks.add(runtime::spawn(self.clone().settle(hosted.clone())));
             }
         } else if let Some(placement) =
-            directory.placements.get(&handler.group).filter(|placement| placement.is_settled)
-            && !placement.versions.supports(handler.replica.version_entry().versions)
+            directory.placements.get(&instance.group).filter(|placement| placement.is_settled)
+            && !placement.versions.supports(instance.replica.version_entry().versions)
         {
-            self.report_match(handler, placement.version);
+            self.report_match(instance, placement.version);
         }
     }
 
     /// Changes the members until they match the directory, or until this leadership ends.
     async fn settle(self: Arc<Self>, hosted: Arc<Hosted>) {
-        let handler = &hosted.handler;
-        let mut watch = handler.consensus.watch();
+        let instance = &hosted.instance;
+        let mut watch = instance.consensus.watch();
         let term = watch.now().term;
         let is_deposed = async {
             while (watch.now().role, watch.now().term) == (Role::Leader, term) && watch.changed().await {}
         };
         let attempts = async {
             let mut pause = PAUSE_MIN;
-            while self.directory().is_some_and(|directory| is_unsettled(&directory, handler)) {
-                if let Err(reason) = self.try_to_settle(handler).await {
+            while self.directory().is_some_and(|directory| is_unsettled(&directory, instance)) {
+                if let Err(reason) = self.try_to_settle(instance).await {
                     tracing::debug!(
-                        group = handler.group,
+                        group = instance.group,
                         reason,
                         "cannot change the members of a group yet"
                     );
@@ -154,28 +142,28 @@ impl Groups {
         self.parts.leaderships.raise();
     }
 
-    async fn try_to_settle(&self, handler: &Handler) -> Result<(), String> {
+    async fn try_to_settle(&self, instance: &Instance) -> Result<(), String> {
         // With an old placement, this leader could undo a move that an earlier leader has reported as settled.
-        catch_up(&self.directory_replica.handler, PAUSE_MAX).await?;
+        self.directory_replica.instance.catch_up(PAUSE_MAX).await?;
         let target = || {
             self.directory()
-                .filter(|directory| is_unsettled(directory, handler))
-                .and_then(|directory| wanted(&directory, handler.group))
+                .filter(|directory| is_unsettled(directory, instance))
+                .and_then(|directory| wanted(&directory, instance.group))
         };
         let Some((members, version)) = target() else { return Ok(()) };
         let has_changed = || {
-            let now = self.directory().and_then(|directory| wanted(&directory, handler.group));
+            let now = self.directory().and_then(|directory| wanted(&directory, instance.group));
             now.is_none_or(|(other, of_version)| other != members || of_version != version).then_some(())
         };
         tokio::select! {
             biased;
             () = self.local.changes.until(has_changed) => return Ok(()),
-            reached = handler.changer.reach(&members) => reached.map_err(|refusal| refusal.reason)?,
+            reached = instance.changer.reach(&members) => reached.map_err(|refusal| refusal.reason)?,
         }
-        if handler.group == DIRECTORY_GROUP {
+        if instance.group == DIRECTORY_GROUP {
             return Ok(());
         }
-        self.report_match(handler, version);
+        self.report_match(instance, version);
         let is_recorded =
             self.local.changes.until(|| target().is_none_or(|(_, now)| now != version).then_some(()));
         runtime::timeout(PAUSE_MAX, is_recorded)
@@ -183,8 +171,8 @@ impl Groups {
             .map_err(|_| "the directory has not recorded the change".to_owned())
     }
 
-    fn report_match(&self, handler: &Handler, version: u64) {
-        let (group, versions) = (handler.group, handler.replica.version_entry().versions);
+    fn report_match(&self, instance: &Instance, version: u64) {
+        let (group, versions) = (instance.group, instance.replica.version_entry().versions);
         lock(&self.settled).insert(group, Settled { group, version, versions });
         self.has_settled.raise();
     }
@@ -212,14 +200,14 @@ impl Groups {
             runtime::sleep(election).await;
             let before = std::mem::take(&mut terms);
             for hosted in self.replicas.started().into_iter().filter(|hosted| hosted.leads()) {
-                let (group, term) = (hosted.handler.group, hosted.handler.consensus.leadership().term);
+                let (group, term) = (hosted.instance.group, hosted.instance.consensus.leadership().term);
                 terms.insert(group, term);
                 // A new leader waits for one round. Its predecessor may decline the group, but its pulses say so only a moment later.
                 if before.get(&group) != Some(&term) {
                     continue;
                 }
                 let Some(successor) = self.intended_leader(&hosted) else { continue };
-                match hosted.handler.changer.hand_over.run(Some(BTreeSet::from([successor]))).await {
+                match hosted.instance.changer.hand_over.run(Some(BTreeSet::from([successor]))).await {
                     Ok(_) => crate::sometimes!("a group returns to its intended leader"),
                     Err(refusal) => {
                         tracing::debug!(group, reason = refusal.reason, "cannot return a leadership")
@@ -232,7 +220,7 @@ impl Groups {
     /// The replica to which this node should hand a group now.
     fn intended_leader(&self, hosted: &Hosted) -> Option<RaftId> {
         let (directory, liveness, now) = (self.directory()?, &self.parts.liveness, Instant::now());
-        let group = hosted.handler.group;
+        let group = hosted.instance.group;
         let placement =
             directory.placements.get(&group).filter(|placement| placement.leader != self.disk().node)?;
         if !placement.is_settled || !hosted.leads() {
@@ -253,7 +241,7 @@ impl Groups {
 
 /// Closes the door of a group whose newest snapshot is too large. A leader takes a new snapshot if the state may have become too large.
 pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
-    let Handler { replica, .. } = &*hosted.handler;
+    let Instance { replica, .. } = &*hosted.instance;
     let limit = name.limits.state_bytes.map_or(u64::MAX, |bytes| bytes / u64::from(name.count));
     let (measured, added) =
         (replica.telemetry().snapshot_bytes.load(Ordering::Relaxed), replica.bytes_since_snapshot());
@@ -265,7 +253,7 @@ pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
         let measuring = hosted.clone();
         hosted.tasks.add(runtime::spawn(async move {
             // The snapshot manager reports its own failures.
-            if measuring.handler.source.snapshots.take_now().await.is_err() {
+            if measuring.instance.snapshots.take_now().await.is_err() {
                 runtime::sleep(PAUSE_MAX).await;
             }
             measuring.is_measuring.store(false, Ordering::SeqCst);

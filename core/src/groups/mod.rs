@@ -8,7 +8,6 @@
 //!
 //! | module | runs on | task |
 //! |---|---|---|
-//! | `endpoint` | each node | passes each message to the replica of its group |
 //! | `replicas` | each node | starts, stops and erases replicas, as the directory says |
 //! | `pulses` | each node | watches the other nodes |
 //! | `sleep` | each replica | decides when the replica sends heartbeats, stands for election, or sleeps |
@@ -48,7 +47,6 @@ mod planner;
 mod stores;
 mod hosted;
 mod replicas;
-mod endpoint;
 mod pulses;
 mod sleep;
 mod leading;
@@ -65,36 +63,29 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use tokio::sync::{Semaphore, oneshot};
 
-use super::Options;
-use super::handler::Handler;
-use super::shutdown::Tasks;
-use super::wiring::spawn_critical;
-use crate::client::{Client, NameClients};
-use crate::error::{GroupsError, StartError, Stopped};
+use crate::client::{Client, Core};
+use crate::error::StartError;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, check_name};
 use crate::format::identity::{GroupId, RaftId};
-use crate::peers::liveness::Liveness;
+use crate::instance::shutdown::Tasks;
+use crate::instance::wiring::spawn_critical;
+use crate::instance::{Instance, Servers};
 use crate::peers::metadata::NodeMetadata;
-use crate::peers::shares::NodeShares;
 use crate::ports::group_stores::GroupStores;
-use crate::ports::runtime::{self, Signal, Spawner, WorkerPool, lock};
-use crate::ports::transport::{Endpoint, Transport};
+use crate::ports::runtime::{self, Signal};
+use crate::ports::transport::Transport;
 use crate::service::panics::UserValue;
 use crate::service::{Erased, Model, Service};
 pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
-use endpoint::{LocalTransport, Router};
-use hosted::{Hosted, SharedParts};
+use hosted::Hosted;
+pub(crate) use hosted::SharedParts;
 use replicas::Replicas;
-pub(super) use stores::OpenStores;
+pub(crate) use stores::OpenStores;
 
 /// Number of groups that a node starts, stops or hands over at the same time.
 const GROUPS_AT_ONCE: usize = 32;
-
-/// Lowest value of [`Options::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
-const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 
 /// A node that shuts down waits this long for the state machines of its further groups.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
@@ -176,7 +167,7 @@ pub struct Hosting {
 }
 
 /// Checks the definitions. A node that has had groups must not start without them.
-pub(super) fn check(
+pub(crate) fn check(
     hosting: Option<&Hosting>,
     first: GroupId,
     metadata: &NodeMetadata,
@@ -212,7 +203,7 @@ pub(super) fn check(
 }
 
 /// The further groups of one node.
-pub(super) struct Groups {
+pub(crate) struct Groups {
     parts: SharedParts,
     definitions: BTreeMap<String, GroupDefinition>,
     rebalances: bool,
@@ -232,42 +223,25 @@ pub(super) struct Groups {
     declined: Mutex<Vec<GroupId>>,
     /// The members that have failed to send pulses, and whether they have said that their program has no groups.
     silent: Mutex<BTreeMap<RaftId, bool>>,
-    clients: Mutex<BTreeMap<String, Arc<NameClients>>>,
-    /// The node's runtime.
-    spawner: Spawner,
+    /// Whether the further groups have caught up since the node's start. The node's monitor reads this.
+    are_ready: Arc<AtomicBool>,
     tasks: Tasks,
 }
 
 impl Groups {
     /// Opens the directory's replica. No further group takes part before [`Groups::start`].
-    pub(super) async fn open(
-        first: Arc<Handler>,
+    /// `connect` creates a client that uses the directory's servers without the network.
+    pub(crate) async fn open(
+        parts: SharedParts,
         Hosting { definitions, rebalances, .. }: Hosting,
-        stores: Arc<OpenStores>,
-        metadata: Arc<NodeMetadata>,
         transport: Arc<dyn Transport>,
-        options: Options,
+        are_ready: Arc<AtomicBool>,
+        connect: impl FnOnce(Arc<Servers>) -> Core,
     ) -> Result<Arc<Self>, StartError> {
-        first.groups_are_ready.store(false, Ordering::Relaxed);
-        let (liveness, workers) =
-            (Arc::new(Liveness::new(first.identity.id)), WorkerPool::new("lovebird-apply"));
-        let listed = metadata.get().replicas.keys().copied().chain([DIRECTORY_GROUP]).collect();
-        let not_running = Arc::new(hosted::NotRunning::new(listed));
-        let parts = SharedParts {
-            first,
-            options,
-            stores,
-            metadata,
-            liveness,
-            workers,
-            shares: Arc::new(NodeShares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
-            not_running,
-            leaderships: Arc::default(),
-            election_turns: Arc::new(Semaphore::new(sleep::ELECTIONS_AT_ONCE)),
-        };
         replicas::erase_leftovers(&parts).await.map_err(StartError::Storage)?;
         let local = Arc::new(LocalDirectory::default());
-        let (directory_replica, client) = parts.open_directory(DirectoryMachine::new(local.clone())).await?;
+        let directory_replica = parts.open_directory(DirectoryMachine::new(local.clone())).await?;
+        let client = connect(directory_replica.servers.clone());
         let groups = Arc::new(Groups {
             parts,
             definitions: definitions
@@ -286,22 +260,24 @@ impl Groups {
             is_leaving: AtomicBool::new(false),
             declined: Mutex::default(),
             silent: Mutex::default(),
-            clients: Mutex::default(),
-            spawner: Spawner::current(),
+            are_ready,
             tasks: Tasks::default(),
         });
         if let Some(contradiction) = groups.contradiction(&groups.local.get()) {
-            groups.close(&Stopped::Shutdown);
+            groups.close();
             groups.end().await;
             return Err(StartError::Config(contradiction));
         }
         let stopping = groups.clone();
-        groups.spawn(async move { stopping.close(&stopping.first().stop.wait().await) });
+        groups.spawn(async move {
+            stopping.first().stop.wait().await;
+            stopping.close();
+        });
         Ok(groups)
     }
 
     /// Lets the further groups take part in the cluster. The first group has checked that this node may do so.
-    pub(super) fn start(self: &Arc<Self>) {
+    pub(crate) fn start(self: &Arc<Self>) {
         let groups = self.clone();
         self.spawn(async move {
             groups.watch_nodes().await;
@@ -318,7 +294,7 @@ impl Groups {
         self.tasks.add(spawn_critical(&self.first().stop, task));
     }
 
-    fn first(&self) -> &Handler {
+    fn first(&self) -> &Instance {
         &self.parts.first
     }
 
@@ -355,61 +331,12 @@ impl Groups {
         })
     }
 
-    /// Returns the endpoint of all groups. `first` answers for the first group, and knows the caller.
-    pub(super) fn endpoint(self: &Arc<Self>, first: Handler) -> Arc<dyn Endpoint> {
-        Arc::new(Router { first, groups: self.clone() })
-    }
-
-    /// Returns this node's own clients for a name.
-    pub(super) fn clients<'a>(
-        self: &'a Arc<Self>,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Arc<NameClients>, GroupsError>> {
-        Box::pin(async move {
-            if let Some(clients) = lock(&self.clients).get(name) {
-                return Ok(clients.clone());
-            }
-            let first = self.first();
-            let (address, own) = (first.peers.own_address(), self.endpoint(first.clone()));
-            let transport =
-                Arc::new(LocalTransport { address: address.clone(), own, others: self.transport.clone() });
-            let (options, node) = (self.parts.options.client, Some(self.disk().node));
-            let stopped = |reason: Stopped| GroupsError::Unavailable {
-                name: name.to_owned(),
-                reason: reason.summary().to_owned(),
-            };
-            let connecting = NameClients::connect(transport, vec![address], name.to_owned(), options, node);
-            // The node keeps these clients. So their tasks must run in its runtime, not in the caller's.
-            let (mut done, connected) = oneshot::channel();
-            self.spawner.within(|| {
-                runtime::spawn(async move {
-                    tokio::select! {
-                        biased;
-                        () = done.closed() => {}
-                        // An error means that the caller no longer waits.
-                        connected = connecting => drop(done.send(connected)),
-                    }
-                })
-            });
-            let connected = tokio::select! {
-                biased;
-                reason = first.stop.wait() => return Err(stopped(reason)),
-                connected = connected => connected.map_err(|_| GroupsError::Unavailable {
-                    name: name.to_owned(),
-                    reason: "the node's runtime has ended".to_owned(),
-                })??,
-            };
-            let mut clients = lock(&self.clients);
-            match first.stop.get() {
-                Some(reason) => Err(stopped(reason)),
-                None => Ok(clients.entry(name.to_owned()).or_insert(connected).clone()),
-            }
-        })
-    }
-
-    /// Whether a caller of this node's own clients waits for an outcome.
-    pub(super) fn is_awaited(&self) -> bool {
-        lock(&self.clients).values().any(|clients| clients.is_awaited())
+    /// The servers of a further group, or the reason why this node has none.
+    pub(crate) fn servers_of(&self, group: GroupId) -> Result<Arc<Servers>, String> {
+        match group {
+            DIRECTORY_GROUP => Ok(self.directory_replica.servers.clone()),
+            _ => self.replicas.get(group).map(|hosted| hosted.servers.clone()),
+        }
     }
 
     /// All replicas that have started, the directory's first.
@@ -417,19 +344,19 @@ impl Groups {
         [self.directory_replica.clone()].into_iter().chain(self.replicas.started()).collect()
     }
 
-    pub(super) fn handlers(&self) -> Vec<Arc<Handler>> {
-        self.all().iter().map(|hosted| hosted.handler.clone()).collect()
+    pub(crate) fn servers(&self) -> Vec<Arc<Servers>> {
+        self.all().iter().map(|hosted| hosted.servers.clone()).collect()
     }
 
     /// Hands over all groups that this node leads, before it shuts down. Gives up after a few seconds.
-    pub(super) async fn hand_over_all(&self) {
+    pub(crate) async fn hand_over_all(&self) {
         self.is_leaving.store(true, Ordering::SeqCst);
         self.parts.not_running.changes.raise();
         let led = self.all().into_iter().filter(|hosted| hosted.leads());
         let handing_over = stream::iter(led).for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move {
-            if let Err(refusal) = hosted.handler.changer.hand_over.run_briefly().await {
+            if let Err(refusal) = hosted.instance.changer.hand_over.run_briefly().await {
                 tracing::debug!(
-                    group = hosted.handler.group,
+                    group = hosted.instance.group,
                     reason = refusal.reason,
                     "could not hand leadership over"
                 );
@@ -441,18 +368,15 @@ impl Groups {
                 .await;
     }
 
-    /// Makes all further groups refuse their requests, because the node has stopped for this reason.
-    pub(super) fn close(&self, reason: &Stopped) {
+    /// Makes all further groups refuse their requests, because the node has stopped.
+    pub(crate) fn close(&self) {
         drop(self.tasks.abort());
         self.replicas.close();
-        std::mem::take(&mut *lock(&self.clients))
-            .values()
-            .for_each(|clients| clients.close(reason.summary()));
         self.all().iter().for_each(|hosted| hosted.close());
     }
 
     /// Waits until all further groups have ended. Call [`Groups::close`] first.
-    pub(super) async fn end(&self) {
+    pub(crate) async fn end(&self) {
         let ending = stream::iter(self.all())
             .for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move { hosted.end().await });
         if runtime::timeout(END_TIMEOUT, Box::pin(ending) as BoxFuture<'_, ()>).await.is_err() {
@@ -462,7 +386,7 @@ impl Groups {
     }
 
     /// Frees the memory of the replicas, even if somebody still holds the node's endpoint.
-    pub(super) fn forget_replicas(&self) {
+    pub(crate) fn forget_replicas(&self) {
         self.replicas.clear();
     }
 }

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 
 use super::Groups;
 use super::directory::{Command, Move, NO_GROUP};
-use super::leading::catch_up;
 use super::operating::REPLY_TIMEOUT;
 use super::planner::Planner;
 use crate::format::directory::{Arrangement, Directory, Placement, check_name, is_on_disk};
@@ -17,7 +16,7 @@ use crate::raft::Refusal;
 
 impl Groups {
     /// Changes the directory for an operator.
-    pub(super) async fn arrange(&self, arrangement: Arrangement) -> ArrangeReply {
+    pub(crate) async fn arrange(&self, arrangement: Arrangement) -> ArrangeReply {
         match self.try_to_arrange(arrangement).await {
             Ok(index) => ArrangeReply::Done { index },
             Err(Refusal { reason, retry, .. }) => ArrangeReply::Refused { reason, retry },
@@ -27,7 +26,9 @@ impl Groups {
     async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
         let unavailable =
             |reason: &str| Refusal::temporary(format!("the directory is unavailable: {reason}"));
-        catch_up(&self.directory_replica.handler, REPLY_TIMEOUT)
+        self.directory_replica
+            .instance
+            .catch_up(REPLY_TIMEOUT)
             .await
             .map_err(|reason| unavailable(&reason))?;
         let directory = self.directory().ok_or_else(|| unavailable("it is still empty"))?;
@@ -109,9 +110,9 @@ impl Groups {
 
     async fn status_of(&self, replica: RaftId, group: GroupId) -> Option<Status> {
         if replica.node == self.disk().node {
-            return Some(self.replicas.get(group).ok()?.handler.status_now());
+            return Some(self.replicas.get(group).ok()?.instance.status_now());
         }
-        let endpoint = self.directory_replica.handler.peers.endpoint_of(replica, &Default::default());
+        let endpoint = self.directory_replica.instance.peers.endpoint_of(replica, &Default::default());
         let status = runtime::timeout(REPLY_TIMEOUT, endpoint.status(group)).await.ok()?.ok()?;
         (status.id == replica.node).then_some(status)
     }

@@ -24,7 +24,7 @@ pub(crate) struct OpenStores {
 }
 
 impl OpenStores {
-    pub(in crate::node) fn new(stores: Arc<dyn GroupStores>) -> Self {
+    pub(crate) fn new(stores: Arc<dyn GroupStores>) -> Self {
         OpenStores { stores, open: Mutex::new(Some(BTreeMap::new())) }
     }
 
@@ -73,7 +73,7 @@ impl OpenStores {
     }
 
     /// Closes all stores for good. May wait for the disk.
-    pub(in crate::node) fn close_all(&self) {
+    pub(crate) fn close_all(&self) {
         lock(&self.open).take().unwrap_or_default().values().for_each(close);
     }
 }

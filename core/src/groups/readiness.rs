@@ -12,7 +12,7 @@ use super::Groups;
 use super::hosted::Hosted;
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Placement, is_on_disk};
 use crate::format::identity::{GroupId, RaftId};
-use crate::node::handler::Handler;
+use crate::instance::Instance;
 use crate::ports::runtime::lock;
 use crate::ports::transport::Role;
 
@@ -33,7 +33,7 @@ impl Groups {
     /// directory and lost its disk at once. The cluster must then be able to remove it without a directory.
     pub(super) fn has_directory_anywhere(&self) -> bool {
         let has_one = |disk: &_| self.parts.liveness.is_node_up(*disk) && self.had_directory(*disk);
-        self.directory_replica.handler.formation.is_formed()
+        self.directory_replica.instance.formation.is_formed()
             || self.knows_directory()
             || self.first().consensus.membership().members.keys().any(has_one)
     }
@@ -72,13 +72,13 @@ impl Groups {
             return;
         }
         let running =
-            replicas.iter().map(|hosted| &hosted.handler).filter(|handler| handler.stop.get().is_none());
+            replicas.iter().map(|hosted| &hosted.instance).filter(|instance| instance.stop.get().is_none());
         // The directory's next entry may give this node a group, or make it a voter. So the directory must not lag at all.
-        let is_current = |handler: &&Arc<Handler>| match handler.group {
-            DIRECTORY_GROUP => has_caught_up(handler, 0) && self.local.get().index == directory.index,
-            _ => has_caught_up(handler, LAG_MAX),
+        let is_current = |instance: &&Arc<Instance>| match instance.group {
+            DIRECTORY_GROUP => has_caught_up(instance, 0) && self.local.get().index == directory.index,
+            _ => has_caught_up(instance, LAG_MAX),
         };
-        readiness.caught_up.extend(running.filter(is_current).map(|handler| handler.group));
+        readiness.caught_up.extend(running.filter(is_current).map(|instance| instance.group));
         let (stopped, failed) = (self.parts.not_running.list(), self.parts.not_running.failed());
         let mut excuses = 0;
         let is_ready = |(group, placement): (&GroupId, &Placement)| {
@@ -122,7 +122,7 @@ impl Groups {
     fn has_replaced_lost_disk(&self, directory: &Directory) -> bool {
         let disk = self.disk();
         let is_on_lost_disk = |id: RaftId| id.node == disk.node && !is_on_disk(id, disk);
-        let members = self.directory_replica.handler.replica.position().membership;
+        let members = self.directory_replica.instance.replica.position().membership;
         let node = directory.nodes.get(&disk.node).filter(|node| node.disk == disk);
         node.is_some_and(|node| !node.should_vote() || (members.is_voter(disk) && !members.is_joint()))
             && directory.index >= self.parts.metadata.get().directory_index
@@ -132,16 +132,16 @@ impl Groups {
 
 /// Whether a group is moving to this node, or is being founded, and its leader has not made this replica a voter yet.
 fn is_joining(placement: &Placement, replicas: &[Arc<Hosted>], group: GroupId) -> bool {
-    let place = replicas.binary_search_by_key(&group, |hosted| hosted.handler.group);
+    let place = replicas.binary_search_by_key(&group, |hosted| hosted.instance.group);
     !placement.is_settled
-        && place.is_ok_and(|place| replicas[place].handler.consensus.leadership().role == Role::Learner)
+        && place.is_ok_and(|place| replicas[place].instance.consensus.leadership().role == Role::Learner)
 }
 
 /// Whether a replica lacks at most `lag_max` entries of its leader's log.
-fn has_caught_up(handler: &Handler, lag_max: u64) -> bool {
-    let leadership = handler.consensus.leadership();
-    let applied = handler.replica.position().last.map(|last| last.raft_index);
-    let target = handler.leader_contact.target(leadership.term, Duration::MAX);
+fn has_caught_up(instance: &Instance, lag_max: u64) -> bool {
+    let leadership = instance.consensus.leadership();
+    let applied = instance.replica.position().last.map(|last| last.raft_index);
+    let target = instance.leader_contact.target(leadership.term, Duration::MAX);
     leadership.role == Role::Leader
         || target.zip(applied).is_some_and(|(target, applied)| applied + lag_max >= target.raft_index)
 }

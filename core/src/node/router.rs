@@ -5,12 +5,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
-use super::Groups;
 use crate::format::directory::{Arrangement, DIRECTORY_GROUP};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
+use crate::groups::Groups;
 use crate::node::handler::Handler;
-use crate::node::permissions::{Origin, Permissions};
+use crate::node::permissions::Origin;
 use crate::planted::{self, Bug};
 use crate::ports::access::{Action, Caller, Rejection};
 use crate::ports::budget::Account;
@@ -20,7 +20,7 @@ use crate::ports::transport::{
     HistoryReply, HistoryRequest, ProposeOpen, ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply,
     QueryRequest, Question, ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk,
     SnapshotOffer, SnapshotPiece, SnapshotReply, Status, SubscribeReply, SubscribeRequest, TransferRequest,
-    Transport, TransportError, TransportResult, VoteReply, VoteRequest,
+    TransportError, TransportResult, VoteReply, VoteRequest,
 };
 
 /// The endpoint of a node with further groups, for one connection.
@@ -33,23 +33,22 @@ pub(super) struct Router {
 impl Router {
     /// The handler of a group, for the caller of this connection.
     fn handler(&self, group: GroupId) -> TransportResult<Handler> {
-        let hosted = match group {
-            0 => return Ok(self.first.clone()),
-            DIRECTORY_GROUP => self.groups.directory_replica.clone(),
-            _ => self.groups.replicas.get(group).map_err(TransportError::Refused)?,
-        };
-        let permissions =
-            Permissions { serves_nodes: group != DIRECTORY_GROUP, ..self.first.permissions.clone() };
-        Ok(Handler { permissions, account: self.first.account.clone(), ..(*hosted.handler).clone() })
+        if group == 0 {
+            return Ok(self.first.clone());
+        }
+        let servers = self.groups.servers_of(group).map_err(TransportError::Refused)?;
+        let mut handler = Handler { instance: servers.instance.clone(), servers, ..self.first.clone() };
+        handler.permissions.serves_nodes = group != DIRECTORY_GROUP;
+        Ok(handler)
     }
 
     /// Like [`Router::handler`], for a message from another member. An empty replica of the directory listens only to the cluster's present
-    /// nodes. A removed node may have founded a directory of its own ([`super::steward`]).
+    /// nodes. A removed node may have founded a directory of its own (`steward` in [`crate::groups`]).
     fn peer_handler(&self, route: &Route) -> TransportResult<Handler> {
         let handler = self.handler(route.group)?;
         if route.group == DIRECTORY_GROUP
-            && !handler.formation.is_formed()
-            && !self.first.consensus.membership().members.contains_key(&route.from)
+            && !handler.instance.formation.is_formed()
+            && !self.first.instance.consensus.membership().members.contains_key(&route.from)
         {
             return Err(TransportError::Refused(format!(
                 "this node does not know {} as a member",
@@ -64,7 +63,7 @@ impl Router {
 impl Endpoint for Router {
     fn connected(&self, caller: Caller) -> Option<(Arc<dyn Endpoint>, Account)> {
         let (first, account) = self.first.for_connection(caller);
-        Some((self.groups.endpoint(first), account))
+        Some((Arc::new(Router { first, groups: self.groups.clone() }), account))
     }
 
     fn authorize(&self, action: Action) -> TransportResult<()> {
@@ -134,7 +133,7 @@ impl Endpoint for Router {
         mut open: ProposeOpen,
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
-        let is_stranger = |node| self.first.consensus.membership().find(node).is_none();
+        let is_stranger = |node| self.first.instance.consensus.membership().find(node).is_none();
         if open.group == DIRECTORY_GROUP
             && (!open.forwarded || self.first.permissions.caller.node().is_some_and(is_stranger))
         {
@@ -164,9 +163,9 @@ impl Endpoint for Router {
 
     async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
         match &request.question {
-            Question::Compare { route, comparisons } => {
-                self.first.compare(route, comparisons, |group| self.handler(group).ok().map(Arc::new))
-            }
+            Question::Compare { route, comparisons } => self.first.compare(route, comparisons, |group| {
+                self.handler(group).ok().map(|handler| handler.servers.audit.clone())
+            }),
             _ => self.handler(request.group)?.history(request).await,
         }
     }
@@ -200,7 +199,7 @@ impl Endpoint for Router {
         let handler = self.handler(request.group)?;
         handler.admit_change(&request)?;
         Ok(match request.change {
-            Change::Hold { .. } | Change::Release => handler.changer.serve(request).await,
+            Change::Hold { .. } | Change::Release => handler.instance.changer.serve(request).await,
             _ if request.group != 0 => {
                 let reason = "the directory decides on the members of this group: change the cluster's nodes, or rebalance".to_owned();
                 stream::iter([Ok(ChangeReply::Refused { reason, retry: false })]).boxed()
@@ -224,16 +223,3 @@ impl Endpoint for Router {
 
 /// Memory that one group takes in a [`GroupsReport`].
 const REPORT_ITEM_BYTES: usize = 128;
-
-/// The transport of a node's own clients. It reaches this node without the network.
-pub(super) struct LocalTransport {
-    pub(super) address: String,
-    pub(super) own: Arc<dyn Endpoint>,
-    pub(super) others: Arc<dyn Transport>,
-}
-
-impl Transport for LocalTransport {
-    fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        if address == self.address { self.own.clone() } else { self.others.endpoint(address) }
-    }
-}

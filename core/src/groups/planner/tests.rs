@@ -6,7 +6,7 @@ use super::*;
 use crate::format::directory::{ClusterNode, GroupLimits, Intent};
 use crate::format::identity::ClusterId;
 use crate::format::versions::Versions;
-use crate::node::groups::directory::{Command, Settled, changed};
+use crate::groups::directory::{Command, Settled, changed};
 use crate::service::Model;
 
 /// A directory whose groups follow every move at once.

@@ -1,0 +1,142 @@
+//! An *instance* is one group as it runs on this node: consensus, the replica, the proposer, the reads and the snapshot manager. A node has
+//! one instance for its first group, and one for each [further group](crate::groups) that it holds.
+//!
+//! | module | task |
+//! |---|---|
+//! | `lifecycle` | opens an instance, lets it take part, watches it for failures, and ends it |
+//! | `wiring` | builds the parts, and starts their tasks |
+//! | `supervisor` | watches the instance's role and membership |
+//! | `shutdown` | the order in which the parts end |
+
+mod options;
+pub(crate) mod lifecycle;
+pub(crate) mod wiring;
+pub(crate) mod supervisor;
+pub(crate) mod shutdown;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::audit::Audited;
+use crate::client::queue::Queue;
+use crate::format::identity::{GroupId, Identity};
+use crate::format::versions::VersionEntry;
+use crate::formation::Formation;
+use crate::history::History;
+use crate::members::changer::Changer;
+use crate::peers::Peers;
+use crate::ports::log_store::LogStore;
+use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::{ClusterInfo, Member, Status};
+use crate::raft::Consensus;
+use crate::raft::snapshots::{SnapshotInstaller, SnapshotManagerHandle};
+use crate::read::query_server::QueryServer;
+use crate::read::read_index::ReadRounds;
+use crate::read::round::RoundRunner;
+use crate::read::subscription_server::Source;
+use crate::replica::Replica;
+use crate::replica::stop::Stop;
+use crate::write::proposal::Proposal;
+pub use options::Options;
+use supervisor::LeaderContact;
+
+/// The parts with which the node's own tasks observe and steer one group. Holding them does not keep the group running.
+pub(crate) struct Instance {
+    pub(crate) identity: Identity,
+    pub(crate) group: GroupId,
+    pub(crate) formation: Arc<Formation>,
+    pub(crate) consensus: Consensus,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) log: Arc<dyn LogStore>,
+    pub(crate) snapshots: SnapshotManagerHandle,
+    pub(crate) history: Arc<History>,
+    /// The commands that wait for the proposer.
+    pub(crate) queue: Arc<Queue<Proposal>>,
+    pub(crate) changer: Arc<Changer>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
+    pub(crate) stop: Arc<Stop>,
+    reads: Arc<ReadRounds>,
+}
+
+/// The parts that answer the calls for an instance.
+pub(crate) struct Servers {
+    pub(crate) instance: Arc<Instance>,
+    pub(crate) query_server: QueryServer,
+    pub(crate) rounds: Arc<RoundRunner>,
+    pub(crate) receiving: Arc<SnapshotInstaller>,
+    pub(crate) source: Arc<Source>,
+    pub(crate) audit: Arc<Audited>,
+}
+
+impl Instance {
+    /// The instance's view of itself and its group. Asks no other node.
+    pub(crate) fn status_now(&self) -> Status {
+        let VersionEntry { versions, hold, .. } = self.replica.version_entry();
+        let leadership = self.consensus.leadership();
+        let log = self.log.state();
+        let index_at = |raft_index| self.log.numbering_at(raft_index).map(|n| n.last_index);
+        let (version, membership) = self.consensus.membership_and_version();
+        let members = membership
+            .members
+            .iter()
+            .map(|(id, recorded)| Member {
+                id: id.node,
+                incarnation: id.incarnation,
+                address: self.peers.address(*id, recorded),
+                standing: membership.standing(*id),
+                following: self.changer.following(*id),
+            })
+            .collect();
+        // The commit index from consensus may be out of date. The replica may already have applied later entries.
+        let applied = self.replica.applied_index();
+        let committed =
+            self.consensus.committed().and_then(|id| index_at(id.raft_index)).unwrap_or(0).max(applied);
+        Status {
+            id: self.identity.id.node,
+            role: leadership.role,
+            term: leadership.term,
+            leader: leadership.leader.map(|id| id.node),
+            committed,
+            applied,
+            snapshot: self.replica.snapshot_index(),
+            first: log.first_index,
+            last: log.last_index,
+            members,
+            version,
+            cluster: self.cluster_info(),
+            versions,
+            supported: Some(self.replica.supported()),
+            hold,
+            clock: Some(self.consensus.clock().reading()),
+            history: Some(self.history.status()),
+        }
+    }
+
+    fn cluster_info(&self) -> ClusterInfo {
+        let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
+        // A further group shows its own key. So its subscribers notice if an operator creates the group again.
+        let is_further = self.consensus.on_demand().is_some();
+        let key =
+            if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
+        ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
+    }
+
+    /// Whether this group has a leader, and the pulses say that this leader and a majority run.
+    pub(crate) fn seems_available(&self) -> bool {
+        self.consensus.leadership().leader.is_some_and(|leader| self.peers.seems_up(leader))
+            && self.consensus.membership().is_majority(|id| self.peers.seems_up(id))
+    }
+
+    /// Waits until the replica has applied everything that its group had committed before this call.
+    pub(crate) async fn catch_up(&self, timeout: Duration) -> Result<(), String> {
+        let caught_up = async {
+            let raft_index = self.reads.read_index(Instant::now() + timeout).await?;
+            self.replica.wait_applied(raft_index).await;
+            Ok(())
+        };
+        runtime::timeout(timeout, caught_up)
+            .await
+            .unwrap_or_else(|_| Err("no leader has answered in time".to_owned()))
+    }
+}

@@ -1,0 +1,108 @@
+//! The clients that a node gives to its own program. They reach this node without the network, and end with it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::oneshot;
+
+use super::handler::Handler;
+use crate::client::{ClientOptions, Core, NameClients};
+use crate::error::{GroupsError, Stopped};
+use crate::instance::Instance;
+use crate::ports::runtime::{self, Spawner, lock};
+use crate::ports::transport::{Endpoint, Transport};
+
+/// Creates a client that uses this handler without the network.
+pub(super) fn local_client(handler: Handler, options: ClientOptions) -> Core {
+    let options = ClientOptions { group: handler.instance.group, ..options };
+    let endpoint: Arc<dyn Endpoint> = Arc::new(handler);
+    Core::new(vec![(String::new(), endpoint)], options)
+}
+
+/// The client of the first group, and the clients of each name that the program has asked for.
+pub(super) struct OwnClients {
+    pub(super) first: Core,
+    names: Mutex<BTreeMap<String, Arc<NameClients>>>,
+    transport: Arc<dyn Transport>,
+    options: ClientOptions,
+    /// The node's runtime.
+    spawner: Spawner,
+}
+
+impl OwnClients {
+    pub(super) fn new(first: Handler, transport: Arc<dyn Transport>, options: ClientOptions) -> Self {
+        let first = local_client(first, options);
+        OwnClients { first, names: Mutex::default(), transport, options, spawner: Spawner::current() }
+    }
+
+    /// Returns the clients of a name, and connects them at the first call. `own` is this node's endpoint.
+    pub(super) async fn of_name(
+        &self,
+        name: &str,
+        first: &Instance,
+        own: Arc<dyn Endpoint>,
+    ) -> Result<Arc<NameClients>, GroupsError> {
+        if let Some(clients) = lock(&self.names).get(name) {
+            return Ok(clients.clone());
+        }
+        let address = first.peers.own_address();
+        let transport =
+            Arc::new(LocalTransport { address: address.clone(), own, others: self.transport.clone() });
+        let (options, node) = (self.options, Some(first.identity.id.node));
+        let stopped = |reason: Stopped| GroupsError::Unavailable {
+            name: name.to_owned(),
+            reason: reason.summary().to_owned(),
+        };
+        let connecting = NameClients::connect(transport, vec![address], name.to_owned(), options, node);
+        // The node keeps these clients. So their tasks must run in its runtime, not in the caller's.
+        let (mut done, connected) = oneshot::channel();
+        self.spawner.within(|| {
+            runtime::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = done.closed() => {}
+                    // An error means that the caller no longer waits.
+                    connected = connecting => drop(done.send(connected)),
+                }
+            })
+        });
+        let connected = tokio::select! {
+            biased;
+            reason = first.stop.wait() => return Err(stopped(reason)),
+            connected = connected => connected.map_err(|_| GroupsError::Unavailable {
+                name: name.to_owned(),
+                reason: "the node's runtime has ended".to_owned(),
+            })??,
+        };
+        let mut clients = lock(&self.names);
+        match first.stop.get() {
+            Some(reason) => Err(stopped(reason)),
+            None => Ok(clients.entry(name.to_owned()).or_insert(connected).clone()),
+        }
+    }
+
+    /// Whether a caller waits for an outcome.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.first.is_awaited() || lock(&self.names).values().any(|clients| clients.is_awaited())
+    }
+
+    /// Ends all requests with an error, because the node has stopped for this reason.
+    pub(super) fn close(&self, reason: &Stopped) {
+        self.first.close(reason.summary());
+        let names = std::mem::take(&mut *lock(&self.names));
+        names.values().for_each(|clients| clients.close(reason.summary()));
+    }
+}
+
+/// The transport of a node's own clients. It reaches this node without the network.
+struct LocalTransport {
+    address: String,
+    own: Arc<dyn Endpoint>,
+    others: Arc<dyn Transport>,
+}
+
+impl Transport for LocalTransport {
+    fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
+        if address == self.address { self.own.clone() } else { self.others.endpoint(address) }
+    }
+}
