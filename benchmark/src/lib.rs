@@ -15,6 +15,8 @@
 //! - Compared systems are measured in **interleaved rounds**. In each round every system gets a slice of time, and the order rotates. If
 //!   the machine becomes slower, all systems become slower. So the ratios within a round stay meaningful, even if the absolute values do
 //!   not.
+//! - Lovebird runs with its **default settings**. A setting that users must ask for is a system of its own, such as `lovebird-in-place`.
+//! - Each system is **warmed up** with writes and reads. A round in which one of them answers no call is **rejected** and repeated.
 //! - A result is the **median over all rounds**. It is printed with the minimum and the maximum, which show the noise. The percentiles of
 //!   latencies come from one histogram of all operations.
 //! - Acknowledged writes are **read back and compared** before a result counts. For a cluster, the benchmark reads back only the last write
@@ -24,8 +26,9 @@
 //!
 //! # Output
 //!
-//! The benchmarks print Markdown that can be pasted into a README. The last table compares the results with the goals. A missed goal is
-//! marked but is not an error, because the results also depend on the machine. Progress messages go to standard error.
+//! The benchmarks print Markdown, and `benchmark/page` puts the main tables into `docs/benchmarks.md`. The last table compares the results
+//! with the goals. A missed goal is marked but is not an error, because the results also depend on the machine. Progress messages go to
+//! standard error.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

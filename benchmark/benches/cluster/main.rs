@@ -90,11 +90,7 @@ async fn run(options: &Options) -> Outcome<()> {
     let subjects = subjects(dir.path(), options).await?;
     report.systems(&subjects)?;
     for subject in &subjects {
-        eprintln!("warming up: {}", subject.facts().name);
-        let (warm_up, time) =
-            (scale.first_warm_up / if subject.facts().is("zookeeper") { 1 } else { 10 }, Duration::ZERO);
-        let load = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
-        subject.closed(Clients::Shared, load).await?;
+        warm_up(subject.as_ref(), &scale).await?;
     }
     beside(&subjects, options, &scale, dir.path(), &mut report).await?;
     // Stops the measured systems, because their heartbeats would disturb the remaining parts. These parts measure only new clusters of our
@@ -139,9 +135,13 @@ async fn subjects(dir: &Path, options: &Options) -> Outcome<Vec<Box<dyn Subject>
     if !options.wants_comparison() {
         return Ok(subjects);
     }
-    if options.wants_system("lovebird") {
-        let system = systems::Lovebird::start(&dir.join("beside"), Settings::default()).await?;
-        subjects.push(Box::new(RunningSystem::new(system, dir)));
+    for (name, applies_in_place) in [("lovebird", false), ("lovebird-in-place", true)] {
+        if options.wants_system(name) {
+            let settings = Settings { applies_in_place, ..Settings::default() };
+            let mut system = systems::Lovebird::start(&dir.join(name), settings).await?;
+            system.name = name;
+            subjects.push(Box::new(RunningSystem::new(system, dir)));
+        }
     }
     if options.wants_system("probe") {
         let probe = dir.join("probe");
@@ -163,6 +163,17 @@ async fn subjects(dir: &Path, options: &Options) -> Outcome<Vec<Box<dyn Subject>
         subjects.push(kind.start(&own).await?);
     }
     Ok(subjects)
+}
+
+/// Runs writes and reads without measuring them, over one connection and over many. So no part measures code that is still cold.
+async fn warm_up(subject: &dyn Subject, scale: &Scale) -> Outcome<()> {
+    eprintln!("warming up: {}", subject.facts().name);
+    let warm_up = scale.first_warm_up / if subject.facts().is("zookeeper") { 1 } else { 10 };
+    let mix = Mix { reads: 50, ..Mix::writes(100) };
+    for (clients, callers) in [(Clients::Shared, scale.peak_callers), (Clients::Each, scale.connections[0])] {
+        subject.closed(clients, ClosedLoop { callers, mix, warm_up, time: Duration::ZERO }).await?;
+    }
+    Ok(())
 }
 
 /// Runs the parts that compare systems with each other.

@@ -40,7 +40,7 @@ pub(crate) struct Scale {
     pub(crate) rows_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
-    /// Warm-up after the start of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
+    /// Each of the two warm-ups of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
     pub(crate) first_warm_up: Duration,
     /// Warm-up before each measurement.
     pub(crate) warm_up: Duration,

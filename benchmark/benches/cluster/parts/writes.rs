@@ -4,7 +4,7 @@ use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped};
 use serde_json::{Value, json};
 
 use super::goals::at_least;
-use crate::load::{ClosedLoop, Mix};
+use crate::load::{ClosedLoop, Measurement, Mix};
 use crate::parts::Part;
 use crate::scale::Scale;
 use crate::subject::{Clients, Subject};
@@ -23,6 +23,9 @@ const GOALS: [(usize, &str, f64); 6] = [
 
 /// Goal for a single caller: a write takes at most this number of context switches, in all processes together.
 const SWITCHES_GOAL: f64 = 10.0;
+
+/// The run fails if one round is rejected this often.
+const REJECTIONS_MAX: usize = 10;
 
 /// The results of one system with one number of callers, over all rounds.
 pub(crate) struct Row {
@@ -100,11 +103,8 @@ pub(crate) async fn rows(
             })
             .collect();
         for round in 0..scale.rounds {
-            for turn in 0..subjects.len() {
-                let at = (round + turn) % subjects.len();
-                eprintln!("{callers} callers, round {}: {}", round + 1, of_these[at].system);
-                let load = ClosedLoop { callers, mix, warm_up: scale.warm_up, time: scale.slice };
-                let measured = subjects[at].closed(clients, load).await?;
+            let load = ClosedLoop { callers, mix, warm_up: scale.warm_up, time: scale.slice };
+            for (at, measured) in served_round(subjects, clients, load, round).await? {
                 let row = &mut of_these[at];
                 row.rates.push(measured.rate);
                 row.switches.push(measured.switches());
@@ -117,6 +117,38 @@ pub(crate) async fn rows(
         rows.append(&mut of_these);
     }
     Ok(rows)
+}
+
+/// Measures each system once, and returns the measurements with the positions of their systems.
+///
+/// If a system answers no call in its turn, the whole round is rejected and measured again. A rate of zero would flatter the other
+/// systems, and a repeat of only that turn would compare different moments of a noisy machine.
+async fn served_round(
+    subjects: &[&dyn Subject],
+    clients: Clients,
+    load: ClosedLoop,
+    round: usize,
+) -> Outcome<Vec<(usize, Measurement)>> {
+    let mut silent = String::new();
+    'attempt: for _ in 0..REJECTIONS_MAX {
+        let mut turns = Vec::new();
+        for at in (0..subjects.len()).map(|turn| (round + turn) % subjects.len()) {
+            let name = subjects[at].facts().name;
+            eprintln!("{} callers, round {}: {name}", load.callers, round + 1);
+            let measured = subjects[at].closed(clients, load).await?;
+            if measured.latencies.count() == 0 {
+                eprintln!("the round is rejected: {name} answered no call");
+                silent = name;
+                continue 'attempt;
+            }
+            turns.push((at, measured));
+        }
+        return Ok(turns);
+    }
+    Err(format!(
+        "a round was rejected {REJECTIONS_MAX} times, last because {silent} answered no call; raise --seconds"
+    )
+    .into())
 }
 
 /// The rows as a table.

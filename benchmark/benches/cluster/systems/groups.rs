@@ -220,7 +220,6 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
         .cluster(CLUSTER)
         .id(options.id)
         .listen(options.addresses[usize::try_from(options.id - 1)?].clone())
-        .apply_in_place()
         .data_dir(options.data);
     if options.id > FOUNDERS {
         builder = builder.join(founders);

@@ -48,6 +48,9 @@ pub(crate) struct NodeOptions {
     /// Switches the audit off.
     #[arg(long)]
     without_audit: bool,
+    /// Applies small batches on the async runtime.
+    #[arg(long)]
+    apply_in_place: bool,
     /// Uses TLS, with the files in this directory.
     #[arg(long)]
     certificates: Option<PathBuf>,
@@ -56,7 +59,7 @@ pub(crate) struct NodeOptions {
     trace: Option<PathBuf>,
 }
 
-/// Settings that may differ between clusters.
+/// Settings that may differ between clusters. The default leaves all settings of the library as they are.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Settings {
     /// Extra data in the state, in MiB.
@@ -67,6 +70,8 @@ pub(crate) struct Settings {
     pub(crate) uses_tls: bool,
     /// Whether the audit is off.
     pub(crate) without_audit: bool,
+    /// Whether nodes call `NodeBuilder::apply_in_place`.
+    pub(crate) applies_in_place: bool,
     /// Whether nodes record a trace.
     pub(crate) is_traced: bool,
 }
@@ -89,6 +94,9 @@ impl Lovebird {
             }
             if settings.without_audit {
                 command.arg("--without-audit");
+            }
+            if settings.applies_in_place {
+                command.arg("--apply-in-place");
             }
             if settings.uses_tls {
                 command.arg("--certificates").arg(dir);
@@ -225,7 +233,6 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
         .cluster("benchmark")
         .id(options.id)
         .listen(options.members[own].clone())
-        .apply_in_place()
         .data_dir(options.data);
     for (place, address) in options.members.iter().enumerate() {
         builder = builder.member(place as u64 + 1, address.clone());
@@ -235,6 +242,9 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
     }
     if options.without_audit {
         builder = builder.audit(lovebird::Audit::Off);
+    }
+    if options.apply_in_place {
+        builder = builder.apply_in_place();
     }
     if let Some(dir) = options.certificates {
         builder = builder.tls(read_certificate(&dir, &format!("node-{}", options.id))?);
