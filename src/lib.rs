@@ -72,14 +72,14 @@
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
-//! | follow the log, the replies or the events | [`Client::subscribe`], [`Client::outputs`] |
+//! | follow the log, the replies or the events | [`guide::subscriptions`], [`Client::subscribe`], [`Client::outputs`] |
 //! | look at a past state; find out why replicas differ | [`guide::history`], [`Read::AsOf`], [`history`] |
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
 //! | test | [`testing`] |
 //! | change the members | [`Operator`], [`operate`], and the tool `lovebird` |
 //! | keep strangers out | [`security`], [`NodeBuilder::tls`], [`connect_tls`] |
 //! | see what a node does | [`guide::monitoring`], [`Node::watch`], [`Node::health`] |
-//! | know the limits | [`limits`] |
+//! | know the limits | [`guide::limits`], [`limits`] |
 //!
 //! # The crates behind it
 //!

@@ -1,5 +1,8 @@
 //! Limits for the callers of a node, and what the node does when a caller exceeds them.
 //!
+//! This page covers connections, calls and memory. [The guide](crate::guide::limits) has the limits of a service: the sizes of commands,
+//! replies and events, their nesting, the sessions and the log.
+//!
 //! In the table, *memory* means [`Limits::held_bytes`], which all clients share. One connection may use up to a quarter of the memory that
 //! is still free. If this quarter is less than [`EACH_BYTES`], the connection may still use [`EACH_BYTES`]. Connections from other nodes do
 //! not have this limit. Set [`Limits`] with [`NodeBuilder::limits`](crate::NodeBuilder::limits). All other limits are fixed.

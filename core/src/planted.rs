@@ -104,10 +104,10 @@ bugs! {
     /// If a reply on a stream of appends is lost, the leader waits for that reply for ever. A follower that was cut off gets no more
     /// entries, even after the network has healed.
     WaitForever = "wait-forever",
-    /// If only the last replies of a stream are lost, the leader waits for them for ever. The simulator once found this bug in our code.
+    /// If only the last replies of a stream are lost, the leader waits for them for ever.
     ForgetLostEnd = "forget-lost-end",
     /// A follower needs entries that the leader has just purged from its log. The leader sends only the later entries, so the follower
-    /// misses some. The simulator once found this bug at our boundary to openraft.
+    /// misses some.
     SendBehindGap = "send-behind-gap",
     /// When an entry carries a commit index that was held back, the leader reports this entry itself as committed (breaks promises 4 and 6).
     CommitCarrier = "commit-carrier",

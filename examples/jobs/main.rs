@@ -9,3 +9,6 @@
 
 include!("service.rs");
 include!("node.rs");
+
+#[cfg(test)]
+mod tests;

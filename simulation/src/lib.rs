@@ -5,7 +5,8 @@
 //! simulated ones, and adds faults. Then it checks every promise of the library. If a run breaks a promise, you can repeat this run with
 //! its seed.
 //!
-//! `simulation/README.md` explains how to test your own service. This text explains how the simulator works.
+//! `docs/guide/simulator.md` explains how to test your own service, and `docs/simulator.md` lists the commands.
+//! This text explains how the simulator works.
 //!
 //! # How a run goes
 //!
@@ -126,7 +127,7 @@
 //!
 //! Planted bugs test the simulator itself. The feature `planted` compiles these bugs into the library's production code
 //! (`lovebird_core::planted`). A normal build does not contain them. `cargo sim bugs` counts the seeds that are needed to find each bug.
-//! `bugs.md` in this crate has the results. The template in `examples/` tests the simulator with typical mistakes in services.
+//! `docs/planted-bugs.md` has the results. The template in `examples/` tests the simulator with typical mistakes in services.
 //!
 //! # What is missing
 //!

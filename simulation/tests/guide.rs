@@ -2,7 +2,7 @@
 
 #[test]
 fn guide_and_examples_have_the_same_settings() {
-    let guide = include_str!("../../src/guide/simulator.rs");
+    let guide = include_str!("../../docs/guide/simulator.md");
     let config = include_str!("../../examples/lock-service/.cargo/config.toml");
     assert_eq!(config, include_str!("../../examples/job-queue/.cargo/config.toml"));
     assert_eq!(config, include_str!("../../examples/order-book/.cargo/config.toml"));

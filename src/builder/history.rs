@@ -57,7 +57,7 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     /// Says what this node does if its replies or events differ from those of the other nodes. By default, a replica that a majority
-    /// outvotes stops serving. See [the audit](crate::guide::history#the-audit).
+    /// outvotes stops serving. `docs/audit.md` has the rules.
     pub fn audit(mut self, audit: Audit) -> Self {
         self.settings.options.audit = audit;
         self

@@ -268,8 +268,8 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Limits the number of connections from other machines, and the memory that the node uses for their requests. [`crate::limits`] lists
-    /// all limits.
+    /// Limits the number of connections from other machines, and the memory that the node uses for their requests. [`crate::limits`] has
+    /// the details.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.settings.options.limits = limits;
         self

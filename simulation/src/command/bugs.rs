@@ -38,7 +38,7 @@ const UNDETECTED: &[(Bug, &str)] = &[
     ),
 ];
 
-/// Bugs that need several rare events. The file `bugs.md` shows how many seeds were needed to find each bug.
+/// Bugs that need several rare events. `docs/planted-bugs.md` shows how many seeds were needed to find each bug.
 const RARE: &[Bug] = &[
     Bug::CutDamagedMiddle,
     Bug::TakeTornFrame,

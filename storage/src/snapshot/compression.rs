@@ -5,48 +5,16 @@
 //!
 //! # Why LZ4
 //!
-//! This table shows the speed of one thread in millions of bytes per second. Each chunk had a size of 1 MiB, and the machine had two cores.
-//! Each value is the median of many rounds.
-//!
-//! | content | | ratio | compress | decompress |
-//! |---|---|---:|---:|---:|
-//! | 100,000 variables `v1`, `v2`, … as bincode | LZ4 | 1.38 | 330 | 2,600 |
-//! | | zstd, level 1 | 1.63 | 255 | 820 |
-//! | | zstd, level 3 | 1.75 | 120 | 690 |
-//! | 100,000 variables `account-000001`, … as bincode | LZ4 | 2.31 | 530 | 4,700 |
-//! | | zstd, level 1 | 2.92 | 335 | 1,080 |
-//! | | zstd, level 3 | 2.77 | 180 | 930 |
-//! | lines of JSON | LZ4 | 3.35 | 580 | 1,960 |
-//! | | zstd, level 1 | 5.64 | 425 | 1,200 |
-//! | | zstd, level 3 | 5.77 | 285 | 1,150 |
-//! | random bytes | LZ4 | 1.00 | 7,000 to 9,000 | 12,000 |
-//! | | zstd, level 1 | 1.00 | 3,500 to 4,000 | 10,000 |
-//! | | zstd, level 3 | 1.00 | 3,000 to 3,500 | 10,000 |
-//!
-//! The LZ4 library is written in safe Rust and adds 0.3 s to a clean build. The zstd library is written in C and adds 8 s, or 16 s if the
-//! build is optimized. With zstd, files are 20 to 40 % smaller than with LZ4. But a node has only a few cores, and it needs them to execute
-//! commands. A replica must also decompress a snapshot before it can continue, for example after a start. LZ4 decompresses two to four
-//! times as fast as zstd. Users need a C compiler for zstd, but not for LZ4.
+//! The LZ4 library is written in safe Rust, while zstd needs a C compiler and slows a clean build. zstd makes smaller files. But a node has
+//! only a few cores, and it needs them to execute commands. A replica must also decompress a snapshot before it can continue, for example
+//! after a start, and LZ4 decompresses several times as fast. `docs/benchmarks.md` has the figures.
 //!
 //! # Why it is the default
 //!
-//! This table shows snapshots of 512 MiB that were written and read with a [`SnapshotDirectory`](super::SnapshotDirectory). The machine had
-//! two busy cores and a local disk of 1 GB/s. There were three runs of five or six snapshots. At the same time, another thread did the same
-//! work as the log: it appended 4 KiB to a file, synced the file, and repeated this.
-//!
-//! | content | chunks | file, MiB | written in, s | read in, s | p99 of the append, ms |
-//! |---|---|---:|---:|---:|---:|
-//! | variables | uncompressed | 512 | 2.5 to 3.5 | 0.1 to 0.2 | 5.6 to 13.3 |
-//! | | LZ4 | 299 | 3.4 to 5.1 | 0.2 to 0.6 | 4.7 to 5.6 |
-//! | JSON | uncompressed | 512 | 1.3 to 3.1 | 0.1 to 0.3 | 6.1 to 12.0 |
-//! | | LZ4 | 139 | 2.3 to 2.7 | 0.3 to 0.4 | 4.2 to 7.8 |
-//! | random | uncompressed | 512 | 1.8 to 3.4 | 0.1 to 0.2 | 6.3 to 13.2 |
-//! | | LZ4 | 512 | 1.2 to 3.1 | 0.2 | 4.3 to 12.0 |
-//!
 //! A node writes snapshots in the background, so compression may take some time. But a snapshot must not delay the log, and a smaller file
-//! delays the log less. A smaller file is also sent faster. For example, at 125 MB/s a peer receives the snapshot with JSON in 1.2 s
-//! instead of 4.3 s. For data that cannot be compressed, the attempt costs almost no time. Use [`Compression::Off`] in two cases: the state
-//! is already compressed or encrypted, or the disk and the network are both faster than the compression.
+//! delays the log less. A smaller file is also sent faster. For data that cannot be compressed, the attempt costs almost no time. Use
+//! [`Compression::Off`] in two cases: the state is already compressed or encrypted, or the disk and the network are both faster than the
+//! compression.
 
 use std::fmt;
 use std::io;

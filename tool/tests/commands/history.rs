@@ -11,7 +11,8 @@ use serde_json::json;
 
 use crate::support::{ToolOutput, at, json, json_lines, run};
 
-const GUIDE: &str = include_str!("../../../src/guide/history.rs");
+const GUIDE: &str =
+    concat!(include_str!("../../../docs/guide/history.md"), include_str!("../../../docs/audit.md"));
 
 /// Runs `arithmetic history` with these arguments, separated by spaces.
 fn debug(arguments: &str) -> ToolOutput {
@@ -57,8 +58,8 @@ fn damage(cluster: &mut Cluster, variable: &str, value: i64) {
 /// The commands in the guide, each with its output.
 fn transcript() -> Vec<(&'static str, String)> {
     let mut commands: Vec<(&str, String)> = Vec::new();
-    for block in GUIDE.split("//! ```text\n").skip(1).map(|rest| rest.split_once("//! ```").unwrap().0) {
-        for line in block.lines().map(|line| line.get("//! ".len()..).unwrap_or("")) {
+    for block in GUIDE.split("```text\n").skip(1).map(|rest| rest.split_once("```").unwrap().0) {
+        for line in block.lines() {
             match line.strip_prefix("$ ") {
                 Some(command) => commands.push((command, String::new())),
                 None => commands.last_mut().unwrap().1 += &format!("{line}\n"),

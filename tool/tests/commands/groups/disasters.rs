@@ -75,7 +75,7 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     assert_eq!(nodes.fill("orders"), [2, 4, 6, 8]);
 }
 
-/// Follows the steps in `docs/groups.md`.
+/// Follows the steps in `docs/recovery.md`.
 #[test]
 fn a_group_without_a_majority_is_recreated_after_its_node_was_given_up() {
     let mut nodes = Nodes::start(3, 1, Some(2));

@@ -1,0 +1,79 @@
+//! The guide: from an empty folder to a service in production. Begin with [your first service](first_service). Each page names the next.
+//!
+//! The pages are the files in `docs/guide`, which you can also read without a build.
+//!
+//! # Other pages
+//!
+//! The glossary, the guarantees, the audit, the simulator's reference and the pages for operators are Markdown files in the folder `docs`
+//! of the repository and of this crate's package. `README.md` lists them. For certificates, also see [`crate::security`].
+
+/// A page in `docs/guide` as the documentation of a module. So rustdoc shows the page, and compiles its examples.
+///
+/// A page defines its links as paths in the repository, which lead nowhere in rustdoc. In Markdown the first definition of a label wins,
+/// so the definitions here replace those of the page. `.ci/links` checks that none is missing.
+macro_rules! page {
+    ($file:literal) => {
+        concat!(
+            "[first-service]: crate::guide::first_service\n",
+            "[testing]: crate::guide::testing\n",
+            "[simulator]: crate::guide::simulator\n",
+            "[reads]: crate::guide::reads\n",
+            "[retries]: crate::guide::retries\n",
+            "[timers]: crate::guide::timers\n",
+            "[primary-backup]: crate::guide::primary_backup\n",
+            "[subscriptions]: crate::guide::subscriptions\n",
+            "[upgrades]: crate::guide::upgrades\n",
+            "[large-states]: crate::guide::large_states\n",
+            "[groups]: crate::guide::groups\n",
+            "[members]: crate::guide::members\n",
+            "[monitoring]: crate::guide::monitoring\n",
+            "[history]: crate::guide::history\n",
+            "[limits]: crate::guide::limits\n",
+            "[connection-limits]: mod@crate::limits\n",
+            "[audit]: crate::guide#other-pages\n",
+            "[benchmarks]: crate::guide#other-pages\n",
+            "[guarantees]: crate::guide#other-pages\n",
+            "[operate-groups]: crate::guide#other-pages\n",
+            "[operations]: crate::guide#other-pages\n",
+            "[recovery]: crate::guide#other-pages\n",
+            "[rolling-upgrades]: crate::guide#other-pages\n",
+            "[security]: crate::guide#other-pages\n",
+            "[simulation]: crate::guide#other-pages\n",
+            "[tool]: crate::guide#other-pages\n",
+            "[watching]: crate::guide#other-pages\n",
+            "\n",
+            include_str!(concat!("../docs/guide/", $file)),
+        )
+    };
+}
+
+#[doc = page!("first-service.md")]
+pub mod first_service {}
+#[doc = page!("testing.md")]
+pub mod testing {}
+#[doc = page!("simulator.md")]
+pub mod simulator {}
+#[doc = page!("reads.md")]
+pub mod reads {}
+#[doc = page!("retries.md")]
+pub mod retries {}
+#[doc = page!("timers.md")]
+pub mod timers {}
+#[doc = page!("primary-backup.md")]
+pub mod primary_backup {}
+#[doc = page!("subscriptions.md")]
+pub mod subscriptions {}
+#[doc = page!("upgrades.md")]
+pub mod upgrades {}
+#[doc = page!("large-states.md")]
+pub mod large_states {}
+#[doc = page!("groups.md")]
+pub mod groups {}
+#[doc = page!("members.md")]
+pub mod members {}
+#[doc = page!("monitoring.md")]
+pub mod monitoring {}
+#[doc = page!("history.md")]
+pub mod history {}
+#[doc = page!("limits.md")]
+pub mod limits {}
