@@ -19,8 +19,8 @@ const EXIT_CODES: &str =
 
 /// Shows the state of a running Lovebird cluster, and changes its members.
 ///
-/// Give the address of any node with --node; the tool finds the leader by itself. It is safe to repeat a command: the cluster does not make
-/// the same change twice.
+/// Give the address of any node with --node; the tool finds the leader by itself. It is safe to repeat a change of the members: the cluster
+/// does not make the same change twice.
 #[derive(Debug, Parser)]
 #[command(name = "lovebird", version, after_help = EXIT_CODES)]
 pub(crate) struct Args {
