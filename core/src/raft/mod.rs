@@ -27,8 +27,7 @@
 //!   the log which log index, log time and fence are at the end of the snapshot.
 //! - A replication task that openraft has cancelled may still ask for entries that the log has purged. The task would then skip the purged
 //!   entries and send the entries after them. openraft checks for such gaps only in debug builds. So [`log`] returns no entries in this
-//!   case. The simulator found this bug with one of 6,500 seeds. With this seed, a follower's log engine refused the entries after the gap,
-//!   and the follower stopped.
+//!   case. Otherwise a follower's log engine would refuse the entries after the gap, and the follower would stop.
 //! - Several appends in a row may have the same last entry. When a follower replies to the first of these appends, openraft treats all of
 //!   them as answered. So openraft may trust an expired lease, or confirm a read too early. We match each reply to its own request, and
 //!   check the replies ourselves before a read is answered ([`leadership::followers`], [`leadership::confirm`]).

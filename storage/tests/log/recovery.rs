@@ -60,8 +60,8 @@ fn torn_tail_is_cut_at_every_byte_of_the_last_frame() {
     }
 }
 
-/// A mark after the last frame proves that the frame was synced. But the mark itself is not synced. The simulator found this bug: a node
-/// refused a damaged log, and then a power failure destroyed the mark. After that, the node opened the log without the damaged part.
+/// A mark after the last frame proves that the frame was synced. But the mark itself is not synced. So a power failure could destroy
+/// it after a node has refused a damaged log. The node would then open the log without the damaged part.
 #[test]
 fn damage_that_was_refused_is_still_refused_after_a_power_loss() {
     let disk = MemoryDisk::new();

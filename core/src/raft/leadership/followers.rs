@@ -19,7 +19,7 @@ use crate::ports::transport::Acknowledged;
 /// This type works around a bug in openraft. Several requests in a row may have the same last entry. When a follower replies to the first
 /// of these requests, openraft treats all of them as answered. So if the leader's process was paused for a long time, the leader could
 /// trust a lease that had already expired. The leader could also answer a new read too early, because the reply to an older request seemed
-/// to confirm the read. The simulator found this bug.
+/// to confirm the read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers {
     all: Arc<Mutex<BTreeMap<RaftId, Arc<Follower>>>>,
