@@ -42,6 +42,11 @@ const DRIVERS: &[Driver] = &[
         names: &["Instant::now", "SystemTime::now", "thread::Builder", "thread::sleep", "thread_rng"],
         reason: "the ordinary runtime: the system's time, threads and random numbers",
     },
+    Driver {
+        file: "core/src/ports/runtime/ordinary/virtual_time.rs",
+        names: &["Instant::now", "SystemTime::now"],
+        reason: "the same",
+    },
     Driver { file: "core/src/ports/runtime/ordinary/raft.rs", names: &["thread_rng"], reason: "the same" },
     Driver {
         file: "core/src/ports/runtime/simulated/raft.rs",

@@ -31,6 +31,9 @@ pub(crate) use time_limit::TimeLimit;
 // The runtime for openraft. It is public only because test suites check it.
 #[doc(hidden)]
 pub use chosen::Raft;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use ordinary::{is_virtual, wait_in_job};
 #[cfg(madsim)]
 pub use simulated::{Clocks, Simulation};
 
@@ -79,14 +82,16 @@ pub fn random_u64() -> u64 {
 }
 
 /// Blocks the thread of a [`Worker`] for `duration`. In a simulation, no time passes during a job, so this does nothing.
-pub(crate) fn rest(duration: Duration) {
+#[doc(hidden)]
+pub fn rest(duration: Duration) {
     chosen::rest(duration);
 }
 
 /// Makes the thread of a [`Worker`] give way to the other threads, for good. Works only on Linux.
 pub(crate) fn give_way() {
+    // In virtual time, the whole test waits for this thread.
     #[cfg(all(target_os = "linux", not(madsim)))]
-    {
+    if !is_virtual() {
         /// With this value, a busy thread gets about a tenth of a core that an ordinary thread needs, too.
         const NICE: i32 = 10;
         // On Linux, each thread has a priority of its own. An error means that the priority is even lower.

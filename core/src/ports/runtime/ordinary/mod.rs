@@ -1,9 +1,10 @@
 //! The runtime for production: tokio, the system's clock, and one thread for each [`Worker`].
 //!
-//! No other module of this crate reads clocks or starts threads.
+//! No other module of this crate reads clocks or starts threads. If a test pauses tokio's clock, all of this follows ([`virtual_time`]).
 
 mod pool;
 mod raft;
+mod virtual_time;
 
 use std::cell::Cell;
 use std::future::Future;
@@ -16,6 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Elapsed;
 pub use pool::WorkerPool;
 pub use raft::Raft;
+pub use virtual_time::{is_virtual, wait_in_job};
 
 /// A point in time. The clock never goes back. The value has no meaning outside this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,11 @@ pub struct Instant(std::time::Instant);
 impl Instant {
     /// The current time.
     pub fn now() -> Self {
+        Instant(tokio::time::Instant::now().into_std())
+    }
+
+    /// The current time of the system, even in virtual time.
+    fn real() -> Self {
         Instant(std::time::Instant::now())
     }
 
@@ -102,13 +109,17 @@ pub(super) async fn yield_now() {
 }
 
 pub(super) fn unix_time() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = virtual_time::wall_clock().unwrap_or_else(SystemTime::now);
+    let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A value that changes with each tick of the system's coarse clock. `None` if the system has no such clock.
+/// A value that changes with each tick of the system's coarse clock. `None` if the system has no such clock, and in virtual time.
 #[inline]
 pub(super) fn coarse_tick() -> Option<u64> {
+    if virtual_time::wall_clock().is_some() {
+        return None;
+    }
     cfg_select! {
         target_os = "linux" => {
             let now = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
@@ -151,7 +162,9 @@ thread_local! {
 }
 
 pub(super) fn rest(duration: Duration) {
-    thread::sleep(duration);
+    if !wait_in_job(sleep(duration)) {
+        thread::sleep(duration);
+    }
 }
 
 pub(super) fn on_large_stack(job: &mut (impl FnMut() + Send)) {
@@ -184,6 +197,8 @@ pub struct Worker(Threads);
 enum Threads {
     Own(mpsc::Sender<Job>),
     Shared(Arc<pool::JobQueue>),
+    /// A task passes the jobs to another worker.
+    Virtual(tokio::sync::mpsc::UnboundedSender<Job>),
 }
 
 impl std::fmt::Debug for Worker {
@@ -208,7 +223,7 @@ impl Worker {
     pub fn try_start(name: &str) -> io::Result<Worker> {
         let (jobs, queue) = mpsc::channel::<Job>();
         start_thread(name, move || queue.into_iter().for_each(|job| job()))?;
-        Ok(Worker(Threads::Own(jobs)))
+        Ok(virtual_time::follow(Worker(Threads::Own(jobs))))
     }
 
     /// Queues a job. If a job panics, the worker ends and drops all later jobs.
@@ -217,6 +232,7 @@ impl Worker {
             // An error means that the thread has ended after a panic. The job is then dropped, and code that waits for it notices that.
             Threads::Own(jobs) => _ = jobs.send(Box::new(job)),
             Threads::Shared(queue) => queue.submit(Box::new(job)),
+            Threads::Virtual(jobs) => _ = jobs.send(Box::new(job)),
         }
     }
 }

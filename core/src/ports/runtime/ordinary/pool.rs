@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Job, Threads, Worker, rest, start_thread};
+use super::{Job, Threads, Worker, rest, start_thread, virtual_time};
 use crate::ports::runtime::{Instant, lock};
 
 /// Longest time for which a worker waits for a thread, before the pool starts another one.
@@ -37,7 +37,8 @@ impl WorkerPool {
 
     /// Creates a worker.
     pub fn worker(&self) -> Worker {
-        Worker(Threads::Shared(Arc::new(JobQueue { pool: self.0.clone(), state: Mutex::default() })))
+        let queue = JobQueue { pool: self.0.clone(), state: Mutex::default() };
+        virtual_time::follow(Worker(Threads::Shared(Arc::new(queue))))
     }
 }
 
@@ -64,7 +65,7 @@ struct PoolState {
 impl Pool {
     fn schedule(self: &Arc<Self>, queue: Arc<JobQueue>) {
         let mut state = lock(&self.state);
-        state.ready.push_back((Instant::now(), queue));
+        state.ready.push_back((Instant::real(), queue));
         if state.idle >= state.ready.len() {
             drop(state);
             return self.has_work.notify_one();
@@ -98,16 +99,16 @@ impl Pool {
             let unfinished = queue.run_one();
             state = lock(&self.state);
             (state.idle, state.finished) = (state.idle + 1, state.finished + 1);
-            state.ready.extend(unfinished.map(|queue| (Instant::now(), queue)));
+            state.ready.extend(unfinished.map(|queue| (Instant::real(), queue)));
         }
     }
 
     /// Adds threads while workers wait too long. Ends when no worker has waited for a while.
     fn watch(self: &Arc<Self>) {
-        let (mut last_wait, mut finished) = (Instant::now(), 0);
+        let (mut last_wait, mut finished) = (Instant::real(), 0);
         loop {
             rest(WAIT_MAX / 2);
-            let (mut state, now) = (lock(&self.state), Instant::now());
+            let (mut state, now) = (lock(&self.state), Instant::real());
             let is_blocked = std::mem::replace(&mut finished, state.finished) == state.finished;
             match state.ready.get(state.idle) {
                 Some((since, _)) if since.until(now) >= WAIT_MAX => {
