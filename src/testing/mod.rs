@@ -41,40 +41,54 @@
 //! | cut the network | [`Cluster::partition`], [`Cluster::isolate`], [`Cluster::cut`], [`Cluster::heal_all`] |
 //! | let an hour pass | [`Cluster::advance_time`] |
 //! | compare the replicas | [`Cluster::assert_equal_states`] |
-//!
-//! These tests use real time and real threads, so two runs of a test may differ. To search thousands of schedules and to replay a failure,
-//! use the simulator (`lovebird-simulation`).
+//! | test a service that is split into groups | [`Cluster::with_groups`] |
 //!
 //! Every method panics if its work takes longer than a minute, or if a node cannot start.
+//!
+//! # Virtual time
+//!
+//! By default, a cluster uses real time and real threads. For virtual time, enable tokio's feature `test-util` in your
+//! `[dev-dependencies]`, and begin the test with this line:
+//!
+//! ```text
+//! #[tokio::test(start_paused = true)]
+//! ```
+//!
+//! Whenever all nodes and the test wait, the clock then jumps to the next timer. So timeouts and elections take no real time, and a busy
+//! machine causes none. [`Context::time`](crate::Context::time) follows this clock. A write to the log takes a millisecond. Calls of your
+//! service and messages take no time. There are four rules:
+//!
+//! - Read the time from `tokio::time::Instant` or from the `Context`. The clocks of `std::time` still show real time.
+//! - A loop that waits for something must sleep. Time stands still while a task only yields or only queries.
+//! - The service must not wait for the test, because the test does not run during a call of the service. The node panics after two minutes.
+//! - The nodes still send each heartbeat. To skip hours, call [`Cluster::advance_time`].
+//!
+//! In both modes, two runs of a test may differ, because election timeouts are random. To search thousands of schedules and to replay a
+//! failure, use the simulator (`lovebird-simulation`).
 
+mod groups;
+mod hosts;
 mod network;
 mod node_parts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lovebird_core::client::subscription::Event;
 use lovebird_core::client::{Client, ClientOptions};
-use lovebird_core::error::StartError;
-use lovebird_core::format::entry::{Entry, EntryId};
-use lovebird_core::format::identity::{ClusterId, NodeId, RaftId};
-use lovebird_core::format::record::{Record, records};
-use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::node::{Node, Options};
-use lovebird_core::ports::log_store::LogStore;
-use lovebird_core::ports::metadata_store::MetadataStore;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Role;
 use lovebird_core::service::Service;
 use lovebird_core::service::state_machine::Snapshot;
-use lovebird_storage::log::IfMissing;
-use lovebird_storage::{LogOptions, MemoryDisk, MetadataFile};
 use lovebird_transport::MemoryNetwork;
 
+use hosts::{Host, Machine};
 #[doc(hidden)]
 pub use node_parts::parts;
 
@@ -87,39 +101,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const CLIENT: &str = "client";
 
 /// A cluster whose nodes all run in this process. The initial nodes have the ids 1, 2, 3 and so on.
+// The hidden fields are for Lovebird's own tests. A change affects the nodes that start after it.
 pub struct Cluster<S> {
     #[doc(hidden)]
     pub network: MemoryNetwork,
-    initial_members: BTreeSet<NodeId>,
+    #[doc(hidden)]
+    pub initial_members: BTreeSet<NodeId>,
+    /// The running nodes.
+    #[doc(hidden)]
+    pub nodes: BTreeMap<NodeId, Node<S>>,
+    #[doc(hidden)]
+    pub options: Options,
+    #[doc(hidden)]
+    pub make: Arc<dyn Fn(NodeId) -> S + Send + Sync>,
+    /// Returns the groups that the program of a node defines.
+    #[doc(hidden)]
+    pub define: Box<dyn Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync>,
+    #[doc(hidden)]
+    pub rebalances: bool,
+    /// The number of replicas for all names, if the test has chosen one.
+    replicas: Option<u32>,
     hosts: BTreeMap<NodeId, Host>,
-    running: BTreeMap<NodeId, RunningNode<S>>,
-    options: Options,
+    /// `None` if network and disks are in memory.
+    machine: Option<Machine<S>>,
     /// Wall clocks of the nodes that do not use the system clock.
     clocks: BTreeMap<NodeId, fn() -> u64>,
-    make: Arc<dyn Fn(NodeId) -> S + Send + Sync>,
     starts: u32,
     /// The log time after the last [`Cluster::advance_time`], or 0.
     advanced_time_ns: AtomicU64,
-}
-
-struct RunningNode<S> {
-    node: Node<S>,
-    log: Arc<dyn LogStore>,
-}
-
-/// The parts of a node that remain after its process has ended.
-struct Host {
-    address: String,
-    disk: MemoryDisk,
-    incarnation: u64,
-    /// True if the disk holds a log.
-    has_log: bool,
-}
-
-impl Host {
-    fn new(address: String, incarnation: u64) -> Host {
-        Host { address, disk: MemoryDisk::new(), incarnation, has_log: false }
-    }
+    /// Whether the nodes have started in virtual time.
+    is_virtual: bool,
 }
 
 /// Options for short tests: elections take a fraction of a second.
@@ -153,22 +164,47 @@ impl<S: Service> Cluster<S> {
         options: Options,
         make: impl Fn(NodeId) -> S + Send + Sync + 'static,
     ) -> Cluster<S> {
-        let mut cluster = Cluster {
-            network,
+        let mut cluster = Cluster::new(size, make).with_options(options);
+        cluster.network = network;
+        cluster.started().await
+    }
+
+    /// Prepares `size` nodes with [`quick`] options. [`Cluster::started`] starts them. `make` creates the service of the node with this id.
+    pub fn new(size: u64, make: impl Fn(NodeId) -> S + Send + Sync + 'static) -> Cluster<S> {
+        Cluster {
+            network: MemoryNetwork::new(),
             initial_members: (1..=size).collect(),
-            hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
-            running: BTreeMap::new(),
-            options: Options { listens_before_founding: false, ..options },
-            clocks: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            options: quick(),
             make: Arc::new(make),
+            define: Box::new(|_| Vec::new()),
+            rebalances: false,
+            replicas: None,
+            hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
+            machine: None,
+            clocks: BTreeMap::new(),
             starts: 0,
             advanced_time_ns: AtomicU64::new(0),
-        };
-        for id in 1..=size {
-            cluster.restart(id).await;
+            is_virtual: false,
         }
-        cluster.options = options;
-        cluster
+    }
+
+    /// Sets the options of the nodes.
+    #[must_use]
+    pub fn with_options(mut self, options: Options) -> Self {
+        self.options = options;
+        self
+    }
+
+    /// Starts the nodes of a [new](Cluster::new) cluster.
+    pub async fn started(mut self) -> Self {
+        // A new network holds no former cluster, so the founder need not listen for one.
+        let listens = std::mem::replace(&mut self.options.listens_before_founding, false);
+        for id in self.ids() {
+            self.restart(id).await;
+        }
+        self.options.listens_before_founding = listens;
+        self
     }
 
     /// Creates a client that can reach all nodes. Its timeout is one minute.
@@ -184,13 +220,22 @@ impl<S: Service> Cluster<S> {
 
     #[doc(hidden)]
     pub fn client_with(&self, host: &str, ids: &[NodeId], options: ClientOptions) -> Client<S> {
+        self.check_clock();
         let addresses = ids.iter().map(|id| self.address(*id));
         Client::over_with(&self.network.transport(host), addresses, options)
     }
 
     /// Returns the running node with this id.
     pub fn node(&self, id: NodeId) -> &Node<S> {
-        &self.running.get(&id).unwrap_or_else(|| panic!("node {id} does not run")).node
+        self.nodes.get(&id).unwrap_or_else(|| panic!("node {id} does not run"))
+    }
+
+    /// A node chooses between real and virtual time at its start.
+    fn check_clock(&self) {
+        assert!(
+            self.nodes.is_empty() || self.is_virtual || !runtime::is_virtual(),
+            "the clock was paused after the cluster had started: use `#[tokio::test(start_paused = true)]`"
+        );
     }
 
     /// The ids of all nodes, running or not.
@@ -203,139 +248,13 @@ impl<S: Service> Cluster<S> {
         self.ids().into_iter().filter(|other| *other != id).collect()
     }
 
-    // ----- processes and disks -----
-
-    /// Simulates a power failure of a node. The node's disk keeps only the data that was synced.
-    pub async fn kill(&mut self, id: NodeId) {
-        self.network.unregister(&self.address(id));
-        // A node without power sends nothing. Links that the test has cut itself stay cut.
-        let mut reachable = self.ids();
-        reachable.retain(|other| !self.network.is_cut(&self.address(id), &self.address(*other)));
-        reachable.iter().for_each(|other| self.cut(id, *other));
-        let running = self.running.remove(&id).unwrap_or_else(|| panic!("node {id} does not run"));
-        running.node.abort().await;
-        self.hosts[&id].disk.crash_keeping(&mut || false);
-        reachable.iter().for_each(|other| self.heal(id, *other));
-    }
-
-    /// Ends all running nodes.
-    pub async fn kill_all(&mut self) {
-        for id in self.ids() {
-            if self.running.contains_key(&id) {
-                self.kill(id).await;
-            }
-        }
-    }
-
-    /// Starts a killed node again.
-    pub async fn restart(&mut self, id: NodeId) {
-        if let Err(error) = self.start_again(id, IfEmpty::Form).await {
-            panic!("node {id} cannot start: {error}");
-        }
-    }
-
-    /// Starts a new node, which waits until [`Operator::change`](crate::Operator::change) adds it.
-    #[doc(hidden)]
-    pub async fn join(&mut self, id: NodeId) {
-        self.hosts.insert(id, Host::new(format!("node-{id}"), 100 + id));
-        if let Err(error) = self.start_again(id, IfEmpty::Wait).await {
-            panic!("node {id} cannot start: {error}");
-        }
-    }
-
-    #[doc(hidden)]
-    pub async fn start_again(&mut self, id: NodeId, if_empty: IfEmpty) -> Result<(), StartError> {
-        assert!(!self.running.contains_key(&id), "node {id} still runs: kill it first");
-        self.starts += 1;
-        let host = &self.hosts[&id];
-        let missing = if host.has_log { IfMissing::Refuse } else { IfMissing::Create };
-        let log_options = LogOptions { missing, ..LogOptions::default() };
-        let mut members = BTreeMap::from([(id, host.address.clone())]);
-        let mut contacts = Vec::new();
-        if self.initial_members.contains(&id) {
-            members.extend(self.initial_members.iter().map(|id| (*id, self.address(*id))));
-        } else {
-            contacts.extend(self.others(id).into_iter().map(|other| self.address(other)));
-        }
-        let disk = Arc::new(host.disk.clone());
-        let id_in_raft = RaftId::new(id, host.incarnation);
-        let mut parts = parts(&self.network, disk, id_in_raft, members, &log_options);
-        parts.identity.initial_members = self.initial_members.clone();
-        parts.identity.cluster = ClusterId::of("in memory", &self.initial_members);
-        parts.identity.model = S::MODEL;
-        parts.identity.starts = self.starts;
-        parts.contacts = contacts;
-        parts.if_empty = if_empty;
-        let log = parts.log.clone();
-        let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.options.wall_clock);
-        let options = Options { wall_clock, ..self.options };
-        let node = Node::open((self.make)(id), parts, options).await?;
-        let make = self.make.clone();
-        node.replay_with(move || make(id));
-        if let time @ 1.. = self.advanced_time_ns.load(Ordering::Relaxed) {
-            node.advance_log_time(time);
-        }
-        let address = self.hosts[&id].address.clone();
-        self.network.register(&address, node.endpoint());
-        if let Err(error) = node.join().await {
-            self.network.unregister(&address);
-            node.abort().await;
-            return Err(error);
-        }
-        self.host_mut(id).has_log = true;
-        self.running.insert(id, RunningNode { node, log });
-        Ok(())
-    }
-
-    fn host_mut(&mut self, id: NodeId) -> &mut Host {
-        self.hosts.get_mut(&id).unwrap_or_else(|| panic!("there is no node {id}"))
-    }
-
-    /// Gives a stopped node a new, empty disk.
-    #[doc(hidden)]
-    pub fn lose_disk(&mut self, id: NodeId) {
-        let host = self.host_mut(id);
-        *host = Host::new(host.address.clone(), host.incarnation + 1000);
-    }
-
-    /// Gives a stopped node another disk. The node keeps its old identity.
-    #[doc(hidden)]
-    pub fn put_disk(&mut self, id: NodeId, disk: MemoryDisk) {
-        self.host_mut(id).disk = disk;
-    }
-
-    #[doc(hidden)]
-    pub fn disk(&self, id: NodeId) -> &MemoryDisk {
-        &self.hosts[&id].disk
-    }
-
-    /// Gives a node another wall clock. The node uses the new clock after its next start.
-    #[doc(hidden)]
-    pub fn set_clock(&mut self, id: NodeId, clock: fn() -> u64) {
-        self.clocks.insert(id, clock);
-    }
-
-    /// Changes the options of all nodes that start from now on.
-    #[doc(hidden)]
-    pub fn set_options(&mut self, options: Options) {
-        self.options = options;
-    }
-
-    /// Gives a stopped node another address.
-    #[doc(hidden)]
-    pub fn move_to(&mut self, id: NodeId, address: &str) {
-        self.host_mut(id).address = address.to_owned();
-    }
-
-    // ----- leaders, time and states -----
-
     /// Waits until all running nodes follow the same leader. Returns its id.
     pub async fn leader(&self) -> NodeId {
+        self.check_clock();
         until("all nodes follow one leader", || {
-            let mut leaders = self.running.values().map(|running| running.node.status().leader);
+            let mut leaders = self.nodes.values().map(|node| node.status().leader);
             let first = leaders.next()??;
-            (self.running.contains_key(&first) && leaders.all(|leader| leader == Some(first)))
-                .then_some(first)
+            (self.nodes.contains_key(&first) && leaders.all(|leader| leader == Some(first))).then_some(first)
         })
         .await
     }
@@ -368,8 +287,9 @@ impl<S: Service> Cluster<S> {
     /// Moves log time forward by the duration `by`. Later commands see the new time in [`Context::time`](crate::Context::time).
     ///
     /// If timers are due by then, waits until a node has applied their wakes. For that, a majority of the nodes must be available.
+    /// The timers of [further groups](Cluster::with_groups) are not covered; in virtual time, sleep until they are due.
     pub async fn advance_time(&self, by: Duration) {
-        let nodes = || self.running.values().map(|running| &running.node);
+        let nodes = || self.nodes.values();
         let latest = || nodes().filter_map(|node| node.status().clock?.log_time_ns).max();
         let before = until("a node knows log time", latest).await;
         let after = before.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
@@ -393,74 +313,58 @@ impl<S: Service> Cluster<S> {
     pub async fn assert_equal_states(&self) {
         // A new leader does not know the commit index yet. But it will commit its whole log.
         until("all nodes have applied their whole log", || {
-            let statuses = self.running.values().map(|running| running.node.status());
+            let statuses = self.nodes.values().map(Node::status);
             let indexes: BTreeSet<u64> = statuses.flat_map(|status| [status.applied, status.last]).collect();
             (indexes.len() == 1).then_some(())
         })
         .await;
-        let mut states = BTreeMap::new();
-        for (id, RunningNode { node, .. }) in &self.running {
-            let first = runtime::timeout(TIMEOUT, node.client().subscribe_with_state().next()).await;
-            let Ok(Ok(Event::State { index, version, snapshot })) = first else {
-                panic!("node {id} does not give its state: {first:?}");
-            };
-            let mut bytes = Vec::new();
-            snapshot.write(&mut bytes).unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
-            let (other, _, expected) = states.entry(index).or_insert((*id, version, bytes.clone()));
-            assert!(bytes == *expected, "nodes {other} and {id} differ at log index {index}");
-        }
-        assert!(states.len() == 1, "commands were proposed while the states were compared");
-        for (index, (id, version, bytes)) in states {
-            let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
-            let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
-            assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
-        }
+        let clients = self.nodes.iter().map(|(id, node)| (*id, node.client())).collect();
+        let (id, index, version, bytes) = common_state(clients).await;
+        let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
+        let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
+        assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
     }
 
     /// Waits until `index` is the last applied log index on all running nodes.
     #[doc(hidden)]
     pub async fn applied(&self, index: u64) {
         until("all nodes have applied the same", || {
-            let is_there = |running: &RunningNode<S>| running.node.status().applied == index;
-            self.running.values().all(is_there).then_some(())
+            self.nodes.values().all(|node| node.status().applied == index).then_some(())
         })
         .await;
-    }
-
-    /// Returns `Some` if the metadata file of node `id` contains the node `peer`.
-    #[doc(hidden)]
-    pub fn remembers(&self, id: NodeId, peer: NodeId) -> Option<()> {
-        let metadata = MetadataFile::new(Arc::new(self.disk(id).clone()), Path::new("metadata"));
-        metadata.load().ok()?.peers.keys().any(|seen| seen.node == peer).then_some(())
-    }
-
-    /// The last entry in the log of a running node.
-    #[doc(hidden)]
-    pub fn last_entry(&self, id: NodeId) -> Option<EntryId> {
-        self.running[&id].log.state().last
-    }
-
-    /// All records with a log index, from the log of a running node.
-    #[doc(hidden)]
-    pub fn records(&self, id: NodeId) -> Vec<Record> {
-        let counts = |entry: &Entry| entry.header.kind.holds_records() && entry.header.first_index > 0;
-        let entries = self.running[&id].log.read(0..u64::MAX, usize::MAX).expect("the log can be read");
-        let records = entries.into_iter().filter(counts).flat_map(|entry| records(entry.body));
-        records.map(|record| record.expect("the entry was checked when it was written")).collect()
     }
 }
 
 impl<S> Drop for Cluster<S> {
     fn drop(&mut self) {
         // The network and its nodes refer to each other.
-        self.running.keys().for_each(|id| self.network.unregister(&self.hosts[id].address));
+        self.nodes.keys().for_each(|id| self.network.unregister(&self.hosts[id].address));
     }
 }
 
 impl<S> fmt::Debug for Cluster<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("running", &self.running.keys()).finish_non_exhaustive()
+        f.debug_struct("Cluster").field("running", &self.nodes.keys()).finish_non_exhaustive()
     }
+}
+
+/// Reads the state through each node's own client, and panics if two states differ. Returns one of the nodes, and the log index, version
+/// and bytes of the state.
+async fn common_state<S: Service>(clients: Vec<(NodeId, Client<S>)>) -> (NodeId, u64, u32, Vec<u8>) {
+    let mut common = None;
+    for (id, client) in clients {
+        let first = runtime::timeout(TIMEOUT, client.subscribe_with_state().next()).await;
+        let Ok(Ok(Event::State { index, version, snapshot })) = first else {
+            panic!("node {id} does not give its state: {first:?}");
+        };
+        let mut bytes = Vec::new();
+        snapshot.write(&mut bytes).unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
+        let (other, other_index, _, expected) =
+            common.get_or_insert_with(|| (id, index, version, bytes.clone()));
+        assert!(index == *other_index, "commands were proposed while the states were compared");
+        assert!(bytes == *expected, "nodes {other} and {id} differ at log index {index}");
+    }
+    common.expect("no replica runs, so there is no state to compare")
 }
 
 /// Waits until `condition` returns `Some`, and returns the value.

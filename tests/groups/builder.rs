@@ -5,10 +5,11 @@ use lovebird::{GroupLimits, NodeBuilder, StartError, connect_groups};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{LONG, Sum};
 
-use crate::cluster::{NAME, write_to_all};
-use crate::service::Counts;
+use super::service::Counts;
+use super::support::{NAME, write_to_all};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn groups_continue_after_a_restart_in_the_same_process_with_old_handles_alive() {
     let (folder, addresses) = (tempfile::tempdir().unwrap(), [(); 4].map(|()| free_address()));
     let builder = |id: u64| {
@@ -29,7 +30,7 @@ async fn groups_continue_after_a_restart_in_the_same_process_with_old_handles_al
         let own = nodes[3].groups::<Counts>(NAME).await.unwrap().with_timeout(LONG);
         write_to_all(&own, 2 * round + 2).await;
         join_all(nodes.iter().map(|node| node.shutdown())).await;
-        let ended = own.propose(crate::service::count("a")).await.unwrap_err();
+        let ended = own.propose(super::service::count("a")).await.unwrap_err();
         assert!(!ended.is_retryable() && ended.to_string().contains("shut down"), "{ended}");
         old.push((nodes, own));
     }

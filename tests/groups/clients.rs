@@ -10,13 +10,16 @@ use lovebird::{
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{Gate, LONG, List, Sum};
 
-use crate::cluster::{Cluster, FIRST, NAME, address, counts, keys, write_to_all};
-use crate::service::{Count, Counts, Get, count};
+use super::service::{Count, Counts, Get, count};
+use super::support::{
+    Cluster, FIRST, Groups, NAME, address, counts, defining, keys, with_counts, write_to_all,
+};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn each_key_has_one_group_and_each_group_its_own_log() {
-    let cluster = Cluster::with_counts(3, 6, None).await;
-    let client = cluster.client().await;
+    let cluster = with_counts(3, 6, None).await;
+    let client = cluster.counts().await;
     let mut logs = vec![Vec::new(); 6];
     let mut first_random_numbers = BTreeSet::new();
     for key in (0..60).map(|n| format!("key-{}", n % 40)) {
@@ -47,22 +50,21 @@ async fn each_key_has_one_group_and_each_group_its_own_log() {
         1,
         "the first group has a log of its own"
     );
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn each_node_reaches_the_groups_that_it_does_not_hold() {
-    let cluster = Cluster::with_counts(5, 10, Some(3)).await;
+    let cluster = with_counts(5, 10, Some(3)).await;
     for (id, node) in &cluster.nodes {
         assert_eq!(cluster.replicas(*id).len(), 6);
         write_to_all(&node.groups(NAME).await.unwrap().with_timeout(LONG), *id).await;
     }
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_type() {
-    let mut cluster = Cluster::new(3, |_| Vec::new()).started().await;
+    let mut cluster = defining(3, |_| Vec::new()).in_place().await;
     cluster.nodes[&1].client().propose(5).await.unwrap();
     for names in 1..=2 {
         cluster.define = Box::new(move |_| {
@@ -74,22 +76,22 @@ async fn a_rolling_restart_adds_the_first_groups_and_later_a_name_of_another_typ
         for id in 1..=3 {
             assert_eq!(cluster.directory().names.len(), names - 1, "a name needs all nodes");
             cluster.shut_down(id).await;
-            cluster.start(id).await;
+            cluster.restart(id).await;
             cluster
                 .until("the node is ready", || cluster.nodes[&id].health() == lovebird::Health::Ready)
                 .await;
         }
         cluster.until_in_place().await;
-        write_to_all(&cluster.client().await, names as u64).await;
+        write_to_all(&cluster.counts().await, names as u64).await;
     }
-    assert_eq!(cluster.client_of::<List>("lists").await.group(1).propose(7).await.unwrap().index, 1);
+    assert_eq!(cluster.groups::<List>("lists").await.group(1).propose(7).await.unwrap().index, 1);
     assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 10);
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_operator_creates_a_name_on_a_running_cluster() {
-    let cluster = Cluster::new(3, |_| vec![counts(0, None)]).started().await;
+    let cluster = defining(3, |_| vec![counts(0, None)]).in_place().await;
     let create = |name: &str, machine: &str, count| {
         let (name, machine, limits) = (name.to_owned(), machine.to_owned(), GroupLimits::default());
         let operator = cluster.operator();
@@ -98,7 +100,7 @@ async fn an_operator_creates_a_name_on_a_running_cluster() {
     for _ in 0..2 {
         create("tenant-1", NAME, 3).await.unwrap();
     }
-    write_to_all(&cluster.client_of("tenant-1").await, 1).await;
+    write_to_all(&cluster.groups("tenant-1").await, 1).await;
     for (name, machine, count, text) in [
         ("tenant-1", NAME, 4, "exists already, with 3 groups"),
         ("tenant-2", "orders", 1, "does not define the groups of \"orders\""),
@@ -114,21 +116,19 @@ async fn an_operator_creates_a_name_on_a_running_cluster() {
         unknown,
         GroupsError::UnknownName { name: "tenant-2".to_owned(), known: vec!["tenant-1".to_owned()] }
     );
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn clients_cannot_write_to_the_directory() {
-    let cluster = Cluster::with_counts(1, 1, None).await;
+    let cluster = with_counts(1, 1, None).await;
     let options = ClientOptions { group: 1, ..ClientOptions::default() };
     let client = Client::<Sum>::over_with(&cluster.network.transport("client"), [address(1)], options);
     let refusal = client.propose(1).await.unwrap_err();
     assert!(refusal.to_string().contains("only the nodes write to the directory"), "{refusal}");
-    cluster.end().await;
 }
 
 fn hooked(groups: u32, hook: impl Fn(u64, u32, &Count) + Clone + Send + Sync + 'static) -> Cluster {
-    Cluster::new(3, move |id| {
+    defining(3, move |id| {
         let hook = hook.clone();
         vec![GroupDefinition::new(NAME, groups, move |group| {
             let (hook, number) = (hook.clone(), group.number);
@@ -137,7 +137,8 @@ fn hooked(groups: u32, hook: impl Fn(u64, u32, &Count) + Clone + Send + Sync + '
     })
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn blocked_groups_delay_no_other() {
     let gate = Gate::default();
     let blocking = gate.clone();
@@ -146,9 +147,9 @@ async fn blocked_groups_delay_no_other() {
             blocking.pass();
         }
     })
-    .started()
+    .in_place()
     .await;
-    let (client, closed) = (cluster.client().await, gate.close());
+    let (client, closed) = (cluster.counts().await, gate.close());
     let write = |key| {
         let client = client.clone();
         tokio::spawn(async move { client.propose(count(key)).await.unwrap() })
@@ -162,15 +163,15 @@ async fn blocked_groups_delay_no_other() {
     for committed in blocked {
         assert_eq!(committed.await.unwrap().reply.count, 1);
     }
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
     let cluster =
-        hooked(3, |id, number, _| assert!((id, number) != (1, 0), "this replica is broken")).started().await;
+        hooked(3, |id, number, _| assert!((id, number) != (1, 0), "this replica is broken")).in_place().await;
     assert_eq!(cluster.leaders()[&FIRST], 1);
-    let client = cluster.client().await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     write_to_all(&client, 2).await;
     let is_stopped =
@@ -178,32 +179,31 @@ async fn a_panic_stops_one_group_on_one_node_and_the_others_elect_a_leader() {
     assert_eq!(cluster.replicas(1).iter().map(is_stopped).collect::<Vec<_>>(), [true, false, false]);
     assert_ne!(cluster.leaders()[&FIRST], 1);
     assert_eq!(cluster.nodes[&1].client().propose(5).await.unwrap().reply, 5);
-    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_client_of_a_group_outlives_its_parent_and_the_runtime_of_its_first_use() {
-    let mut cluster = Cluster::with_counts(2, 2, Some(1)).await;
-    let all = cluster.client().await;
+    let mut cluster = with_counts(2, 2, Some(1)).await;
+    let all = cluster.counts().await;
     let elsewhere = move || {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async move { all.group(1) })
     };
     let client = tokio::task::spawn_blocking(elsewhere).await.unwrap();
     let mut subscription = client.subscribe(1);
-    cluster.start(3).await;
+    cluster.join(3).await;
     cluster.change(lovebird::Change::Replace { old: 2, node: 3, address: address(3) }).await;
     cluster.kill(2).await;
     assert_eq!(client.propose(count("a")).await.unwrap().index, 1);
     drop(client);
     assert!(matches!(subscription.next().await.unwrap(), Event::Record(_)));
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn groups_that_hang_at_their_start_hold_up_no_other_name() {
     let gate = Gate::default();
     let (blocking, _closed) = (gate.clone(), gate.close());
-    let mut cluster = Cluster::new(1, move |_| {
+    let mut cluster = defining(1, move |_| {
         let blocking = blocking.clone();
         let hanging = GroupDefinition::new("a-hanging-one", 40, move |group| {
             blocking.pass();
@@ -211,10 +211,9 @@ async fn groups_that_hang_at_their_start_hold_up_no_other_name() {
         });
         vec![hanging, counts(2, None)]
     });
-    cluster.start(1).await;
-    write_to_all(&cluster.client().await, 1).await;
+    cluster.start_all([1]).await;
+    write_to_all(&cluster.counts().await, 1).await;
     cluster.until("all forty groups hang", || gate.waiting() == 40).await;
-    cluster.end().await;
 }
 
 /// A primary that counts, and whose `execute` passes a gate.
@@ -254,16 +253,17 @@ impl PrimaryBackup for Gated {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back() {
     let gate = Gate::default();
     let stuck = gate.clone();
-    let cluster = Cluster::new(3, move |id| {
+    let cluster = defining(3, move |id| {
         let gate = if id == 1 { stuck.clone() } else { Gate::default() };
         vec![GroupDefinition::new(NAME, 1, move |_| Primary(Gated(0, gate.clone())))]
     });
-    let (cluster, _closed) = (cluster.started().await, gate.close());
-    let client = cluster.client_of::<Primary<Gated>>(NAME).await.group(0);
+    let (cluster, _closed) = (cluster.in_place().await, gate.close());
+    let client = cluster.groups::<Primary<Gated>>(NAME).await.group(0);
     let hasty = client.without_session();
     tokio::select! {
         result = hasty.propose(()) => panic!("{result:?}"),
@@ -276,12 +276,11 @@ async fn a_stuck_primary_hands_its_quiet_group_over_and_declines_to_get_it_back(
     tokio::time::sleep(cluster.options.election * 6).await;
     client.propose(()).await.unwrap();
     assert_eq!(gate.arrivals(), 1);
-    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clients_of_a_node_outlive_the_runtime_of_their_first_caller() {
-    let cluster = Cluster::with_counts(1, 2, None).await;
+    let cluster = with_counts(1, 2, None).await;
     let node = cluster.nodes[&1].clone();
     let elsewhere = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -289,5 +288,4 @@ async fn the_clients_of_a_node_outlive_the_runtime_of_their_first_caller() {
     };
     tokio::task::spawn_blocking(elsewhere).await.unwrap();
     write_to_all(&cluster.nodes[&1].groups::<Counts>(NAME).await.unwrap(), 2).await;
-    cluster.end().await;
 }

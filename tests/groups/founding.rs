@@ -8,7 +8,7 @@ use lovebird::{Change, Health, NodeId};
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_transport::{Conditions, Delivery, Envelope, MemoryNetwork};
 
-use crate::cluster::{Cluster, address, counts, write_to_all};
+use super::support::{Cluster, Groups, address, counts, defining, write_to_all};
 
 /// A network that, once it is armed, lets no candidate open a stream of entries. The first that tries has won an election.
 #[derive(Default)]
@@ -58,14 +58,14 @@ impl Trap {
         let id: NodeId = (1..=3).find(|id| Some(address(*id)) == winner()).unwrap();
         cluster.kill(id).await;
         self.state.lock().unwrap().is_armed = false;
-        cluster.disks.remove(&id);
-        cluster.try_start(id, IfEmpty::Replace).await.unwrap();
+        cluster.lose_disk(id);
+        cluster.start_again(id, IfEmpty::Replace).await.unwrap();
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_directory_survives_its_founder() {
-    let mut cluster = Cluster::new(3, |id| vec![counts(1, None); usize::from(id != 3)]);
+    let mut cluster = defining(3, |id| vec![counts(1, None); usize::from(id != 3)]);
     let trap = Trap::around(&mut cluster);
     cluster.start_all(1..=3).await;
     cluster
@@ -75,17 +75,17 @@ async fn the_directory_survives_its_founder() {
     cluster.nodes[&1].client().propose(1).await.unwrap();
     cluster.define = Box::new(|_| vec![counts(1, None)]);
     trap.arm();
-    cluster.start(3).await;
+    cluster.restart(3).await;
     trap.spring(&mut cluster).await;
     cluster.until_in_place().await;
-    write_to_all(&cluster.client().await, 1).await;
-    cluster.end().await;
+    write_to_all(&cluster.counts().await, 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
     // Node 4 has no groups at first, so the cluster has no directory yet.
-    let mut cluster = Cluster::new(4, |id| vec![counts(1, None); usize::from(id != 4)]);
+    let mut cluster = defining(4, |id| vec![counts(1, None); usize::from(id != 4)]);
     cluster.start_all(1..=4).await;
     cluster
         .until("all are ready", || cluster.nodes.values().all(|node| node.health() == Health::Ready))
@@ -96,6 +96,5 @@ async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
     let refusal = operator.change(Change::Remove { node: 3 }, None, |_| {}).await.unwrap_err().to_string();
     assert!(refusal.contains("while node 4 is down and the groups are not created yet"), "{refusal}");
     cluster.change(Change::Remove { node: 4 }).await;
-    write_to_all(&cluster.client().await, 1).await;
-    cluster.end().await;
+    write_to_all(&cluster.counts().await, 1).await;
 }

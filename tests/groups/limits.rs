@@ -1,13 +1,14 @@
 //! The limits of a name are kept before the log.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use lovebird::{Arrangement, GroupLimits, Key, ProposeError, Read};
 use lovebird_core::node::groups::GroupDefinition;
+use tokio::time::Instant;
 
-use crate::cluster::{Cluster, FIRST, NAME, counts, keys};
-use crate::service::{Counts, Get, count};
+use super::service::{Counts, Get, count};
+use super::support::{Cluster, FIRST, Groups, NAME, counts, defining, keys};
 
 async fn limited(groups: u32, limits: GroupLimits) -> Cluster {
     let define = move |_| {
@@ -15,7 +16,7 @@ async fn limited(groups: u32, limits: GroupLimits) -> Cluster {
         definition.limits = limits;
         vec![definition, GroupDefinition::new("free", 3, Counts::new)]
     };
-    Cluster::new(3, define).started().await
+    defining(3, define).in_place().await
 }
 
 fn assert_limit(error: &ProposeError, text: &str) {
@@ -27,14 +28,15 @@ async fn set(cluster: &Cluster, limits: GroupLimits) {
     cluster.operator().arrange(Arrangement::Limit { name: NAME.to_owned(), limits }).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn commands_beyond_a_rate_never_enter_the_log() {
     let commands = GroupLimits { commands_per_second: Some(60), ..GroupLimits::default() };
     // Each command has 7 or 8 bytes.
     let bytes = GroupLimits { bytes_per_second: Some(420), ..GroupLimits::default() };
     for (limits, text) in [(commands, "60 commands a second"), (bytes, "420 bytes a second")] {
         let cluster = limited(3, limits).await;
-        let (client, began) = (cluster.client().await, Instant::now());
+        let (client, began) = (cluster.counts().await, Instant::now());
         let flood = async |key: String| {
             let mut accepted = 0;
             for _ in 0..10 {
@@ -49,18 +51,18 @@ async fn commands_beyond_a_rate_never_enter_the_log() {
         let accepted: u64 = join_all(keys(&client).into_iter().map(flood)).await.into_iter().sum();
         let allowed = 60.0 * (began.elapsed().as_secs_f64() + 1.0) + 3.0;
         assert!((50.0..=allowed).contains(&(accepted as f64)), "{accepted} of {allowed}");
-        let free = cluster.client_of::<Counts>("free").await;
+        let free = cluster.groups::<Counts>("free").await;
         for outcome in join_all((0..500).map(|_| free.propose(count("a")))).await {
             outcome.unwrap();
         }
-        cluster.end().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_retry_of_a_committed_command_gets_its_reply_even_at_a_limit() {
     let cluster = limited(1, GroupLimits::default()).await;
-    let (first, second) = (cluster.client().await.group(0), cluster.client().await.group(0));
+    let (first, second) = (cluster.counts().await.group(0), cluster.counts().await.group(0));
     let committed = first.propose_as(&Key { name: "web".to_owned(), number: 1 }, count("a")).await.unwrap();
     set(&cluster, GroupLimits { commands_per_second: Some(0), sessions: Some(0), ..GroupLimits::default() })
         .await;
@@ -79,32 +81,31 @@ async fn a_retry_of_a_committed_command_gets_its_reply_even_at_a_limit() {
         committed.reply
     );
     assert_limit(&second.propose(count("a")).await.unwrap_err(), "0 sessions");
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_group_refuses_sessions_beyond_the_limit() {
     let cluster = limited(1, GroupLimits { sessions: Some(2), ..GroupLimits::default() }).await;
-    let clients = join_all((0..5).map(|_| cluster.client())).await;
+    let clients = join_all((0..5).map(|_| cluster.counts())).await;
     let outcomes = join_all(clients.iter().map(|client| client.propose(count("a")))).await;
     assert_eq!(outcomes.iter().flatten().count(), 2);
     outcomes
         .iter()
         .filter_map(|outcome| outcome.as_ref().err())
         .for_each(|error| assert_limit(error, "2 sessions"));
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised() {
-    let mut cluster = Cluster::new(3, |_| {
+    let mut cluster = defining(3, |_| {
         let mut definition = counts(1, None);
         definition.limits.state_bytes = Some(20_000);
         vec![definition]
     });
     cluster.options.snapshot_records = u64::MAX;
-    let cluster = cluster.started().await;
-    let client = cluster.client().await;
+    let cluster = cluster.in_place().await;
+    let client = cluster.counts().await;
     let key = || {
         (0..60).map(|_| format!("{:016x}", lovebird_core::ports::runtime::random_u64())).collect::<String>()
     };
@@ -123,13 +124,12 @@ async fn a_state_that_is_too_large_takes_no_commands_until_the_limit_is_raised()
     set(&cluster, GroupLimits::default()).await;
     let is_open = async { while client.propose(count("a")).await.is_err() {} };
     tokio::time::timeout(lovebird_tests::in_memory::LONG, is_open).await.unwrap();
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn names_of_keys_count_against_the_limits() {
     let cluster = limited(1, GroupLimits { commands_per_second: Some(0), ..GroupLimits::default() }).await;
-    let client = cluster.client().await.group(0);
+    let client = cluster.counts().await.group(0);
     let log_bytes = async || cluster.nodes[&1].endpoint().report(FIRST).await.unwrap().measurements.log_bytes;
     let before = log_bytes().await;
     let keys: Vec<_> = (0..500).map(|n| Key { name: format!("{n:0200}"), number: 1 }).collect();
@@ -137,5 +137,4 @@ async fn names_of_keys_count_against_the_limits() {
         join_all(keys.iter().map(|key| client.propose_as(key, count("a")))).await.iter().all(Result::is_err)
     );
     assert!(log_bytes().await < before + 20_000, "the names have entered the log");
-    cluster.end().await;
 }

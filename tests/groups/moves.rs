@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use lovebird::{
@@ -15,9 +15,13 @@ use lovebird_core::ports::transport::{ChangeReply, ChangeRequest};
 use lovebird_tests::in_memory::Gate;
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 use lovebird_transport::MemoryNetwork;
+use tokio::time::Instant;
 
-use crate::cluster::{Cluster, FIRST, Load, NAME, address, counts, keys, until_stopped, write_to_all};
-use crate::service::{Count, Counts, Get, count};
+use super::service::{Count, Counts, Get, count};
+use super::support::{
+    Cluster, FIRST, Groups, Load, NAME, address, counts, defining, keys, until_stopped, with_counts,
+    write_to_all,
+};
 
 /// The numbers of replicas and of leaders on each node.
 fn spread(cluster: &Cluster) -> Vec<(usize, usize)> {
@@ -44,10 +48,11 @@ async fn rebalance(cluster: &Cluster, at_once: u32) {
     cluster.until_in_place().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn groups_move_to_a_new_node_and_back_a_few_at_a_time_under_load() {
-    let mut cluster = Cluster::with_counts(3, 12, Some(3)).await;
-    let load = Load::start(&cluster.client().await).await;
+    let mut cluster = with_counts(3, 12, Some(3)).await;
+    let load = Load::start(&cluster.counts().await).await;
     cluster.add(4).await;
     assert_eq!(cluster.replicas(4), []);
     rebalance(&cluster, 2).await;
@@ -67,15 +72,15 @@ async fn groups_move_to_a_new_node_and_back_a_few_at_a_time_under_load() {
     cluster.until_in_place().await;
     assert!(spread(&cluster).iter().all(|(replicas, _)| *replicas == 12));
     load.finish().await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_only_replica_of_a_group_leaves_before_its_node() {
-    let mut cluster = Cluster::with_counts(3, 6, Some(1)).await;
-    let client = cluster.client().await;
+    let mut cluster = with_counts(3, 6, Some(1)).await;
+    let client = cluster.counts().await;
     let load = Load::start(&client).await;
-    cluster.start(4).await;
+    cluster.join(4).await;
     let change = Change::Replace { old: 1, node: 4, address: address(4) };
     let expected = cluster.nodes[&1].status().version;
     cluster.operator().change(change, expected, |_| {}).await.unwrap();
@@ -87,20 +92,20 @@ async fn the_only_replica_of_a_group_leaves_before_its_node() {
     cluster.kill(3).await;
     load.finish().await;
     assert_eq!(spread(&cluster), [(6, 6)]);
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn without_a_number_of_replicas_each_group_has_the_members_of_the_cluster() {
-    let mut cluster = Cluster::with_counts(3, 10, None).await;
-    let client = cluster.client().await;
+    let mut cluster = with_counts(3, 10, None).await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     let members = async |cluster: &Cluster, group| {
         let status =
             cluster.operator().for_group(group).leader(&cluster.network.transport("operator")).await.unwrap();
         (status.voters(), status.learners())
     };
-    cluster.start(4).await;
+    cluster.join(4).await;
     let learner = Change::Add { node: 4, address: address(4), standing: Standing::Learner };
     for change in [learner, Change::Promote { node: 4 }] {
         cluster.change(change).await;
@@ -119,32 +124,33 @@ async fn without_a_number_of_replicas_each_group_has_the_members_of_the_cluster(
     cluster.change(Change::Remove { node: 1 }).await;
     cluster.kill(2).await;
     write_to_all(&client, 2).await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_rebalance_starts_by_itself_and_continues_after_crashes() {
-    let mut cluster =
-        Cluster { rebalances: true, ..Cluster::new(3, |_| vec![counts(24, Some(3))]) }.started().await;
-    let client = cluster.client().await;
+    let mut cluster = defining(3, |_| vec![counts(24, Some(3))]);
+    cluster.rebalances = true;
+    let mut cluster = cluster.in_place().await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     cluster.add(4).await;
     for id in [4, 1, 2, 3] {
-        cluster.disks[&id].crash();
+        cluster.disk(id).crash();
         cluster.kill(id).await;
-        cluster.start(id).await;
+        cluster.restart(id).await;
     }
     cluster.until("the spread is even", || spread(&cluster) == [(18, 6); 4]).await;
     until_erased(&cluster).await;
     write_to_all(&client, 2).await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn changes_that_would_stop_the_groups_are_refused_before_any_group_moves() {
-    let mut cluster = Cluster::with_counts(3, 3, None).await;
+    let mut cluster = with_counts(3, 3, None).await;
     cluster.define = Box::new(|id| [counts(3, None)].into_iter().filter(|_| id != 4).collect());
-    cluster.start(4).await;
+    cluster.join(4).await;
     let add = Change::Add { node: 4, address: address(4), standing: Standing::Voter };
     let refusal = cluster.operator().change(add, None, |_| {}).await.unwrap_err();
     assert!(
@@ -158,13 +164,13 @@ async fn changes_that_would_stop_the_groups_are_refused_before_any_group_moves()
     let refusal = operator.change(Change::Remove { node: 2 }, None, |_| {}).await.unwrap_err();
     assert!(refusal.to_string().contains("the nodes [3] do not answer"), "{refusal}");
     assert!(cluster.directory().nodes.values().all(|node| node.intent.is_none()));
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_up() {
-    let mut cluster = Cluster::with_counts(3, 3, Some(1)).await;
-    let client = cluster.client().await;
+    let mut cluster = with_counts(3, 3, Some(1)).await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     let mut subscription = client.group(0).subscribe(1);
     subscription.next().await.unwrap();
@@ -180,11 +186,10 @@ async fn a_group_without_a_majority_blocks_a_removal_until_an_operator_gives_it_
     assert!(stalled.unwrap_err().to_string().contains("1 groups must still move"), "{left:?}");
     cluster.operator().arrange(recreate).await.unwrap();
     cluster.change(Change::Remove { node: 1 }).await;
-    let client = cluster.client().await;
+    let client = cluster.counts().await;
     assert_eq!(client.propose(count(&lost)).await.unwrap().reply.count, 1);
     assert!(matches!(subscription.next().await, Err(SubscribeError::OtherCluster { next: 2 })));
     assert_eq!(client.query(Get(keys(&client).remove(1)), Read::Linearizable).await.unwrap().answer, 1);
-    cluster.end().await;
 }
 
 /// Starts a removal of node 2 that cannot end, because one of its groups is blocked. Returns when the node is marked.
@@ -202,8 +207,8 @@ async fn stalled_removal(
         definition.replicas = Some(1);
         vec![definition]
     };
-    let cluster = Cluster { network, ..Cluster::new(size, define) }.started().await;
-    let client = cluster.client().await;
+    let cluster = defining(size, define).on(network).in_place().await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     gate.set_closed(true);
     tokio::spawn(async move { client.propose(count(&keys(&client)[1])).await });
@@ -215,7 +220,8 @@ async fn stalled_removal(
     (cluster, removal)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_cancelled_removal_keeps_the_node_even_if_the_asked_node_lags() {
     let network = faulty_network(|envelope| {
         let is_late = envelope.to == "node-3" && envelope.kind == "append";
@@ -232,10 +238,10 @@ async fn a_cancelled_removal_keeps_the_node_even_if_the_asked_node_lags() {
     gate.set_closed(false);
     cancelling.await.unwrap().unwrap();
     assert_eq!(cluster.nodes[&1].status().voters(), [1, 2, 3].into());
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn of_two_removals_that_expect_the_same_members_the_second_moves_nothing() {
     let gate = Gate::default();
     let (cluster, removal) = stalled_removal(3, MemoryNetwork::new(), &gate, true).await;
@@ -249,13 +255,13 @@ async fn of_two_removals_that_expect_the_same_members_the_second_moves_nothing()
     assert!(!cluster.directory().nodes[&3].is_leaving());
     drop(closed);
     removal.await.unwrap().unwrap();
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn orders_that_the_first_group_refuses_move_no_group() {
-    let mut cluster = Cluster::with_counts(3, 2, Some(3)).await;
-    cluster.start(4).await;
+    let mut cluster = with_counts(3, 2, Some(3)).await;
+    cluster.join(4).await;
     cluster.change(Change::Add { node: 4, address: address(4), standing: Standing::Learner }).await;
     for change in [
         Change::Voters { nodes: [4].into() },
@@ -275,10 +281,10 @@ async fn orders_that_the_first_group_refuses_move_no_group() {
         matches!(&reply, ChangeReply::Refused { reason, .. } if reason.contains("may still hold groups")),
         "{reply:?}"
     );
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_group_whose_successors_have_died_is_not_created_again() {
     let gate = Gate::default();
     // Node 2 soon loses its vote in the directory. The directory must keep its majority without the successor, too.
@@ -296,12 +302,11 @@ async fn a_group_whose_successors_have_died_is_not_created_again() {
     assert!(refusal.to_string().contains("may still have a majority"), "{refusal}");
     second.abort();
     gate.set_closed(false);
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_disk_of_a_running_node_is_not_replaced_while_a_group_needs_it() {
-    let cluster = Cluster::with_counts(3, 3, Some(1)).await;
+    let cluster = with_counts(3, 3, Some(1)).await;
     let refusal = cluster
         .operator()
         .change(Change::Replace { old: 3, node: 3, address: address(4) }, None, |_| {})
@@ -311,35 +316,35 @@ async fn the_disk_of_a_running_node_is_not_replaced_while_a_group_needs_it() {
         refusal.to_string().contains("still runs on its old disk, and the group counts/2 needs it"),
         "{refusal}"
     );
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_can_be_removed_after_its_new_disk_has_died_while_it_caught_up() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |envelope| {
         envelope.to == "node-3" && envelope.kind.starts_with("append")
     });
     firewall.open();
-    let mut cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(2, None)]) }.started().await;
-    let client = cluster.client().await;
+    let mut cluster = defining(3, |_| vec![counts(2, None)]).on(network).in_place().await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     cluster.kill(3).await;
-    cluster.disks.remove(&3);
+    cluster.lose_disk(3);
     firewall.close();
-    cluster.try_start(3, IfEmpty::Replace).await.unwrap();
+    cluster.start_again(3, IfEmpty::Replace).await.unwrap();
     cluster.until("the new disk is a learner", || cluster.nodes[&1].status().members.len() == 4).await;
     cluster.kill(3).await;
     cluster.change(Change::Remove { node: 3 }).await;
     write_to_all(&client, 2).await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_groups_of_a_node_share_the_rate_at_which_they_move() {
-    let mut cluster = Cluster::new(1, |_| vec![counts(8, None)]);
+    let mut cluster = defining(1, |_| vec![counts(8, None)]);
     cluster.options.move_bytes_per_second = 1 << 20;
-    let mut cluster = cluster.started().await;
-    let client = cluster.client().await;
+    let mut cluster = cluster.in_place().await;
+    let client = cluster.counts().await;
     // Random text does not compress. Each snapshot has a mebibyte, and the log no longer has this key.
     let large: String = (0..1 << 16).map(|_| format!("{:016x}", runtime::random_u64())).collect();
     for number in 0..client.count() {
@@ -353,5 +358,4 @@ async fn the_groups_of_a_node_share_the_rate_at_which_they_move() {
     assert!(begun.elapsed() > Duration::from_secs(6), "{:?}", begun.elapsed());
     cluster.until_in_place().await;
     write_to_all(&client, 46).await;
-    cluster.end().await;
 }

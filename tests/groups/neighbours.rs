@@ -8,8 +8,8 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_tests::in_memory::{Gate, LONG};
 
-use crate::cluster::{Cluster, FIRST, NAME, counts, keys, write_to_all};
-use crate::service::{Count, Counts, count};
+use super::service::{Count, Counts, count};
+use super::support::{Cluster, FIRST, Groups, NAME, counts, defining, keys, with_counts, write_to_all};
 
 /// This name comes first in the directory.
 const STUCK: &str = "blocked";
@@ -22,15 +22,15 @@ async fn beside_gate(nodes: u64, groups: u32, gate: &Gate) -> Cluster {
         let stuck = GroupDefinition::new(STUCK, groups, move |group| Counts::hooked(group, hook.clone()));
         vec![stuck, counts(4, None)]
     };
-    let cluster = Cluster::new(nodes, define).started().await;
-    write_to_all(&cluster.client_of::<Counts>(STUCK).await, 1).await;
-    write_to_all(&cluster.client().await, 1).await;
+    let cluster = defining(nodes, define).in_place().await;
+    write_to_all(&cluster.groups::<Counts>(STUCK).await, 1).await;
+    write_to_all(&cluster.counts().await, 1).await;
     cluster
 }
 
 /// Sends each group of the stuck name a command. Returns when so many replicas wait at the closed gate.
 async fn block(cluster: &Cluster, gate: &Gate, replicas: u32) {
-    let client = cluster.client_of::<Counts>(STUCK).await;
+    let client = cluster.groups::<Counts>(STUCK).await;
     for key in keys(&client) {
         let client = client.clone();
         tokio::spawn(async move { client.propose(count(key)).await });
@@ -38,16 +38,17 @@ async fn block(cluster: &Cluster, gate: &Gate, replicas: u32) {
     cluster.until("the groups are stuck", || gate.waiting() >= replicas as usize).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn stuck_groups_do_not_stop_the_repair_of_another_name() {
     let gate = Gate::default();
     let mut cluster = beside_gate(3, MOVES_AT_ONCE, &gate).await;
     cluster.kill(3).await;
-    cluster.disks.remove(&3);
-    write_to_all(&cluster.client_of::<Counts>(STUCK).await, 2).await;
+    cluster.lose_disk(3);
+    write_to_all(&cluster.groups::<Counts>(STUCK).await, 2).await;
     let closed = gate.close();
     block(&cluster, &gate, 2 * MOVES_AT_ONCE).await;
-    cluster.try_start(3, IfEmpty::Replace).await.unwrap();
+    cluster.start_again(3, IfEmpty::Replace).await.unwrap();
     let groups = cluster.directory().names[NAME].groups();
     let repaired = || {
         let replicas = cluster.replicas(3).into_iter().filter(|replica| groups.contains(&replica.group));
@@ -55,17 +56,17 @@ async fn stuck_groups_do_not_stop_the_repair_of_another_name() {
     };
     cluster.until("the healthy groups are repaired", || repaired() == 4).await;
     drop(closed);
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_audit_of_the_first_group_takes_no_majority_from_another_group() {
-    let mut cluster = Cluster::with_counts(5, 1, Some(3)).await;
+    let mut cluster = with_counts(5, 1, Some(3)).await;
     let holders: Vec<u64> = cluster.directory().placements[&FIRST].voting_nodes().into_iter().collect();
-    let client = cluster.client().await;
+    let client = cluster.counts().await;
     cluster.kill(holders[1]).await;
-    cluster.damaged = Some(holders[1]);
-    cluster.start(holders[1]).await;
+    cluster.damage(holders[1]);
+    cluster.restart(holders[1]).await;
     cluster.kill(holders[2]).await;
     cluster.nodes[&holders[0]].client().with_timeout(LONG).propose(1).await.unwrap();
     let damaged = cluster.nodes[&holders[1]].clone();
@@ -73,21 +74,22 @@ async fn the_audit_of_the_first_group_takes_no_majority_from_another_group() {
     cluster.until("the node knows that it is outvoted", is_outvoted).await;
     write_to_all(&client, 1).await;
     assert_ne!(damaged.health(), Health::Stopped);
-    cluster.start(holders[2]).await;
+    cluster.restart(holders[2]).await;
     cluster
         .until("the node stops, because the group can spare it", || damaged.health() == Health::Stopped)
         .await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_has_stopped_does_not_count_as_one_that_stays() {
     let define = |node| {
         let hook = Arc::new(move |_: &Count| assert_ne!(node, 2, "a planted panic"));
         vec![GroupDefinition::new(NAME, 1, move |group| Counts::hooked(group, hook.clone()))]
     };
-    let cluster = Cluster { damaged: Some(3), ..Cluster::new(3, define) }.started().await;
-    let client = cluster.client().await;
+    let mut cluster = defining(3, define);
+    cluster.damage(3);
+    let cluster = cluster.in_place().await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     let has_stopped = |replica: &ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
     cluster.until("the replica on node 2 has stopped", || cluster.replicas(2).iter().any(has_stopped)).await;
@@ -96,5 +98,4 @@ async fn a_replica_that_has_stopped_does_not_count_as_one_that_stays() {
     cluster.until("node 3 knows that it is outvoted", is_outvoted).await;
     assert!(cluster.nodes[&3].divergences().iter().all(|(_, found)| !found.has_stopped));
     write_to_all(&client, 2).await;
-    cluster.end().await;
 }

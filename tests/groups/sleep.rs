@@ -7,14 +7,15 @@ use std::time::Duration;
 use lovebird::{Event, Operator, Read};
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
-use crate::cluster::{Cluster, FIRST, address, counts, keys, write_to_all};
-use crate::service::{Count, Get, count};
+use super::service::{Count, Get, count};
+use super::support::{FIRST, Groups, address, counts, defining, keys, with_counts, write_to_all};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn quiet_groups_send_no_messages_even_with_subscribers() {
     let sent = Arc::new(Mutex::new(BTreeMap::<&str, u64>::new()));
     let counter = sent.clone();
-    let mut cluster = Cluster::new(3, |_| vec![counts(40, None)]);
+    let mut cluster = defining(3, |_| vec![counts(40, None)]);
     cluster.options.election = Duration::from_secs(1);
     cluster.options.heartbeat = Duration::from_millis(200);
     cluster.network = faulty_network(move |envelope| {
@@ -23,8 +24,8 @@ async fn quiet_groups_send_no_messages_even_with_subscribers() {
         }
         None
     });
-    let cluster = cluster.started().await;
-    let client = cluster.client().await;
+    let cluster = cluster.in_place().await;
+    let client = cluster.counts().await;
     write_to_all(&client, 1).await;
     let subscribe = |number| {
         let mut subscription = client.group(number).subscribe(2);
@@ -52,18 +53,17 @@ async fn quiet_groups_send_no_messages_even_with_subscribers() {
     for subscriber in subscribers {
         assert!(matches!(subscriber.await.unwrap(), Event::Record(logged) if logged.index == 2));
     }
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_request_wakes_its_group_without_an_election_or_an_error() {
-    let mut cluster = Cluster::new(3, |_| vec![counts(3, None)]);
+    let mut cluster = defining(3, |_| vec![counts(3, None)]);
     cluster.options.election = Duration::from_secs(1);
-    let cluster = cluster.started().await;
+    let cluster = cluster.in_place().await;
     let terms = || cluster.replicas(1).iter().map(|replica| replica.term).collect::<Vec<_>>();
     let before = terms();
     // Commands without a session show a refusal as an error. Node 1 leads one group and follows in two.
-    let client = cluster.nodes[&1].groups(crate::cluster::NAME).await.unwrap();
+    let client = cluster.nodes[&1].groups(super::support::NAME).await.unwrap();
     for read in [None, Some(Read::Lease), Some(Read::Linearizable)] {
         cluster.until_asleep().await;
         // The leases end.
@@ -79,18 +79,18 @@ async fn a_request_wakes_its_group_without_an_election_or_an_error() {
         }
     }
     assert_eq!(terms(), before);
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn sleeping_groups_elect_leaders_when_a_node_dies_falls_silent_or_restarts() {
-    let mut cluster = Cluster::with_counts(3, 12, None).await;
-    let client = cluster.client().await;
+    let mut cluster = with_counts(3, 12, None).await;
+    let client = cluster.counts().await;
     cluster.until_asleep().await;
     cluster.kill(1).await;
     cluster.until("each group has a leader, without any request", || cluster.leaders().len() == 12).await;
     cluster.until_asleep().await;
-    cluster.start(1).await;
+    cluster.restart(1).await;
     cluster.until_in_place().await;
 
     cluster.until_asleep().await;
@@ -104,21 +104,21 @@ async fn sleeping_groups_elect_leaders_when_a_node_dies_falls_silent_or_restarts
 
     cluster.until_asleep().await;
     cluster.kill(2).await;
-    cluster.start(2).await;
+    cluster.restart(2).await;
     cluster.until_in_place().await;
     write_to_all(&client, 2).await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_request_replaces_a_leader_that_hears_nothing_but_whose_pulses_arrive() {
     let (firewall, network) =
         Firewall::closed(Fault::Loss, |envelope| envelope.to == "node-1" && envelope.kind != "pulse");
     firewall.open();
-    let cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(3, None)]) }.started().await;
+    let cluster = defining(3, |_| vec![counts(3, None)]).on(network).in_place().await;
     assert_eq!(cluster.leaders()[&FIRST], 1);
     let (client, deaf) =
-        (cluster.client().await, cluster.nodes[&1].groups(crate::cluster::NAME).await.unwrap());
+        (cluster.counts().await, cluster.nodes[&1].groups(super::support::NAME).await.unwrap());
     cluster.until_asleep().await;
     firewall.close();
     // The deaf leader's own reads make it send heartbeats.
@@ -130,13 +130,13 @@ async fn a_request_replaces_a_leader_that_hears_nothing_but_whose_pulses_arrive(
     write_to_all(&client, 1).await;
     reading.abort();
     assert!(reading.await.unwrap_err().is_cancelled());
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_timer_wakes_a_sleeping_group_even_after_its_leader_has_died() {
-    let mut cluster = Cluster::with_counts(3, 3, None).await;
-    let client = cluster.client().await;
+    let mut cluster = with_counts(3, 3, None).await;
+    let client = cluster.counts().await;
     for key in keys(&client) {
         client.propose(Count::Later(key, Duration::from_secs(2))).await.unwrap();
     }
@@ -146,14 +146,13 @@ async fn a_timer_wakes_a_sleeping_group_even_after_its_leader_has_died() {
         .until("all timers have fired", || cluster.replicas(2).iter().all(|replica| replica.applied == 2))
         .await;
     write_to_all(&client, 2).await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_quiet_group_gets_a_leader_after_a_hand_over_whose_messages_were_lost() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |envelope| envelope.kind == "transfer");
     firewall.open();
-    let cluster = Cluster { network, ..Cluster::new(3, |_| vec![counts(1, None)]) }.started().await;
+    let cluster = defining(3, |_| vec![counts(1, None)]).on(network).in_place().await;
     firewall.close();
     let (leader, term) = (cluster.leaders()[&FIRST], cluster.replicas(1)[0].term);
     let operator = Operator::over(&cluster.network.transport("operator"), [address(leader)])
@@ -166,13 +165,13 @@ async fn a_quiet_group_gets_a_leader_after_a_hand_over_whose_messages_were_lost(
             cluster.replicas(leader)[0].term > term && cluster.leaders().len() == 1
         })
         .await;
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_subscriber_leaves_a_sleeping_leader_that_was_deposed_behind_its_back() {
-    let cluster = Cluster::with_counts(3, 1, None).await;
-    let client = cluster.client().await;
+    let cluster = with_counts(3, 1, None).await;
+    let client = cluster.counts().await;
     let mut subscription = client.group(0).subscribe(1);
     write_to_all(&client, 1).await;
     subscription.next().await.unwrap();
@@ -180,28 +179,27 @@ async fn a_subscriber_leaves_a_sleeping_leader_that_was_deposed_behind_its_back(
     cluster.network.cut(&address(1), &address(2));
     cluster.network.cut(&address(2), &address(1));
     cluster.until("node 2 leads", || cluster.replicas(2)[0].role == lovebird::Role::Leader).await;
-    write_to_all(&cluster.nodes[&2].groups(crate::cluster::NAME).await.unwrap(), 2).await;
+    write_to_all(&cluster.nodes[&2].groups(super::support::NAME).await.unwrap(), 2).await;
     // The rare check of a trusted leader would come only after 30 s.
     tokio::time::timeout(Duration::from_secs(25), subscription.next()).await.unwrap().unwrap();
-    cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_that_has_slept_fetches_its_snapshot() {
     let fetched = Arc::new(Mutex::new(0));
     let counter = fetched.clone();
-    let mut cluster = Cluster::new(3, |_| vec![counts(1, None)]);
+    let mut cluster = defining(3, |_| vec![counts(1, None)]);
     cluster.options.snapshot_fetch_timeout = Some(Duration::from_secs(60));
     cluster.network = faulty_network(move |envelope| {
         *counter.lock().unwrap() += u32::from(envelope.kind == "snapshot piece");
         None
     });
-    let cluster = cluster.started().await;
-    write_to_all(&cluster.client().await, 1).await;
+    let cluster = cluster.in_place().await;
+    write_to_all(&cluster.counts().await, 1).await;
     // A leader gives up on a follower that is silent for ten election timeouts.
     tokio::time::sleep(cluster.options.election * 14).await;
     let leader = Operator::over(&cluster.network.transport("operator"), [address(cluster.leaders()[&FIRST])]);
     leader.for_group(FIRST).take_snapshot().await.unwrap();
     assert!(*fetched.lock().unwrap() > 0);
-    cluster.end().await;
 }

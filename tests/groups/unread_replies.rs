@@ -9,8 +9,8 @@ use lovebird_core::ports::transport::Question;
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{LONG, Sum};
 
-use crate::cluster::{FIRST, NAME};
-use crate::service::{Counts, count};
+use super::service::{Counts, count};
+use super::support::{FIRST, NAME};
 
 const HELD_BYTES: usize = 4 << 20;
 const STATE_BYTES: usize = 200_000;
@@ -79,6 +79,7 @@ impl Caller {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn unread_replies_count_towards_the_memory_of_their_connection() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let builder =

@@ -15,5 +15,10 @@ mod subscriptions;
 mod testing_cluster;
 mod upgrades;
 
+#[path = "../groups/mod.rs"]
+mod groups;
+#[path = "../strangers/mod.rs"]
+mod strangers;
+
 // The ledger in the fixtures imports from `crate::core`.
 use upgrades::core;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lovebird::{Change, Health, Node, NodeState, NodeWatch, Primary, Report, Service, Standing};
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_tests::in_memory::{
-    Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, steady, three_nodes, until,
+    Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, operator, quick, rest, steady, three_nodes, until,
 };
 
 async fn state_where(watch: &mut NodeWatch, holds: impl Fn(&NodeState) -> bool) -> NodeState {
@@ -25,7 +25,8 @@ async fn report_with_trouble<S: Service>(node: &Node<S>, trouble: &str) -> Repor
     report
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_watch_reports_leader_members_health_and_the_end() {
     let mut cluster = three_nodes::<Sum>(steady()).await;
     cluster.make_leader(2).await;
@@ -47,7 +48,8 @@ async fn a_watch_reports_leader_members_health_and_the_end() {
     assert_eq!(watch.next().await, None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_that_applies_slowly_is_not_ready() {
     let gate = Gate::default();
     let (shared, closed) = (gate.clone(), gate.close());
@@ -68,6 +70,7 @@ async fn a_follower_that_applies_slowly_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_wrong_clock_a_slow_disk_and_a_full_disk_are_reported() {
     let mut cluster = three_nodes::<Sum>(quick()).await;
     cluster.client().propose(1).await.unwrap();
@@ -77,7 +80,7 @@ async fn a_wrong_clock_a_slow_disk_and_a_full_disk_are_reported() {
     report_with_trouble(cluster.node(3), "behind log time").await;
     cluster.node(3).set_free_disk_bytes(Some(5 << 20));
     report_with_trouble(cluster.node(3), "the disk is almost full: 5 MiB").await;
-    cluster.disk(3).on_call(|_| std::thread::sleep(Duration::from_millis(250)));
+    cluster.disk(3).on_call(|_| rest(Duration::from_millis(250)));
     cluster.client().propose(1).await.unwrap();
     report_with_trouble(cluster.node(3), "the disk is slow").await;
     cluster.disk(3).on_call(|_| {});
@@ -85,14 +88,14 @@ async fn a_wrong_clock_a_slow_disk_and_a_full_disk_are_reported() {
     assert_eq!(report.unwrap().measurements.free_disk_bytes, Some(5 << 20));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn slow_copies_of_the_state_are_reported_with_advice() {
     for (slow, name) in
         [(ServiceCall::Snapshot, "`snapshot` stopped"), (ServiceCall::Clone, "`clone` stopped")]
     {
         let make = HookedSum::factory(move |_, call| {
             if call == slow {
-                std::thread::sleep(Duration::from_millis(100));
+                rest(Duration::from_millis(100));
             }
         });
         let cluster = Cluster::start_with(1, steady(), move |node| Primary(make(node))).await;

@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use lovebird::testing::Cluster;
-use lovebird::{Context, ProposeError, Read, StateMachine};
+use lovebird::{Context, Primary, ProposeError, Read, StateMachine};
 
-use lovebird_tests::in_memory::{HookedSum, quick, restart_all, until};
+use lovebird_tests::in_memory::{HookedSum, Sum, quick, restart_all, until};
 
 /// Remembers the time of the last command. A query returns the time since the last command.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl StateMachine for Clock {
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn advanced_log_time_survives_a_leader_change() {
     let mut cluster = Cluster::start(3, Clock::default).await;
     let client = cluster.client();
@@ -60,7 +60,7 @@ async fn advanced_log_time_survives_a_leader_change() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_minority_commits_nothing_until_the_network_is_healed() {
     let mut cluster = Cluster::start(3, Clock::default).await;
     let leader = cluster.leader().await;
@@ -100,7 +100,7 @@ impl StateMachine for Random {
     fn restore(&mut self, _version: u32, _: u64) {}
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_service_that_is_not_deterministic_or_does_not_restore_is_noticed() {
     for (size, expected) in [(3, "differ"), (1, "`restore`")] {
         let cluster = Cluster::start(size, || Random(0)).await;
@@ -111,7 +111,7 @@ async fn a_service_that_is_not_deterministic_or_does_not_restore_is_noticed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_killed_node_is_not_the_leader_and_its_links_stay_cut() {
     let mut cluster = Cluster::start(3, Clock::default).await;
     cluster.client().propose(()).await.unwrap();
@@ -127,7 +127,8 @@ async fn a_killed_node_is_not_the_leader_and_its_links_stay_cut() {
     tokio::time::timeout(Duration::from_millis(20), cluster.make_leader(4)).await.unwrap_err();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn time_advances_during_a_partition_and_survives_a_restart_of_all_nodes() {
     let mut cluster = Cluster::start(3, Clock::default).await;
     cluster.client().propose(()).await.unwrap();
@@ -139,7 +140,7 @@ async fn time_advances_during_a_partition_and_survives_a_restart_of_all_nodes() 
     assert!(passed >= HOUR && passed < 2 * HOUR, "{passed:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_dropped_cluster_drops_its_services() {
     let alive = Arc::new(());
     let shared = alive.clone();
@@ -147,4 +148,59 @@ async fn a_dropped_cluster_drops_its_services() {
     cluster.client().propose(1).await.unwrap();
     drop(cluster);
     until("all services are dropped", || (Arc::strong_count(&alive) == 1).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn virtual_time_passes_while_a_test_sleeps_and_stands_still_while_a_service_works() {
+    let slow = HookedSum::factory(|_, _| std::thread::sleep(Duration::from_millis(100)));
+    let cluster = Cluster::start_with(1, quick(), slow).await;
+    let client = cluster.client();
+    client.propose(1).await.unwrap();
+    let begun = tokio::time::Instant::now();
+    client.propose(1).await.unwrap();
+    assert!(begun.elapsed() < Duration::from_millis(20), "{:?}", begun.elapsed());
+
+    let cluster = Cluster::start(1, Clock::default).await;
+    cluster.client().propose(()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let passed = cluster.client().propose(()).await.unwrap().reply.unwrap();
+    assert!(passed.abs_diff(Duration::from_secs(10)) < Duration::from_millis(100), "{passed:?}");
+}
+
+#[tokio::test]
+#[should_panic(expected = "the clock was paused after the cluster had started")]
+async fn a_clock_that_is_paused_too_late_is_reported() {
+    let cluster = Cluster::start(1, Clock::default).await;
+    tokio::time::pause();
+    cluster.leader().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_of_both_models_survive_the_loss_of_their_leader() {
+    let primary = |_: &_| Primary(HookedSum::factory(|_, _| {})(0));
+    let cluster = Cluster::new(4, |_| Sum::default()).with_groups("plain", 1, |_| Sum::default());
+    let mut cluster = cluster.with_groups("primary", 2, primary).with_replicas(3).started().await;
+    let (plain, primary) =
+        (cluster.groups::<Sum>("plain").await, cluster.groups::<Primary<HookedSum>>("primary").await);
+    for sum in 1..=2 {
+        assert_eq!(plain.group(0).propose(1).await.unwrap().reply, sum);
+        assert_eq!(primary.group(1).propose(1).await.unwrap().reply, sum);
+        let leader = cluster.group_leader("primary", 1).await;
+        cluster.kill(leader).await;
+        assert_ne!(cluster.group_leader("primary", 1).await, leader);
+        cluster.restart(leader).await;
+    }
+    cluster.assert_equal_group_states::<Sum>("plain").await;
+    cluster.assert_equal_group_states::<Primary<HookedSum>>("primary").await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+#[should_panic(expected = "differ at log index 1")]
+async fn replicas_of_a_group_that_differ_are_found() {
+    let next = AtomicU64::new(0);
+    let different = move |_: &_| Sum(next.fetch_add(1, Ordering::Relaxed));
+    let cluster = Cluster::new(2, |_| Sum::default()).with_groups("sums", 1, different).started().await;
+    cluster.groups::<Sum>("sums").await.group(0).propose(1).await.unwrap();
+    cluster.assert_equal_group_states::<Sum>("sums").await;
 }

@@ -12,6 +12,7 @@ use lovebird_tests::harness::process::Process;
 use lovebird_tests::harness::{Cluster, until};
 
 #[test]
+#[ignore = "slow"]
 fn a_link_cut_in_one_direction_holds_bytes_only_there() {
     let mut cluster = Cluster::stopped_shared(2, &[]);
     let links = Links::new(&mut cluster);

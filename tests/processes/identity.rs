@@ -23,6 +23,7 @@ fn assert_contains(output: &str, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_an_emptied_directory_does_not_start() {
     let mut cluster = without_node_3();
     fs::remove_dir_all(&cluster.node(3).data).unwrap();
@@ -35,6 +36,7 @@ fn a_node_with_an_emptied_directory_does_not_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_peer_that_remembers_is_enough_to_refuse_an_emptied_directory() {
     let mut cluster = without_node_3();
     cluster.kill_all();
@@ -46,6 +48,7 @@ fn one_peer_that_remembers_is_enough_to_refuse_an_emptied_directory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_of_another_node_is_refused() {
     let mut cluster = without_node_3();
     let (own, anothers) = (cluster.node(3).data.clone(), cluster.directory().join("1"));
@@ -61,6 +64,7 @@ fn a_directory_of_another_node_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_of_another_cluster_is_refused() {
     let mut cluster = without_node_3();
     cluster.node(3).cluster = "another".to_owned();
@@ -73,6 +77,7 @@ fn a_directory_of_another_cluster_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_list_of_initial_members_is_refused() {
     let mut cluster = without_node_3();
     let peers = cluster.node(3).peers.clone();
@@ -100,6 +105,7 @@ fn a_directory_in_use_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_of_different_clusters_do_not_form_one() {
     let mut cluster = Cluster::stopped_shared(3, &[]);
     cluster.node(3).cluster = "another".to_owned();
@@ -115,6 +121,7 @@ fn nodes_of_different_clusters_do_not_form_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn addresses_change_from_one_start_to_the_next() {
     let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");
@@ -127,6 +134,7 @@ fn addresses_change_from_one_start_to_the_next() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fresh_deletes_a_nodes_directory() {
     let mut cluster = Cluster::start_shared(1, &[]);
     cluster.propose(1, "x+=5");

@@ -1,5 +1,5 @@
 //! Tests with processes of the arithmetic example, which use real sockets and files. The tests kill and restart these processes, and cut
-//! them off from one another.
+//! them off from one another. The tests that need a process of their own are here, too.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
 // A client of the library needs the types of the example.
@@ -19,3 +19,7 @@ mod quorum_loss;
 mod restart;
 mod rolling_restart;
 mod snapshots;
+
+mod hand_overs;
+mod snapshot_memory;
+mod spans;

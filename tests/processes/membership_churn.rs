@@ -396,6 +396,7 @@ fn check_no_false_alarm(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_groups_keep_three_replicas_while_members_come_and_go() {
     members_come_and_go_under_load(Layout::ManyGroupsOnThreeNodes);
 }

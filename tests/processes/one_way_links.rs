@@ -36,6 +36,7 @@ fn assert_replaced(cluster: &Cluster, deposed: u64, candidates: &[u64]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_can_send_but_not_receive_steps_down() {
     let (cluster, links, load) = start();
     let leader = cluster.leader();
@@ -52,6 +53,7 @@ fn a_leader_that_can_send_but_not_receive_steps_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_can_receive_but_not_send_is_replaced() {
     let (cluster, links, load) = start();
     let leader = cluster.leader();
@@ -68,6 +70,7 @@ fn a_leader_that_can_receive_but_not_send_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replication_resumes_after_a_followers_answers_were_lost() {
     let (cluster, links, load) = start();
     let (leader, term) = cluster.leadership();
@@ -86,6 +89,7 @@ fn replication_resumes_after_a_followers_answers_were_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_that_receives_nothing_does_not_depose_the_leader() {
     let (cluster, links, load) = start();
     let (leader, term) = cluster.leadership();
@@ -106,6 +110,7 @@ fn a_follower_that_receives_nothing_does_not_depose_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_that_was_cut_off_both_ways_catches_up() {
     let (cluster, links, load) = start();
     let (leader, term) = cluster.leadership();

@@ -11,11 +11,13 @@ const TIMEOUT: Duration = Duration::from_millis(600);
 const SLACK: Duration = Duration::from_secs(3);
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_without_followers_acknowledges_nothing() {
     two_of_three_down(Survivor::Leader);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_without_the_other_nodes_acknowledges_nothing() {
     two_of_three_down(Survivor::Follower);
 }

@@ -10,6 +10,7 @@ use lovebird_tests::harness::{Cluster, Load, Role, until};
 ///
 /// `LOVEBIRD_RESTART_ROUNDS` sets the number of kills (5 by default).
 #[test]
+#[ignore = "slow"]
 fn a_leader_killed_and_started_again_within_the_election_timeout_loses_nothing() {
     let election = Duration::from_millis(1000);
     let mut cluster = Cluster::start_shared(3, &["--election-ms", &election.as_millis().to_string()]);
@@ -35,6 +36,7 @@ fn a_leader_killed_and_started_again_within_the_election_timeout_loses_nothing()
 /// If openraft cannot open a stream to a peer, it tries again without a pause. Lovebird must prevent this busy loop while a peer is down.
 /// Heartbeats use a separate connection. When the peer is back, the leader must send heartbeats again.
 #[test]
+#[ignore = "slow"]
 fn a_leader_stays_idle_while_a_follower_is_down_and_keeps_leading_when_it_returns() {
     let election = Duration::from_millis(1000);
     let mut cluster = Cluster::start(3, &["--election-ms", &election.as_millis().to_string()]);
@@ -60,6 +62,7 @@ fn a_leader_stays_idle_while_a_follower_is_down_and_keeps_leading_when_it_return
 }
 
 #[test]
+#[ignore = "slow"]
 fn cleanly_stopped_nodes_can_start_in_another_order() {
     let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");
@@ -78,6 +81,7 @@ fn cleanly_stopped_nodes_can_start_in_another_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_forms_when_its_last_member_appears_and_not_before() {
     let mut cluster = Cluster::stopped_shared(3, &[]);
     for id in [3, 1] {

@@ -17,6 +17,7 @@ const ELECTION_MS: &str = "2000";
 
 /// Each client always has a command in flight. No client may see a failure.
 #[test]
+#[ignore = "slow"]
 fn leadership_is_handed_over_under_load_without_a_failure() {
     let cluster = Cluster::start(3, &["--election-ms", ELECTION_MS]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -42,12 +43,13 @@ fn leadership_is_handed_over_under_load_without_a_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_under_load_loses_nothing() {
     restart_in_turn(Layout::OneGroup, std::env::var_os("LOVEBIRD_OLDER_PROGRAM").map(PathBuf::from));
 }
 
 #[test]
-#[ignore = "takes almost a minute"]
+#[ignore = "slow"]
 fn many_groups_lose_nothing_in_a_rolling_restart() {
     restart_in_turn(Layout::ManyGroups, None);
 }

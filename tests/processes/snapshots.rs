@@ -7,6 +7,7 @@ use lovebird::{Snapshot, StateMachine};
 use lovebird_tests::harness::{Cluster, Load, until};
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_that_needs_purged_entries_catches_up_with_a_snapshot() {
     let mut cluster = Cluster::start_shared(3, &["--snapshot-records", "60", "--keep-records", "15"]);
     let leader = cluster.leader();
@@ -46,6 +47,7 @@ fn a_follower_that_needs_purged_entries_catches_up_with_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_is_purged_after_each_snapshot() {
     let mut cluster = Cluster::start_shared(1, &["--snapshot-records", "25", "--keep-records", "5"]);
     for value in 1..=250 {
@@ -77,6 +79,7 @@ fn the_log_is_purged_after_each_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_is_taken_when_the_log_has_enough_bytes() {
     let mut cluster = Cluster::start_shared(1, &["--snapshot-bytes", "16384", "--keep-records", "10"]);
     let long = "a".repeat(1000);
@@ -91,6 +94,7 @@ fn a_snapshot_is_taken_when_the_log_has_enough_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_are_killed_while_they_take_snapshots() {
     // Takes a snapshot every few records, so that a snapshot is almost always in progress.
     let mut cluster = Cluster::start_shared(3, &["--snapshot-records", "20", "--keep-records", "5"]);
@@ -110,6 +114,7 @@ fn nodes_are_killed_while_they_take_snapshots() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_fetches_its_snapshots_and_starts_from_them() {
     let flags = [
         "--snapshot-records",

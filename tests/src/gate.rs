@@ -2,6 +2,9 @@
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
+use lovebird_core::ports::runtime;
+use tokio::sync::Notify;
+
 use crate::in_memory::until;
 
 /// Blocks all callers of [`Gate::pass`] while it is closed. A new gate is open. Clones share one gate.
@@ -9,6 +12,8 @@ use crate::in_memory::until;
 pub struct Gate {
     state: Arc<Mutex<State>>,
     changed: Arc<Condvar>,
+    /// Does the same as `changed`, in virtual time.
+    opened: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -26,6 +31,7 @@ impl Gate {
     pub fn set_closed(&self, closed: bool) {
         self.state().closed = closed;
         self.changed.notify_all();
+        self.opened.notify_waiters();
     }
 
     /// Closes the gate until the guard is dropped. So the blocked threads can end even if the test fails.
@@ -35,12 +41,27 @@ impl Gate {
         GateGuard(self.clone())
     }
 
-    /// Blocks while the gate is closed.
+    /// Blocks while the gate is closed. In virtual time, only a service may wait here: a blocked disk would stop the clock.
     pub fn pass(&self) {
         let mut state = self.state();
         state.arrivals += 1;
         state.waiting += 1;
+        if state.closed {
+            drop(state);
+            runtime::wait_in_job(self.clone().until_open());
+            state = self.state();
+        }
         self.changed.wait_while(state, |state| state.closed).unwrap().waiting -= 1;
+    }
+
+    async fn until_open(self) {
+        loop {
+            let opened = self.opened.notified();
+            if !self.state().closed {
+                return;
+            }
+            opened.await;
+        }
     }
 
     /// Number of calls of [`Gate::pass`] so far.

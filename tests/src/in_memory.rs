@@ -4,8 +4,11 @@ use std::time::Duration;
 
 pub use lovebird::testing::{Cluster, parts, quick};
 use lovebird::{Node, Operator, Options, Service, Stopped};
+// A service calls this to be slow. Unlike `std::thread::sleep`, it lets virtual time pass.
+pub use lovebird_core::ports::runtime::rest;
 
 pub use crate::gate::{Gate, GateGuard};
+use crate::harness::ports::free_address;
 pub use crate::services::{HookedSnapshot, HookedSum, List, ServiceCall, Sizes, Sum};
 
 /// Timeout for everything that must succeed. Only failing tests wait this long.
@@ -29,6 +32,12 @@ pub async fn three_nodes<S: Service + Default>(options: Options) -> Cluster<S> {
     let cluster = Cluster::start_with(3, options, |_| S::default()).await;
     cluster.leader().await;
     cluster
+}
+
+/// Starts nodes with real sockets and real disks.
+pub async fn on_machine<S: Service + Default>(size: u64, options: Options) -> Cluster<S> {
+    let cluster = Cluster::new(size, |_| S::default()).with_options(options);
+    cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await
 }
 
 /// Kills all running nodes, and then starts all nodes again.

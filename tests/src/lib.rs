@@ -3,16 +3,19 @@
 //! | module | what runs |
 //! |---|---|
 //! | [`in_memory`] | nodes in the test's process, with network and disks in memory |
-//! | [`in_process`] | nodes in the test's process, with real sockets and disks |
 //! | [`harness`] | real processes of the arithmetic example |
 //! | [`fake_node`] | nodes whose messages the test writes itself |
+//!
+//! A test runs in virtual time (`#[tokio::test(start_paused = true)]`) unless it needs real sockets, real files, a disk that blocks, or
+//! threads that race. A test gets `#[ignore = "slow"]` if it needs seconds of real time or of a processor, or if it needs a machine that
+//! answers quickly. `cargo test -- --ignored` runs those.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 pub mod in_memory;
-pub mod in_process;
 pub mod harness;
 pub mod fake_node;
 
 pub mod network;
+pub mod own_process;
 mod gate;
 mod services;

@@ -9,7 +9,7 @@ use crate::gate::Gate;
 
 /// A state machine that adds numbers.
 #[derive(Default)]
-pub struct Sum(u64);
+pub struct Sum(pub u64);
 
 impl StateMachine for Sum {
     type Command = u64;

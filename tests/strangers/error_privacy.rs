@@ -74,7 +74,7 @@ async fn answers(node: Arc<dyn Endpoint>) -> Vec<String> {
     received
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
     let make = HookedSum::factory(|_, call| assert_ne!(call, ServiceCall::Apply(13), "the account of Alice"));
     let mut cluster = Cluster::start_with(1, quick(), make).await;
@@ -97,7 +97,7 @@ async fn only_the_operator_sees_the_message_of_a_panic_in_the_state_machine() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_the_operator_sees_the_details_of_a_disk_failure() {
     let mut cluster = Cluster::start_with(1, quick(), |_| Sum::default()).await;
     cluster.leader_among(&[1]).await;

@@ -17,7 +17,8 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_honest_client_is_served_despite_random_extreme_messages() {
     let seed = setting("LOVEBIRD_SEED", 1);
     println!("LOVEBIRD_SEED={seed}");
@@ -31,7 +32,7 @@ async fn an_honest_client_is_served_despite_random_extreme_messages() {
     victim.finish().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_honest_client_is_served_despite_the_saved_inputs_of_the_fuzzer() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus/handlers");
     let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();

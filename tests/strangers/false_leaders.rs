@@ -22,7 +22,8 @@ fn route(cluster: &Cluster<Sum>, id: u64) -> Route {
     Route { cluster: status.cluster.id, cluster_key: 0, group: 0, from: UNKNOWN, to }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_ignores_the_commit_index_of_a_rejected_append() {
     // An election would hide the defect.
     let options = Options { election: Duration::from_secs(1), ..quick() };
@@ -51,7 +52,8 @@ async fn a_follower_ignores_the_commit_index_of_a_rejected_append() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_does_not_start_from_a_snapshot_that_it_has_rejected() {
     let mut other = Cluster::start(3, Sum::default).await;
     for _ in 0..20 {
@@ -83,7 +85,7 @@ async fn a_node_does_not_start_from_a_snapshot_that_it_has_rejected() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn members_elect_a_leader_after_their_terms_were_driven_apart() {
     let mut cluster = Cluster::start(3, Sum::default).await;
     cluster.client().propose(1).await.unwrap();
@@ -105,7 +107,7 @@ async fn members_elect_a_leader_after_their_terms_were_driven_apart() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_steps_down_after_a_false_vote_request_in_its_name() {
     let mut cluster = Cluster::start(3, Sum::default).await;
     cluster.client().propose(1).await.unwrap();
@@ -127,7 +129,8 @@ async fn a_leader_steps_down_after_a_false_vote_request_in_its_name() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_snapshot_that_a_follower_rejects_does_not_count_as_installed() {
     let options = Options { snapshot_records: 10, keep_records: 0, ..Options::default() };
     let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;

@@ -30,7 +30,7 @@ async fn assert_serves(cluster: &Cluster<Sum>, ids: &[u64]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn message_with_an_absurd_term_is_refused() {
     let cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -86,7 +86,7 @@ impl FakeHandler for HighTermNode {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn answer_with_an_absurd_term_is_refused() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;

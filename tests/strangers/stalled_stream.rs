@@ -18,7 +18,7 @@ use lovebird_tests::in_memory::{LONG, Sum, parts, quick};
 /// Number of requests that the stranger sends. A node accepts fewer requests than this while nobody reads its replies.
 const REQUESTS: usize = 200;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cluster_forms_while_a_stranger_reads_no_replies() {
     let network = MemoryNetwork::new();
     let members: BTreeMap<u64, String> = (1..=3).map(|id| (id, format!("node-{id}"))).collect();

@@ -1,4 +1,4 @@
-//! Tests of the client, with three nodes in memory.
+//! Tests of the client, with three nodes in memory and in virtual time.
 #![cfg(not(madsim))]
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ async fn idle_worker(cluster: &Cluster<Queue>, worker: &'static str, index: u64)
     waiting
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_worker_gets_a_new_job() {
     let cluster = Cluster::start(3, Queue::default).await;
     let queue = QueueClient::new(cluster.client());
@@ -29,7 +29,7 @@ async fn an_idle_worker_gets_a_new_job() {
     cluster.assert_equal_states().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_worker_gets_the_job_after_the_timeout_under_a_new_leader() {
     let mut cluster = Cluster::start(3, Queue::default).await;
     let queue = QueueClient::new(cluster.client());
@@ -47,7 +47,7 @@ async fn another_worker_gets_the_job_after_the_timeout_under_a_new_leader() {
     cluster.assert_equal_states().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_worker_gets_a_revived_job() {
     let cluster = Cluster::start(3, Queue::default).await;
     let queue = QueueClient::new(cluster.client());

@@ -1,4 +1,4 @@
-//! Tests of the client, with three nodes in memory.
+//! Tests of the client, with three nodes in memory and in virtual time.
 #![cfg(not(madsim))]
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ async fn join_queue(
     waiting
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_tells_the_next_owner() {
     let cluster = Cluster::start(3, Locks::default).await;
     let locks = LockClient::new(cluster.client());
@@ -39,7 +39,7 @@ async fn a_release_tells_the_next_owner() {
     cluster.assert_equal_states().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lease_ends_by_itself_under_a_new_leader() {
     let mut cluster = Cluster::start(3, Locks::default).await;
     let locks = LockClient::new(cluster.client());
@@ -56,7 +56,7 @@ async fn a_lease_ends_by_itself_under_a_new_leader() {
     cluster.assert_equal_states().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_owner_is_told_when_its_wait_is_over() {
     let cluster = Cluster::start(3, Locks::default).await;
     let locks = LockClient::new(cluster.client());

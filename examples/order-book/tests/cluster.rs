@@ -1,4 +1,4 @@
-//! Tests of the client, with three nodes in memory.
+//! Tests of the client, with three nodes in memory and in virtual time.
 #![cfg(not(madsim))]
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use order_book::service::{Book, Command, Event, PAGE, REPORTS_KEPT, Side};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_feed_reports_a_trade_and_an_expiry_under_a_new_leader() {
     let mut cluster = Cluster::start(3, Book::default).await;
     let book = BookClient::new(cluster.client());
@@ -36,7 +36,7 @@ async fn a_feed_reports_a_trade_and_an_expiry_under_a_new_leader() {
     cluster.assert_equal_states().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_feed_gets_all_reports_of_a_record_that_fills_several_pages() {
     let cluster = Cluster::start(3, Book::default).await;
     let book = BookClient::new(cluster.client());
@@ -57,7 +57,7 @@ async fn a_feed_gets_all_reports_of_a_record_that_fills_several_pages() {
     cluster.assert_equal_states().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_feed_says_that_it_has_missed_reports() {
     let mut old = Book::default();
     let context = Context::for_test(0, std::time::SystemTime::UNIX_EPOCH);

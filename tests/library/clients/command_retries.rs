@@ -117,7 +117,7 @@ fn enqueue(client: &Client<Echo>, command: u64) -> Attempt<Echo> {
     attempt
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sequence_numbers_of_refused_commands_are_used_again() {
     let (client, mut streams) = client();
     let mut first = enqueue(&client, 10);
@@ -140,7 +140,7 @@ async fn sequence_numbers_of_refused_commands_are_used_again() {
     assert_eq!(second.outcome().await.unwrap().index, 9);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_command_with_an_unknown_outcome_keeps_its_number_and_is_retried_first() {
     let (client, mut streams) = client();
     let mut first = enqueue(&client, 10);
@@ -172,7 +172,7 @@ async fn a_command_with_an_unknown_outcome_keeps_its_number_and_is_retried_first
 }
 
 /// A delayed copy of the second command may still arrive. If another command got the same number, the node would confuse the two commands.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_number_of_a_command_with_an_unknown_outcome_is_never_used_again() {
     let (client, mut streams) = client();
     let mut first = enqueue(&client, 10);
@@ -203,7 +203,7 @@ async fn the_number_of_a_command_with_an_unknown_outcome_is_never_used_again() {
     assert_eq!(third.outcome().await.unwrap().reply, 30);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_session_fails_only_commands_with_an_unknown_outcome() {
     let (client, mut streams) = client();
     let mut first = enqueue(&client, 10);
@@ -227,7 +227,7 @@ async fn an_expired_session_fails_only_commands_with_an_unknown_outcome() {
     assert_eq!(second.outcome().await.unwrap().reply, 20);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_plain_command_is_sent_again_only_if_it_was_refused() {
     let (client, mut streams) = client();
     let plain = client.without_session();
@@ -256,7 +256,7 @@ async fn propose_unanswered(client: &Client<Echo>, command: u64) -> ProposeError
     outcome.await.expect("the caller learns of its timeout").unwrap().unwrap_err()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_times_out_in_time_while_others_get_replies() {
     let (client, mut streams) = client();
     let with_short_timeout = client.with_timeout(Duration::from_millis(300));
@@ -288,7 +288,7 @@ async fn a_caller_times_out_in_time_while_others_get_replies() {
     drop(opening);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_without_a_session_times_out_in_time() {
     let (client, mut streams) = client();
     let plain = client.without_session().with_timeout(Duration::from_millis(300));
@@ -302,7 +302,7 @@ async fn a_caller_without_a_session_times_out_in_time() {
 }
 
 /// The client retries a refused command only after all other messages of its stream have an answer. The caller must not wait that long.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_caller_times_out_in_time_while_another_message_has_no_answer() {
     let (client, mut streams) = client();
     let plain = client.without_session();
@@ -318,7 +318,7 @@ async fn a_refused_caller_times_out_in_time_while_another_message_has_no_answer(
     refusing.abort();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_timeout_does_not_shorten_the_timeout_of_another_caller() {
     let (client, mut streams) = client();
     let plain = client.without_session();
@@ -329,7 +329,7 @@ async fn a_short_timeout_does_not_shorten_the_timeout_of_another_caller() {
     assert!(request.timeout_ms > 20_000, "the node may hold them for {} ms only", request.timeout_ms);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
     let (client, mut streams) = client();
     let mut attempt = enqueue(&client, 10);
@@ -362,7 +362,7 @@ async fn a_caller_fails_at_once_if_the_cluster_has_no_room_for_a_session() {
     assert_eq!(attempt.outcome().await.unwrap().index, 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_for_lack_of_memory_is_retryable() {
     let (client, mut streams) = client();
     let mut attempt = enqueue(&client, 10);

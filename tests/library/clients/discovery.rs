@@ -17,7 +17,8 @@ async fn knows(client: &Client<Sum>, expected: &[&str]) {
     until("the client knows the members", || is_expected(client.addresses()).then_some(())).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_client_and_a_subscriber_outlive_all_nodes_that_they_began_with() {
     let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
     let client = client_of_node_1(&cluster);
@@ -39,7 +40,7 @@ async fn a_client_and_a_subscriber_outlive_all_nodes_that_they_began_with() {
     knows(&client, &["node-1", "node-3"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_client_ignores_an_address_at_which_another_cluster_answers() {
     let (mut cluster, namesake) = tokio::join!(three_nodes::<Sum>(steady()), three_nodes::<Sum>(steady()));
     for cluster in [&cluster, &namesake] {

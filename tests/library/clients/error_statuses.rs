@@ -21,7 +21,7 @@ fn key(number: u64) -> Key {
     Key { name: "alice".to_owned(), number }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_call_that_reaches_no_node_is_retryable() {
     let cluster = Cluster::start(1, Sum::default).await;
     let transport = cluster.network.transport("client");
@@ -33,7 +33,7 @@ async fn a_call_that_reaches_no_node_is_retryable() {
     assert_eq!(verdict!(operator.hand_over(None).await), (true, 503, 14));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_is_retryable_only_under_a_key() {
     let gate = Gate::default();
     let cluster = Cluster::start_with(1, quick(), HookedSum::blocked_in(ServiceCall::Apply(1), &gate)).await;
@@ -55,7 +55,7 @@ async fn an_unknown_outcome_is_retryable_only_under_a_key() {
     assert_eq!(patient.propose(0).await.unwrap().reply, 11, "each command takes effect once");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_final_refusal_is_not_retryable() {
     let cluster = Cluster::start(1, || Sizes).await;
     let client = cluster.client();
@@ -71,7 +71,7 @@ async fn a_final_refusal_is_not_retryable() {
     assert_eq!(verdict!(removal), (false, 409, 9));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_denied_call_is_not_retryable() {
     let cluster = Cluster::start(1, Sum::default).await;
     let denying = cluster.node(1).endpoint_with(Arc::new(|_, _| Err(Denied::new("not today"))));
@@ -83,7 +83,7 @@ async fn a_denied_call_is_not_retryable() {
     assert_eq!(verdict!(client.subscribe(1).next().await), (false, 403, 7));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_client_of_a_stopped_node_does_not_ask_for_retries() {
     let mut cluster = Cluster::start(1, Sum::default).await;
     let client = cluster.node(1).client();

@@ -9,16 +9,17 @@ use futures_util::{StreamExt, stream};
 use lovebird::{Client, Options, Read, Role};
 use lovebird_core::format::record::{Number, push_record};
 use lovebird_core::ports::transport::{Outcome, ProposalKind, ProposeOpen, ProposeRequest};
-use lovebird_tests::in_process::{Cluster, Sum, until};
+use lovebird_tests::in_memory::{Cluster, Sum, on_machine, until};
 use lovebird_transport::GrpcTransport;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_client_leaves_a_node_that_is_cut_off_from_the_others() {
-    let mut cut_off = Cluster::<Sum>::start(3, Options::default()).await;
-    let mut healthy = Cluster::<Sum>::start(1, Options::default()).await;
+    let mut cut_off = on_machine::<Sum>(3, Options::default()).await;
+    let mut healthy = on_machine::<Sum>(1, Options::default()).await;
     let survivor = cut_off.leader().await;
     for id in (1..=3).filter(|id| *id != survivor) {
-        cut_off.stop(id).await;
+        cut_off.kill(id).await;
     }
     until("the single node leads", || (healthy.node(1).status().role == Role::Leader).then_some(())).await;
     let address = |cluster: &Cluster<Sum>, id: u64| {
@@ -35,8 +36,8 @@ async fn a_client_leaves_a_node_that_is_cut_off_from_the_others() {
     with_short_timeout.query((), Read::Linearizable).await.unwrap_err();
     let with_long_timeout = client.with_timeout(Duration::from_secs(30));
     assert_eq!(with_long_timeout.query((), Read::Linearizable).await.unwrap().answer, 1);
-    cut_off.stop_all().await;
-    healthy.stop_all().await;
+    cut_off.kill_all().await;
+    healthy.kill_all().await;
 }
 
 fn request(id: u64, batch: Bytes, count: u32) -> ProposeRequest {
@@ -45,7 +46,7 @@ fn request(id: u64, batch: Bytes, count: u32) -> ProposeRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_is_too_large_for_an_entry_is_refused() {
-    let mut cluster = Cluster::<Sum>::start(1, Options::default()).await;
+    let mut cluster = on_machine::<Sum>(1, Options::default()).await;
     until("the single node leads", || (cluster.node(1).status().role == Role::Leader).then_some(())).await;
     let mut batch = BytesMut::new();
     for _ in 0..5 {
@@ -57,14 +58,14 @@ async fn a_request_that_is_too_large_for_an_entry_is_refused() {
     let reply = replies.next().await.unwrap().unwrap();
     let Outcome::NotCommitted { reason, retry: false, .. } = reply.outcome else { panic!("{reply:?}") };
     assert!(reason.contains("at most 33554432 are allowed"), "{reason}");
-    cluster.stop_all().await;
+    cluster.kill_all().await;
 }
 
 /// The test uses only one thread. So when this thread has nothing more to do, the node has accepted as many requests as it can.
 #[tokio::test]
 async fn a_sender_that_never_reads_its_replies_is_slowed_down() {
     const REQUESTS: usize = 100_000;
-    let mut cluster = Cluster::<Sum>::start(1, Options::default()).await;
+    let mut cluster = on_machine::<Sum>(1, Options::default()).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let counter = taken.clone();
     let requests = stream::iter(0..REQUESTS as u64).map(move |id| {
@@ -83,5 +84,5 @@ async fn a_sender_that_never_reads_its_replies_is_slowed_down() {
     assert!(before < REQUESTS / 10, "the node accepted {before} requests although nobody reads the replies");
     // As soon as the sender reads the replies, it gets all of them.
     assert_eq!(replies.count().await, REQUESTS);
-    cluster.stop_all().await;
+    cluster.kill_all().await;
 }

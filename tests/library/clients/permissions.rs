@@ -26,7 +26,7 @@ async fn cluster_with(ruled: &[u64], rules: Authorizer) -> Cluster<Sum> {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn own_rules_decide_for_clients_but_not_for_nodes() {
     let rules = |caller: &Caller, action: &Action| match (&*caller.name, action) {
         ("shop", _) | ("reports", Action::Query) => Ok(()),
@@ -61,7 +61,7 @@ async fn own_rules_decide_for_clients_but_not_for_nodes() {
     assert!(matches!(wrong_node, Err(TransportError::Denied(_))), "{wrong_node:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_node_that_denies_access_does_not_stop_a_client() {
     let cluster = cluster_with(&[1], Arc::new(|_, _| Err(Denied::new("a wrong setting")))).await;
     cluster.client_at("shop", &ALL).propose(1).await.unwrap();
@@ -86,7 +86,7 @@ async fn a_builder_keeps_to_loopback_and_applies_its_rules() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_with_two_addresses_denies_only_once() {
     let rules: Authorizer =
         Arc::new(|_, action| if *action == Action::Status { Ok(()) } else { Err(Denied::new("no")) });

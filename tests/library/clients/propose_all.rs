@@ -5,7 +5,7 @@ use std::time::Duration;
 use lovebird::{Context, ProposeError, Read, StateMachine};
 use lovebird_tests::in_memory::{ALL, Cluster, Sum, quick, steady, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn commands_proposed_together_in_a_session_survive_their_leader_once_and_in_order() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     cluster.leader().await;
@@ -65,7 +65,8 @@ impl StateMachine for Counter {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn nothing_is_sent_if_commands_proposed_together_are_too_large() {
     let mut cluster = Cluster::<Counter>::start_with(1, quick(), |_| Counter::default()).await;
     cluster.leader().await;

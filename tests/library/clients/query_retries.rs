@@ -121,7 +121,7 @@ async fn answered(asked: QueryTask) -> (u64, String) {
     (index, answer)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn queries_sent_together_share_a_message_and_are_grouped_by_freshness() {
     let (client, mut streams) = client(&["a"]);
     let with_long_timeout = client.with_timeout(Duration::from_secs(300));
@@ -151,7 +151,7 @@ async fn queries_sent_together_share_a_message_and_are_grouped_by_freshness() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn queries_on_a_broken_stream_are_sent_again_to_the_next_node() {
     let (client, mut streams) = client(&["a", "b"]);
     let asked = [ask(&client, "x", Read::Linearizable), ask(&client, "y", Read::Stale)];
@@ -173,7 +173,7 @@ async fn queries_on_a_broken_stream_are_sent_again_to_the_next_node() {
 }
 
 /// A connection may look alive although it loses messages. So a node sends empty replies as a sign of life while it works on queries.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_leaves_a_silent_node_but_not_one_that_sends_heartbeats() {
     let (client, mut streams) = client(&["a", "b"]);
     let silent = ask(&client, "silent", Read::Linearizable);
@@ -191,7 +191,7 @@ async fn client_leaves_a_silent_node_but_not_one_that_sends_heartbeats() {
     assert_eq!(answered(silent).await.0, 9);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_query_that_a_node_cannot_answer_is_sent_to_another_node() {
     let (client, mut streams) = client(&["a", "b"]);
     let (waits, fails) = (ask(&client, "waits", Read::AtLeast(9)), ask(&client, "fails", Read::Linearizable));
@@ -209,7 +209,7 @@ async fn only_the_query_that_a_node_cannot_answer_is_sent_to_another_node() {
     assert_eq!(answered(waits).await.0, 9);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn query_fails_at_once_if_the_only_node_cannot_answer() {
     let (client, mut streams) = client(&["a"]);
     let fails = ask(&client, "fails", Read::Linearizable);
@@ -227,7 +227,7 @@ async fn query_fails_at_once_if_the_only_node_cannot_answer() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn query_is_sent_again_if_the_only_node_is_busy() {
     let (client, mut streams) = client(&["a"]);
     let asked = ask(&client, "asked", Read::Linearizable);
@@ -242,7 +242,7 @@ async fn query_is_sent_again_if_the_only_node_is_busy() {
 }
 
 /// Sends more slow messages than the client's limit for messages in flight. The slow messages must not block a quick message.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_messages_do_not_block_later_ones() {
     let (client, mut streams) = client(&["a"]);
     let first = ask(&client, "slow", Read::AtLeast(9));
@@ -262,7 +262,7 @@ async fn slow_messages_do_not_block_later_ones() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_query_is_refused_at_once_if_too_many_bytes_are_waiting() {
     let (client, _streams) = client(&["a"]);
     let large = "x".repeat(1 << 20);
@@ -275,7 +275,7 @@ async fn a_query_is_refused_at_once_if_too_many_bytes_are_waiting() {
     assert!(matches!(error, QueryError::Codec { .. }), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn query_times_out_in_time_if_nobody_answers() {
     let (client, mut streams) = client(&["a"]);
     let with_short_timeout = client.with_timeout(Duration::from_millis(100));
@@ -293,7 +293,7 @@ async fn query_times_out_in_time_if_nobody_answers() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn read_that_waits_for_its_record_does_not_delay_other_queries() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;

@@ -14,7 +14,7 @@ use lovebird_tests::in_memory::{LONG, Sum, parts, quick};
 
 const GROUP: u32 = 7;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_of_a_node_writes_reads_and_follows_the_log_of_its_group() {
     let disk = Arc::new(MemoryDisk::new());
     let log = Log::open(disk.clone(), Path::new("log-7"), &LogOptions::default()).unwrap();

@@ -61,14 +61,14 @@ async fn ask(node: &Node<Sum>, route: Route, request: RoundRequest) -> RoundRepl
     replies.next().await.unwrap().unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_and_one_follower_of_five_answer_no_read() {
     let cluster = cluster(5).await;
     cluster.partition(&[1, 2]);
     assert_no_reads(&cluster).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_has_voted_for_a_successor_confirms_no_read() {
     let cluster = cluster(3).await;
     cluster.isolate(3);
@@ -80,7 +80,7 @@ async fn a_voter_that_has_voted_for_a_successor_confirms_no_read() {
     assert_no_reads(&cluster).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_confirms_its_own_read_only_in_the_leaders_term() {
     let cluster = cluster(3).await;
     cluster.isolate(1);
@@ -95,7 +95,7 @@ async fn a_follower_confirms_its_own_read_only_in_the_leaders_term() {
 }
 
 /// The directory may be an older copy, which lacks a vote for a later leader.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_starting_node_reports_no_term_before_it_has_asked_its_peers() {
     let mut cluster = cluster(3).await;
     cluster.kill(2).await;
@@ -110,7 +110,7 @@ async fn a_starting_node_reports_no_term_before_it_has_asked_its_peers() {
 }
 
 /// Node 1 has acknowledged five writes, but holds the last commit index back. Node 2 is elected, and cannot commit anything.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_answers_no_read_from_the_commit_index_that_it_knew_as_a_follower() {
     let (firewall, network) =
         Firewall::closed(Fault::Reset, |message| message.kind == "append" && message.from == "node-2");
@@ -130,7 +130,7 @@ async fn a_new_leader_answers_no_read_from_the_commit_index_that_it_knew_as_a_fo
     assert_eq!(read(&cluster, 2, LONG).await, Some(5));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_continue_when_either_follower_falls_silent() {
     for silent in [2, 3] {
         let cluster = cluster(3).await;
@@ -140,7 +140,7 @@ async fn reads_continue_when_either_follower_falls_silent() {
 }
 
 /// Nodes of release 0.1 have no stream for read rounds.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_work_without_the_stream_for_rounds() {
     let (_firewall, network) = Firewall::closed(Fault::Reset, |message| message.kind == "read round opening");
     let cluster = Cluster::start_on(network, 3, without_timers(), |_| Sum::default()).await;
@@ -150,7 +150,7 @@ async fn reads_work_without_the_stream_for_rounds() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
     let (_firewall, network) = Firewall::closed(Fault::Reset, |message| {
         message.kind == "read round opening" && message.to == "node-2"
@@ -161,7 +161,7 @@ async fn reads_work_beside_a_follower_without_the_stream_and_a_silent_one() {
     assert_eq!(read(&cluster, 1, LONG).await, Some(1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_held_commit_index_goes_at_once_to_a_follower_where_somebody_waits() {
     let cluster = Cluster::start_with(3, without_timers(), |_| Sum::default()).await;
     write_five_in_step(&cluster).await;

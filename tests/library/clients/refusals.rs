@@ -11,7 +11,7 @@ use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, quick};
 use lovebird_tests::network::{Fault, Firewall, faulty_network};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn many_invalid_commands_are_refused_in_one_round() {
     let messages = Arc::new(AtomicUsize::new(0));
     let counter = messages.clone();
@@ -31,7 +31,7 @@ async fn many_invalid_commands_are_refused_in_one_round() {
     assert_eq!(outcomes.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_invalid_session_expiry_is_named_in_the_error() {
     let cluster = Cluster::start(1, || Sizes).await;
     let options = ClientOptions { session_expiry: Duration::MAX, timeout: LONG, ..ClientOptions::default() };
@@ -40,6 +40,7 @@ async fn an_invalid_session_expiry_is_named_in_the_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
     let (address, directory) = (free_address(), tempfile::tempdir().unwrap());
     let builder = NodeBuilder::new(|| Sizes).cluster("sizes").id(1).member(1, &address).listen(&address);
@@ -57,7 +58,7 @@ async fn messages_above_the_memory_of_a_connection_do_not_block_their_client() {
 }
 
 /// The runtime has one thread, so all commands share one message.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn abandoned_commands_cost_no_round_each() {
     let (firewall, network) = Firewall::closed(Fault::Reset, |message| message.kind == "propose");
     firewall.open();
@@ -82,7 +83,7 @@ async fn abandoned_commands_cost_no_round_each() {
     tokio::time::timeout(LONG / 2, outcomes).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_retries_a_refused_command_lets_other_tasks_run() {
     let mut cluster = lovebird::testing::Cluster::start(1, lovebird_tests::in_memory::Sum::default).await;
     let client = cluster.node(1).client();

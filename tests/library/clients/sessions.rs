@@ -20,7 +20,7 @@ fn key(name: &str, number: u64) -> Key {
     Key { name: name.to_owned(), number }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_counts_once_if_the_leader_dies_between_append_and_replication() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let client = cluster.client_at("client", &ALL);
@@ -45,7 +45,7 @@ async fn a_command_counts_once_if_the_leader_dies_between_append_and_replication
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_retry_gets_the_first_reply_if_the_leader_dies_between_replication_and_reply() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
@@ -73,7 +73,7 @@ async fn a_retry_gets_the_first_reply_if_the_leader_dies_between_replication_and
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn many_commands_in_flight_take_effect_once_and_in_order_though_all_nodes_restart() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
@@ -114,7 +114,7 @@ async fn many_commands_in_flight_take_effect_once_and_in_order_though_all_nodes_
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_that_no_leader_received_is_reported_as_not_committed() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let leader = cluster.leader().await;
@@ -133,7 +133,8 @@ async fn a_command_that_no_leader_received_is_reported_as_not_committed() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_same_attempt_can_find_out_an_unknown_outcome() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
@@ -159,7 +160,8 @@ async fn the_same_attempt_can_find_out_an_unknown_outcome() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_and_a_restart() {
     let options = Options { snapshot_records: 10, keep_records: 1, ..quick() };
     let mut cluster = three_nodes::<List>(options).await;
@@ -197,7 +199,7 @@ async fn the_same_key_gives_the_same_answer_at_any_node_even_after_a_snapshot_an
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &ALL);
@@ -216,7 +218,8 @@ async fn a_key_with_a_very_old_number_is_refused_and_not_executed_again() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let options = ClientOptions {
@@ -244,7 +247,7 @@ async fn a_command_with_an_expired_name_fails_and_is_never_executed_twice() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_client_whose_session_expired_while_it_was_idle_does_not_notice() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let options = ClientOptions {
@@ -275,7 +278,7 @@ async fn send(cluster: &Cluster<List>, id: u64, records: &[(Number, u8)]) -> Out
     replies.next().await.unwrap().unwrap().outcome
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_each() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let leader = cluster.leader().await;
@@ -306,7 +309,7 @@ async fn a_message_with_new_repeated_and_early_commands_gets_one_outcome_for_eac
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let client = cluster.client_at("client", &ALL).without_session();
@@ -326,7 +329,7 @@ async fn a_command_without_a_session_is_sent_once_and_its_outcome_may_be_unknown
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() {
     let mut cluster = three_nodes::<List>(steady()).await;
     cluster.client().without_session().propose(0).await.unwrap();
@@ -356,7 +359,8 @@ async fn a_replaced_leader_that_still_believes_it_leads_gives_no_final_answer() 
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_command_with_a_key_is_never_reported_as_not_committed_without_a_leader() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let client = cluster.client_at("client", &[1]);
@@ -376,7 +380,8 @@ async fn a_command_with_a_key_is_never_reported_as_not_committed_without_a_leade
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_unanswered_command_without_a_session_does_not_block_a_session() {
     let mut cluster = three_nodes::<List>(steady()).await;
     let leader = cluster.leader().await;
@@ -403,7 +408,8 @@ async fn an_unanswered_command_without_a_session_does_not_block_a_session() {
 
 /// A client sends request 2, and then request 1. The old leader accepts request 1, but loses its leadership before it can commit this
 /// request. So the client sends request 1 again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn command_that_was_lost_with_its_leader_is_executed_after_a_retry() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let old = cluster.leader().await;
@@ -430,7 +436,8 @@ async fn command_that_was_lost_with_its_leader_is_executed_after_a_retry() {
 }
 
 /// All disks are replaced, and a new cluster is formed. Clients and subscribers of the old cluster still exist.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn clients_of_an_old_cluster_get_right_outcomes_from_a_new_cluster_with_empty_disks() {
     let mut cluster = three_nodes::<List>(quick()).await;
     let former = cluster.client_at("former", &ALL);
@@ -456,7 +463,7 @@ async fn clients_of_an_old_cluster_get_right_outcomes_from_a_new_cluster_with_em
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_key_that_never_ran_is_not_reported_as_applied() {
     let cluster = Cluster::start(1, List::default).await;
     let client = cluster.client();

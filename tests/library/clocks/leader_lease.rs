@@ -1,11 +1,12 @@
 //! A voter that granted a lease to the leader must respect this lease even after a restart.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lovebird::Options;
 use lovebird_core::format::identity::{ClusterId, RaftId};
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{Route, VoteReply, VoteRequest};
+use tokio::time::Instant;
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sum, quick};
 
@@ -31,7 +32,7 @@ async fn would_vote(cluster: &Cluster<Sum>, from: u64, to: u64, leadership_trans
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn restarted_voter_refuses_other_candidates_until_its_lease_has_ended() {
     let options = Options { election: ELECTION, ..quick() };
     let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
@@ -59,7 +60,7 @@ async fn restarted_voter_refuses_other_candidates_until_its_lease_has_ended() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn restarted_voter_votes_at_once_when_its_leader_hands_over() {
     let options = Options { election: ELECTION, ..quick() };
     let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;

@@ -10,7 +10,7 @@ fn acquire(holder: &str, duration: Duration) -> Command {
     Command::Acquire { lease: "printer".to_owned(), holder: holder.to_owned(), duration }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lease_outlives_its_leader_and_ends_by_log_time() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
     let client = cluster.client_at("client", &ALL);
@@ -36,7 +36,8 @@ async fn a_lease_outlives_its_leader_and_ends_by_log_time() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn every_replica_and_every_replay_draws_the_same_random_numbers() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Leases::default()).await;
     let client = cluster.client_at("client", &ALL);

@@ -1,16 +1,16 @@
 //! Distant, slow and unreachable nodes.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lovebird::{Options, Read};
 use lovebird_storage::disk::Call;
+use tokio::time::Instant;
 
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, quick, rest, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
 /// A read at a follower takes two round trips, which are 600 ms here.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn distant_followers_answer_linearizable_reads() {
     let options = Options {
         heartbeat: Duration::from_millis(700),
@@ -29,7 +29,7 @@ async fn distant_followers_answer_linearizable_reads() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn node_that_has_not_applied_the_log_is_not_made_leader() {
     let gate = Gate::default();
     let shared = gate.clone();
@@ -79,7 +79,7 @@ async fn delay_after_election() -> Duration {
     delay.saturating_sub(ordinary)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn write_for_a_vanished_leader_goes_to_the_next_leader_at_once() {
     // On a busy machine a single attempt may be slow for other reasons. So one fast attempt is enough.
     let mut delays = Vec::new();
@@ -90,12 +90,13 @@ async fn write_for_a_vanished_leader_goes_to_the_next_leader_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn new_client_can_write_if_a_commit_takes_longer_than_its_first_timeout() {
     let mut cluster = Cluster::start_with(1, Options::default(), |_| Sum::default()).await;
     cluster.client_at("old client", &[1]).propose(1).await.unwrap();
     cluster.disk(1).on_call(|call| {
         if matches!(call, Call::Sync(_)) {
-            thread::sleep(Duration::from_millis(2100));
+            rest(Duration::from_millis(2100));
         }
     });
     // Before its first command, the new client must open a session.

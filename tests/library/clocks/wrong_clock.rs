@@ -1,7 +1,7 @@
 //! Log time while one node has a wrong wall clock.
 
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use lovebird::Client;
@@ -9,6 +9,7 @@ use lovebird_core::format::identity::RaftId;
 use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::runtime::unix_time;
 use lovebird_core::ports::transport::{AppendRequest, Route};
+use tokio::time::Instant;
 
 use super::service::{Command, Leases, Reply};
 use lovebird_tests::fake_node::empty_append;
@@ -74,7 +75,8 @@ async fn run_with_wrong_clock(clock: fn() -> u64) {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_ahead() {
     let log = tempfile::NamedTempFile::new().unwrap();
     // The subscriber is global. It records only warnings, so that it does not slow down the other tests.
@@ -87,14 +89,15 @@ async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_ahead() {
     assert!(log.contains("ahead of log time: check the clocks of all nodes"), "{log}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leases_end_on_time_while_the_clock_of_one_node_is_an_hour_behind() {
     run_with_wrong_clock(hour_behind).await;
 }
 
 /// Log time never goes back. If a node accepted one false message with a time in the far future, log time would jump to this time and stay
 /// there.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_message_makes_log_time_leap() {
     forge_log_time(false).await;
     forge_log_time(true).await;

@@ -1,7 +1,7 @@
 //! Replicas that differ are found while they serve.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use lovebird::{Audit, Context, Divergence, Health, Options, Read, StartError, StateMachine, Stopped};
@@ -10,8 +10,9 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::transport::{
     Comparison, HistoryReply, HistoryRequest, Probe, Proof, Question, Route,
 };
-use lovebird_tests::in_memory::{ALL, Cluster, LONG, until};
+use lovebird_tests::in_memory::{ALL, Cluster, LONG, rest, until};
 use serde::{Deserialize, Serialize, Serializer};
+use tokio::time::Instant;
 
 use super::service::{Command, KEYS, Mixer, Probes, alarms, keeping, start, state_at, write};
 
@@ -77,7 +78,7 @@ async fn wait_for_mark(cluster: &Cluster<Mixer>, mark: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_flipped_bit_stops_its_node_within_a_second_whether_it_leads_or_not() {
     let mut fastest = Duration::MAX;
     for victim in [1, 3] {
@@ -113,7 +114,7 @@ async fn a_flipped_bit_stops_its_node_within_a_second_whether_it_leads_or_not() 
     assert!(fastest < Duration::from_secs(1), "{fastest:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_all_nodes_go_on_and_warn() {
     let (cluster, _) = start(3, options()).await;
     let client = cluster.client();
@@ -130,7 +131,7 @@ async fn without_a_majority_all_nodes_go_on_and_warn() {
     assert!(ALL.iter().all(|node| serves(&cluster, *node)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_extra_event_is_a_difference() {
     let (cluster, probes) = start(3, options()).await;
     write(&cluster.client(), 1..=20).await;
@@ -140,7 +141,8 @@ async fn an_extra_event_is_a_difference() {
     assert_eq!(finding(&cluster, 2, |found| found.has_stopped).await.first, 21);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn only_a_majority_of_the_same_build_stops_a_node() {
     for other in [Options { build: 7, ..options() }, Options { audit: Audit::Warn, ..options() }] {
         let (mut cluster, probes) = start(3, options()).await;
@@ -161,7 +163,8 @@ async fn only_a_majority_of_the_same_build_stops_a_node() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn two_nodes_cannot_tell_who_is_wrong_until_the_third_returns() {
     let (mut cluster, probes) = start(3, options()).await;
     cluster.kill(3).await;
@@ -174,7 +177,8 @@ async fn two_nodes_cannot_tell_who_is_wrong_until_the_third_returns() {
     assert_eq!(finding(&cluster, 2, |found| found.has_stopped).await.outvoted, [2]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_digest_of_the_state_finds_what_no_reply_shows() {
     let (cluster, probes) = start(3, Options { audit_states_every: Some(100), ..options() }).await;
     probes.flips.lock().unwrap().insert(2, (150, KEYS));
@@ -190,7 +194,7 @@ async fn a_digest_of_the_state_finds_what_no_reply_shows() {
     assert_eq!(ALL.map(|node| serves(&cluster, node)), [true, false, true]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
     let (mut cluster, probes) = start(3, options()).await;
     flip(&probes, 3);
@@ -204,7 +208,8 @@ async fn an_outvoted_replica_starts_again_only_if_the_audit_merely_warns() {
     cluster.applied(60).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_audit_keeps_up_with_marks_that_come_faster_than_its_rounds() {
     let election = Duration::from_secs(4);
     let (cluster, probes) = start(3, Options { audit_states_every: Some(1), election, ..options() }).await;
@@ -219,7 +224,8 @@ async fn the_audit_keeps_up_with_marks_that_come_faster_than_its_rounds() {
     assert!(begun.elapsed() < election * 2, "{:?}", begun.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_difference_that_nobody_can_decide_does_not_block_later_verdicts() {
     let (cluster, probes) = start(3, options()).await;
     cluster.client().propose(Command::List).await.unwrap();
@@ -241,7 +247,7 @@ struct IsWrong(bool);
 
 impl Serialize for IsWrong {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        std::thread::sleep(Duration::from_secs((!self.0).into()));
+        rest(Duration::from_secs((!self.0).into()));
         serializer.serialize_bool(self.0)
     }
 }
@@ -264,7 +270,8 @@ impl StateMachine for SlowToHash {
     fn restore(&mut self, _version: u32, _: IsWrong) {}
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_replica_waits_for_the_marks_of_slower_ones() {
     let cluster =
         Cluster::start_with(3, Options { audit_states_every: Some(1), ..options() }, SlowToHash).await;

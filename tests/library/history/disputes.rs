@@ -41,14 +41,16 @@ async fn assert_the_copy_decides_nothing(cluster: &Cluster<Mixer>) {
     assert!(found.outvoted.is_empty() && serves(cluster, 2), "{found:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_of_the_damaged_leader_does_not_outvote_the_sound_replica() {
     for snapshot_at in [51, 59] {
         assert_the_copy_decides_nothing(&cluster_with_a_copy(snapshot_at).await).await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replaced() {
     let mut cluster = cluster_with_a_copy(59).await;
     cluster.kill(2).await;
@@ -66,7 +68,8 @@ async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replace
     assert_no_warning_after_a_restart(&mut cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_restart_does_not_turn_a_copy_into_a_witness() {
     let mut cluster = cluster_with_a_dispute(51).await;
     // Node 3 must remember its snapshot although its audit is off, and although its first attempt to store that fails.
@@ -85,7 +88,7 @@ async fn a_restart_does_not_turn_a_copy_into_a_witness() {
     assert_the_copy_decides_nothing(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_is_offered_before_a_difference_but_installed_after_it_makes_a_copy() {
     const FAILURES: usize = 20_000;
     let (mut cluster, probes) = start(3, options()).await;
@@ -111,7 +114,8 @@ async fn a_snapshot_that_is_offered_before_a_difference_but_installed_after_it_m
     assert_the_copy_decides_nothing(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn an_old_dispute_and_own_snapshots_do_not_protect_a_damaged_replica() {
     for snapshot_fetch_timeout in [None, Some(LONG)] {
         damage_a_replica_after_an_old_dispute(Options { snapshot_fetch_timeout, ..options() }).await;
@@ -151,7 +155,8 @@ async fn assert_no_warning_after_a_restart(cluster: &mut Cluster<Mixer>) {
     assert!(!alarms(cluster, 2).await.contains("before this restart"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_returns_from_its_own_snapshot_decides_a_dispute_and_ends_it() {
     let (mut cluster, probes) = start(3, options()).await;
     cluster.make_leader(1).await;
@@ -172,7 +177,7 @@ async fn a_node_that_returns_from_its_own_snapshot_decides_a_dispute_and_ends_it
     assert_no_warning_after_a_restart(&mut cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follower() {
     let (cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
     cluster.make_leader(1).await;
@@ -185,7 +190,7 @@ async fn a_leader_replaces_the_snapshot_that_it_has_fetched_from_a_damaged_follo
     assert_eq!(cluster.node(1).client().query((), Read::AsOf(60)).await.unwrap().answer, state_at(60));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
     let (mut cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
     cluster.make_leader(1).await;
@@ -201,7 +206,8 @@ async fn a_fetched_snapshot_is_replaced_even_if_no_record_follows() {
     assert_eq!(cluster.node(2).client().query((), Read::Stale).await.unwrap().answer, state_at(53));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
     let (mut cluster, probes) = start(3, options()).await;
     // Without its audit, node 1 does not notice the damage. So it keeps the snapshot that it fetches from node 2.
@@ -223,6 +229,7 @@ async fn a_leader_that_starts_from_a_fetched_snapshot_is_a_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot_is_a_copy() {
     let (mut cluster, probes) = start(3, Options { snapshot_fetch_timeout: Some(LONG), ..options() }).await;
     cluster.make_leader(1).await;
@@ -262,7 +269,8 @@ async fn a_leader_that_has_agreed_and_then_starts_from_an_older_fetched_snapshot
     assert!(found.outvoted.is_empty() && serves(&cluster, 3), "{found:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_start_from_a_fetched_snapshot_makes_a_copy_for_all_records_in_the_log() {
     let options = Options { keep_records: 1000, ..options() };
     let (mut cluster, probes) = start(3, options).await;

@@ -28,7 +28,7 @@ async fn assert_history_begins(cluster: &Cluster<Mixer>, index: u64) {
     assert!(index == 0 || client.query((), Read::AsOf(index - 1)).await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_last_records_stay_covered_also_after_a_restart() {
     let (mut cluster, _) = start(1, keeping(Some(Keep { records: 250, ..EVERYTHING }))).await;
     stretches(&cluster, &cluster.client(), 0..2).await;
@@ -44,7 +44,7 @@ async fn the_last_records_stay_covered_also_after_a_restart() {
     assert_eq!(status().first, 301);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn log_and_snapshots_together_stay_below_the_bytes() {
     let bytes = 40_000;
     let (cluster, _) = start(1, keeping(Some(Keep { bytes, ..EVERYTHING }))).await;
@@ -55,14 +55,15 @@ async fn log_and_snapshots_together_stay_below_the_bytes() {
     assert_history_begins(&cluster, history().first).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn old_history_goes_without_any_further_write() {
     let (cluster, _) = start(1, keeping(Some(Keep { time: Duration::from_secs(2), ..EVERYTHING }))).await;
     stretches(&cluster, &cluster.client(), 0..3).await;
     assert_history_begins(&cluster, 300).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_wrong_timestamp_does_not_hasten_a_deletion() {
     // First log time leaps, then the wall clock.
     for is_of_log in [true, false] {
@@ -84,7 +85,7 @@ async fn a_wrong_timestamp_does_not_hasten_a_deletion() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_is_behind_does_not_block_a_deletion() {
     let (mut cluster, _) = start(1, keeping(Some(Keep { time: Duration::from_secs(2), ..EVERYTHING }))).await;
     stretches(&cluster, &cluster.client(), 0..2).await;
@@ -106,7 +107,8 @@ async fn wait_for_alarms(cluster: &Cluster<Mixer>, expected: &str) {
     tokio::time::timeout(LONG, all_nodes).await.unwrap_or_else(|_| panic!("not all nodes say {expected:?}"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn each_node_warns_before_it_deletes_what_a_registered_subscriber_needs() {
     let (mut cluster, _) = start(3, keeping(Some(Keep { records: 400, ..EVERYTHING }))).await;
     let client = cluster.client();
@@ -127,7 +129,7 @@ async fn each_node_warns_before_it_deletes_what_a_registered_subscriber_needs() 
     wait_for_alarms(&cluster, "").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_of_outputs_needs_a_snapshot_and_many_subscribers_share_one_warning() {
     let (cluster, _) = start(3, Options { keep_records: 50, ..keeping(None) }).await;
     let client = cluster.client();
@@ -144,7 +146,7 @@ async fn a_subscriber_of_outputs_needs_a_snapshot_and_many_subscribers_share_one
     assert_eq!(alarms(&cluster, 1).await.matches("still needs").count(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_start_deletes_nothing_by_age_even_if_both_clocks_are_wrong() {
     let (mut cluster, _) = start(1, keeping(Some(Keep { time: HOUR, ..EVERYTHING }))).await;
     stretches(&cluster, &cluster.client(), 0..2).await;
@@ -156,14 +158,15 @@ async fn a_start_deletes_nothing_by_age_even_if_both_clocks_are_wrong() {
     assert_eq!(first(&cluster, 1), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_log_has_a_limit_of_its_own() {
     let (cluster, _) = start(1, Options { history_log_bytes: 1, ..keeping(Some(EVERYTHING)) }).await;
     stretches(&cluster, &cluster.client(), 0..3).await;
     assert_history_begins(&cluster, 300).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn old_history_goes_even_while_snapshots_fail() {
     static FAILS: AtomicBool = AtomicBool::new(false);
     let keep = Some(Keep { time: Duration::from_secs(2), ..EVERYTHING });

@@ -1,11 +1,12 @@
 //! Subscriptions to replies and events.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use lovebird::{Outputs, SubscribeError};
 use lovebird_tests::in_memory::{ALL, LONG, until};
+use tokio::time::Instant;
 
 use super::service::{
     Command, EVERYTHING, Mixer, Reply, first, keeping, mix, snapshot, start, state_at, write,
@@ -24,7 +25,7 @@ async fn expect(outputs: &mut Outputs<Mixer, u64>, indexes: std::ops::RangeInclu
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_past_comes_from_a_replay_and_the_present_from_the_replica() {
     let (cluster, probes) = start(1, keeping(Some(EVERYTHING))).await;
     let client = cluster.client();
@@ -38,7 +39,8 @@ async fn the_past_comes_from_a_replay_and_the_present_from_the_replica() {
     assert_eq!(probes.replayed.load(Ordering::SeqCst), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn outputs_have_no_gap_and_no_repeat_when_nodes_die() {
     let (mut cluster, _) = start(3, keeping(Some(EVERYTHING))).await;
     let client = cluster.client();
@@ -53,7 +55,7 @@ async fn outputs_have_no_gap_and_no_repeat_when_nodes_die() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn outputs_come_from_the_node_that_still_has_them_or_end_with_an_error() {
     let (cluster, _) = start(3, keeping(None)).await;
     let client = cluster.client();
@@ -67,7 +69,7 @@ async fn outputs_come_from_the_node_that_still_has_them_or_end_with_an_error() {
     assert!(matches!(error, SubscribeError::Purged { first: 11, .. }), "{error:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn events_of_another_type_fail_only_their_own_record() {
     let (cluster, _) = start(1, keeping(None)).await;
     write(&cluster.client(), 1..=3).await;
@@ -76,7 +78,7 @@ async fn events_of_another_type_fail_only_their_own_record() {
     assert_eq!(outputs.next().await.unwrap().index, 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn outputs_that_no_node_can_replay_end_with_an_error() {
     let mut options = keeping(None);
     options.replays.count = 0;
@@ -90,7 +92,8 @@ async fn outputs_that_no_node_can_replay_end_with_an_error() {
     assert!(error.http_status() == 500 && error.to_string().contains("allows no replays"), "{error:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn failing_outputs_wait_ten_seconds_for_nodes_that_are_down_or_cut_off() {
     let (mut cluster, probes) = start(4, keeping(None)).await;
     cluster.make_leader(1).await;
@@ -116,7 +119,8 @@ async fn failing_outputs_wait_ten_seconds_for_nodes_that_are_down_or_cut_off() {
     expect(&mut outputs, 3..=3).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_busy_node_does_not_count_as_one_that_is_down() {
     let mut options = keeping(None);
     options.replays.count = 1;
@@ -141,7 +145,7 @@ async fn a_busy_node_does_not_count_as_one_that_is_down() {
     tokio::time::timeout(LONG * 2, async { tokio::join!(expect(&mut outputs, 1..=3), twice) }).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_failing_record_ends_the_outputs_just_before_it_even_for_a_hasty_caller() {
     let (cluster, probes) = start(1, keeping(None)).await;
     write(&cluster.client(), 1..=10).await;
@@ -153,7 +157,7 @@ async fn a_failing_record_ends_the_outputs_just_before_it_even_for_a_hasty_calle
     assert!(error.to_string().contains("panicked on record 8"), "{error:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_relays_outputs_tries_each_node_that_has_them() {
     let (cluster, probes) = start(3, keeping(None)).await;
     write(&cluster.client(), 1..=10).await;
@@ -166,7 +170,8 @@ async fn a_node_that_relays_outputs_tries_each_node_that_has_them() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn more_subscribers_than_replays_catch_up_without_starting_over_for_each_batch() {
     const RECORDS: u64 = 20_000;
     let (cluster, probes) = start(1, keeping(None)).await;

@@ -38,7 +38,8 @@ async fn disturb(cluster: &mut Cluster<Mixer>, step: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn random_past_states_equal_an_independent_replay_while_members_change_and_die() {
     let options = Options { keep: Some(EVERYTHING), snapshot_records: 150, keep_records: 10, ..quick() };
     let (mut cluster, _) = start(3, options).await;
@@ -77,7 +78,8 @@ async fn random_past_states_equal_an_independent_replay_while_members_change_and
     assert!([1, 3, 4].iter().all(|node| cluster.node(*node).divergences().is_empty()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_warm_replay_reaches_its_neighbours_without_starting_again() {
     let (cluster, probes) = start(1, keeping(None)).await;
     let client = cluster.client();
@@ -93,7 +95,7 @@ async fn a_warm_replay_reaches_its_neighbours_without_starting_again() {
     assert_eq!([cost(0).await, cost(3).await], [0, 3]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_error_names_the_earliest_index_and_who_has_more() {
     let (cluster, _) = start(3, keeping(None)).await;
     let client = cluster.client();
@@ -114,11 +116,12 @@ async fn the_error_names_the_earliest_index_and_who_has_more() {
         client.query((), Read::AsOf(5)).await.unwrap_err().to_string(),
         "the state at log index 5 is no longer kept: the history begins at 10; no other node that answers has more"
     );
-    let future = client.with_timeout(Duration::from_secs(2)).query((), Read::AsOf(21)).await.unwrap_err();
+    let future =
+        client.with_timeout(Duration::from_millis(1500)).query((), Read::AsOf(21)).await.unwrap_err();
     assert!(future.is_retryable() && future.to_string().contains("there is no record 21 yet"), "{future}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn stuck_replays_are_bounded_and_stop_neither_writes_nor_reads() {
     let (cluster, probes) = start(1, keeping(None)).await;
     let client = cluster.client();
@@ -137,7 +140,7 @@ async fn stuck_replays_are_bounded_and_stop_neither_writes_nor_reads() {
     join_all(readers).await.into_iter().for_each(Result::unwrap);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_replay_that_panics_or_is_too_large_fails_only_its_caller() {
     let replays = ReplayLimits { state_bytes: 20, ..ReplayLimits::default() };
     let (cluster, probes) = start(1, Options { replays, ..keeping(None) }).await;
@@ -173,7 +176,7 @@ async fn one_connection_takes_only_one_replay() {
     node.abort().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn abandoned_questions_for_the_live_state_do_not_pile_up() {
     let (gate, captures) = (Gate::default(), Arc::new(AtomicU64::new(0)));
     let (in_service, counter) = (gate.clone(), captures.clone());

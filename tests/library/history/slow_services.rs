@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lovebird::{Context, Node, NodeBuilder, Read, StateMachine};
 use lovebird_tests::harness::ports::free_address;
-use lovebird_tests::in_memory::{Cluster, Gate, LONG, until};
+use lovebird_tests::in_memory::{Cluster, Gate, LONG, rest, until};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -48,7 +48,7 @@ impl StateMachine for Counter {
     }
 
     fn restore(&mut self, _version: u32, count: u64) {
-        std::thread::sleep(Duration::from_millis(self.1.restore_ms.swap(0, Ordering::SeqCst)));
+        rest(Duration::from_millis(self.1.restore_ms.swap(0, Ordering::SeqCst)));
         self.0 = count;
     }
 }
@@ -82,6 +82,7 @@ impl Served {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn retries_of_a_stuck_query_take_no_second_replay() {
     let (served, probes) = Served::with_probes().await;
     let (closed, hasty) = (probes.queries.close(), served.connect());
@@ -96,7 +97,8 @@ async fn retries_of_a_stuck_query_take_no_second_replay() {
     served.node.abort().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn callers_leave_a_node_whose_replays_are_stuck() {
     let (probes, mut options) = (Arc::<Probes>::default(), keeping(None));
     let shared = probes.clone();
@@ -117,6 +119,7 @@ async fn callers_leave_a_node_whose_replays_are_stuck() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_subscriber_can_ask_for_the_past_while_it_catches_up() {
     let (served, probes) = Served::with_probes().await;
     let writer = served.node.client().with_timeout(LONG);

@@ -29,7 +29,7 @@ impl Transport for TrackingTransport {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_connection_stays_open_to_an_address_from_a_refused_change() {
     let network = MemoryNetwork::new();
     let members = BTreeMap::from([(1, "alone".to_owned())]);
@@ -72,7 +72,8 @@ async fn clients_begin_at_different_addresses() {
 }
 
 /// Node 1 has moved, and its old host is gone: messages to it vanish without an error. Node 3 starts again with its old command line.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_reads_although_it_was_given_a_dead_address_of_the_leader() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.to == "node-1");
     firewall.open();

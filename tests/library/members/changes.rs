@@ -57,6 +57,7 @@ impl Load {
             while !stopped.load(Ordering::SeqCst) {
                 sum += 1;
                 assert_eq!(proposing.propose(1).await.unwrap().reply, sum);
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
             sum
         });
@@ -72,7 +73,8 @@ impl Load {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     let mut cluster = Cluster::start_with(1, steady(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1]);
@@ -105,7 +107,8 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_learner_answers_reads_and_becomes_a_voter_only_when_promoted() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1, 2, 3]);
@@ -139,7 +142,8 @@ async fn a_learner_answers_reads_and_becomes_a_voter_only_when_promoted() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_with_a_new_disk_takes_its_own_place() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1, 3]);
@@ -167,7 +171,8 @@ async fn a_node_with_a_new_disk_takes_its_own_place() {
 
 /// A node with a new disk waits until the cluster has a majority. Until then the node must not vote, because its earlier votes were stored
 /// only on the lost disk. While the node waits, the cluster may be unavailable, but no data is lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn one_lost_disk_and_another_node_down_cost_availability_and_no_data() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let client = cluster.client_at("client", &[1, 2, 3]);
@@ -191,7 +196,8 @@ async fn one_lost_disk_and_another_node_down_cost_availability_and_no_data() {
 
 /// A node with a new disk becomes a voter only after it has caught up. If the new disk is lost before that, the replacement simply begins
 /// again with another disk.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_disk_that_is_lost_again_while_it_is_replaced_costs_nothing() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1, 3]);
@@ -223,7 +229,8 @@ async fn a_disk_that_is_lost_again_while_it_is_replaced_costs_nothing() {
 }
 
 /// `--replace` is needed only for the first start. From then on the log says which incarnation the node replaces.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_replacement_continues_after_a_restart_of_the_node() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -249,7 +256,8 @@ async fn a_replacement_continues_after_a_restart_of_the_node() {
 }
 
 /// Two of three disks are lost. Some entries were only on these disks. The third node must not continue without these entries.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_majority_of_lost_disks_stops_the_cluster() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let client = cluster.client_at("client", &[1, 2, 3]);
@@ -272,7 +280,8 @@ async fn a_majority_of_lost_disks_stops_the_cluster() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_next_leader_finishes_a_change_that_was_interrupted() {
     let (firewall, network) = Firewall::closed(Fault::Loss, |sent| {
         sent.kind == "append" && ["node-4", "node-5"].contains(&sent.to)
@@ -315,7 +324,8 @@ async fn the_next_leader_finishes_a_change_that_was_interrupted() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_second_change_at_the_same_time_is_refused_with_the_reason() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -358,7 +368,7 @@ async fn a_second_change_at_the_same_time_is_refused_with_the_reason() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_change_that_is_based_on_another_membership_is_refused() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -377,7 +387,8 @@ async fn a_change_that_is_based_on_another_membership_is_refused() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_change_that_would_leave_no_majority_is_refused() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     // A node can know the leader while its log is still empty.
@@ -408,7 +419,8 @@ async fn until_refused(operator: &Operator, change: Change) -> String {
     operator.change(change, None, |_| {}).await.unwrap_err().to_string()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_hands_over_without_an_error_at_a_client() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     cluster.leader().await;
@@ -440,7 +452,7 @@ async fn a_leader_hands_over_without_an_error_at_a_client() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_leader_finds_a_member_at_its_new_address() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -460,7 +472,7 @@ async fn the_leader_finds_a_member_at_its_new_address() {
 }
 
 /// The node moved while it was a learner. The change that makes the node a voter contains the new address.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_has_moved_becomes_a_voter_at_its_new_address() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -477,7 +489,7 @@ async fn a_learner_that_has_moved_becomes_a_voter_at_its_new_address() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_change_replaces_a_node_by_another() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let load = Load::start(&cluster, &[1, 2, 3]);

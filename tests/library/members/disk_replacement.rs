@@ -79,7 +79,8 @@ async fn cluster() -> (Cluster<Sum>, Firewall, u64, u64) {
 }
 
 /// In version 0.1, the old and the new process replaced each other again and again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn old_process_is_replaced_by_the_new_disk_and_does_not_rejoin() {
     let (cluster, firewall, leader, replaced) = cluster().await;
     let new = NewDisk::of(replaced, 700);
@@ -98,7 +99,7 @@ async fn old_process_is_replaced_by_the_new_disk_and_does_not_rejoin() {
     node.abort().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_later_of_two_new_disks_becomes_the_member_and_the_earlier_one_stops() {
     let (cluster, firewall, leader, replaced) = cluster().await;
     let (earlier, later) = (NewDisk::of(replaced, 700), NewDisk::of(replaced, 600));

@@ -63,7 +63,8 @@ impl TestNode {
 }
 
 /// Two machines were started with empty directories and the founder's id. Both machines ask the other nodes, which have no data either.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn at_most_one_of_two_founders_gets_the_other_nodes() {
     // A round mostly waits while the founders listen, so the rounds overlap.
     let rounds = futures_util::stream::iter(0..10).for_each_concurrent(4, |round| async move {
@@ -153,19 +154,21 @@ async fn two_founders_in_a_split_network(members_restart: bool) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn two_founders_never_both_get_a_follower() {
     two_founders_in_a_split_network(false).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn member_remembers_its_founder_after_a_crash() {
     two_founders_in_a_split_network(true).await;
 }
 
 /// The first founder opens a stream to a member. Then another founder sends this member a claim with a higher number. After that, the first
 /// founder sends entries on its stream.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
     let network = MemoryNetwork::new();
     let members = ["first", "second", "third"].map(str::to_owned);
@@ -203,7 +206,8 @@ async fn a_member_ignores_an_outbid_founder_even_on_a_stream_opened_before() {
 
 /// Two machines were emptied to form a new cluster with the same name. On a third machine, which was forgotten, a node of the old cluster
 /// still runs.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn new_cluster_forms_though_the_founder_of_the_former_one_still_runs() {
     let mut cluster = Cluster::start_with(3, in_memory::quick(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -228,7 +232,7 @@ async fn new_cluster_forms_though_the_founder_of_the_former_one_still_runs() {
 }
 
 /// An outbid founder may have won an election before it was outbid. Its term can then be higher than the term of the real cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_with_entries_refuses_the_outbid_founder_but_follows_a_replaced_one() {
     let cluster = Cluster::start(3, Sum::default).await;
     cluster.client().propose(1).await.unwrap();
@@ -247,13 +251,13 @@ async fn a_member_with_entries_refuses_the_outbid_founder_but_follows_a_replaced
     let followed = async {
         while append(route).await.is_err() {
             member.hello(hello.clone()).await.unwrap();
-            tokio::task::yield_now().await;
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }
     };
     tokio::time::timeout(LONG, followed).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_dropped_leader_stops_although_its_client_exists() {
     let network = MemoryNetwork::new();
     let members: BTreeMap<u64, String> = (1..=3).map(|id| (id, format!("node-{id}"))).collect();
@@ -271,7 +275,7 @@ async fn a_dropped_leader_stops_although_its_client_exists() {
     nodes.values().next().unwrap().client().with_timeout(LONG).propose(1).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_founder_that_is_outbid_while_it_listens_claims_again() {
     let mut cluster = Cluster::start_with(3, lovebird::Options::default(), |_| Sum::default()).await;
     // The founder of a test cluster does not listen at its first start. So start again on empty disks.

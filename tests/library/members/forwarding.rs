@@ -22,7 +22,7 @@ async fn another(size: u64) -> Cluster<Sum> {
 }
 
 /// The leader dies. Before the other nodes elect a new leader, a node of another cluster takes over the dead leader's address.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_is_not_forwarded_to_another_cluster_at_the_leaders_address() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;
@@ -41,7 +41,8 @@ async fn a_command_is_not_forwarded_to_another_cluster_at_the_leaders_address() 
 }
 
 /// The leader has moved to a new address, and its former address now belongs to another cluster. Then a message to the leader is lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn commands_are_not_forwarded_to_the_leaders_former_address() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap();
@@ -73,7 +74,8 @@ async fn commands_are_not_forwarded_to_the_leaders_former_address() {
 }
 
 /// The leader dies, and a node of another cluster takes over its address. Then an operator sends a membership change to a follower.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_membership_change_is_not_forwarded_to_another_cluster() {
     let mut cluster = Cluster::start_with(3, steady(), |_| Sum::default()).await;
     let leader = cluster.leader().await;

@@ -63,7 +63,7 @@ async fn with_a_liar() -> Cluster<Sum> {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_false_acknowledgement_commits_nothing() {
     let mut cluster = with_a_liar().await;
     let options = ClientOptions { timeout: Duration::from_millis(1500), ..ClientOptions::default() };
@@ -76,7 +76,7 @@ async fn a_false_acknowledgement_commits_nothing() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nodes_with_intact_disks_start_despite_false_acknowledgements() {
     let mut cluster = with_a_liar().await;
     for node in [1, 2] {
@@ -87,7 +87,8 @@ async fn nodes_with_intact_disks_start_despite_false_acknowledgements() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_copy_does_not_start_beside_its_original() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap();

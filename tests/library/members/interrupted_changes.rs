@@ -17,7 +17,7 @@ async fn add(cluster: &mut Cluster<Sum>, node: u64, standing: Standing) {
     operator(cluster, &[1, 2]).change(change, None, |_| {}).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_continues_if_its_successor_is_removed_during_the_handover() {
     let gate = Gate::default();
     let (shared, closed) = (gate.clone(), gate.close());
@@ -40,7 +40,8 @@ async fn a_leader_continues_if_its_successor_is_removed_during_the_handover() {
 }
 
 /// Node 4 replaces node 3 when all nodes lose power. Nodes 1 and 2 come back. They are a majority of the old and of the new voters.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_majority_serves_after_a_power_failure_during_a_replacement() {
     // The new leader may finish the change before or after it asks for the voters' clocks.
     let rounds = (0..6).map(|_| async {
@@ -68,7 +69,8 @@ async fn a_majority_serves_after_a_power_failure_during_a_replacement() {
 }
 
 /// Nodes 1 and 2 formed the cluster, which has grown to five voters. Both lose their disks, while node 1 leads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn initial_members_with_lost_disks_form_no_second_cluster() {
     tokio::join!(lose_initial_disks(None), lose_initial_disks(Some(Duration::from_secs(4))));
 }

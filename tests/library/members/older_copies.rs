@@ -41,7 +41,7 @@ fn assert_refused(started: Result<(), StartError>, reason: &str) {
     assert!(error.to_string().contains(reason), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn copy_from_before_the_last_start_is_refused_by_a_node_that_saw_that_start() {
     let (mut cluster, leader, follower) = cluster(quick(), 2).await;
     cluster.kill(follower).await;
@@ -59,7 +59,7 @@ async fn copy_from_before_the_last_start_is_refused_by_a_node_that_saw_that_star
     assert_refused(cluster.start_again(follower, IfEmpty::Form).await, "an earlier start");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowledgements_since() {
     // With this long election timeout, the same node stays the leader. A new leader would not know the follower's acknowledgements.
     let options = Options { election: Duration::from_secs(3), ..quick() };
@@ -76,7 +76,8 @@ async fn copy_of_the_running_directory_is_refused_by_the_leader_that_got_acknowl
 
 /// A follower's acknowledgements say which entries are in the follower's log. A leader sends no acknowledgements, so it tells its followers
 /// directly which entries are in its own log. So the other nodes can also detect an older copy of a leader's disk.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
     let (mut cluster, leader, follower) = cluster(steady(), 2).await;
     let copy = cluster.disk(leader).copy();
@@ -101,7 +102,7 @@ async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
 }
 
 /// A node on an older copy of its disk may ask for votes before any other node has refused it. So the voters must refuse this node, too.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nobody_votes_for_an_older_copy() {
     let (cluster, leader, follower) = cluster(quick(), 1).await;
     until("the leader knows of the follower's start", || cluster.remembers(leader, follower)).await;
@@ -117,7 +118,8 @@ async fn nobody_votes_for_an_older_copy() {
     assert!(refused.to_string().contains("older copy"), "{refused}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
     // Only the leader can detect a copy from the same run, and only until the next election.
     for (from_earlier_run, options) in [(false, steady()), (true, quick())] {
@@ -146,7 +148,7 @@ async fn copy_that_was_started_alone_stops_when_it_meets_the_others() {
 }
 
 /// Anybody can send a message in the name of a member.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn forged_message_does_not_make_a_directory_look_like_an_older_copy() {
     let (mut cluster, leader, follower) = cluster(quick(), 2).await;
     let id = |node| {
@@ -172,7 +174,8 @@ async fn forged_message_does_not_make_a_directory_look_like_an_older_copy() {
 }
 
 /// A crash loses no durable data, so the other nodes must not refuse the directory as an older copy.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn node_that_crashes_repeatedly_can_always_rejoin() {
     let (mut cluster, leader, follower) = cluster(quick(), 2).await;
     for _ in 0..5 {
@@ -204,7 +207,7 @@ async fn outdated_leader() -> (Cluster<Sum>, u64, [u64; 2], MemoryDisk) {
 
 /// The first follower must refuse the older copy at once. The follower cannot store anything, and its messages to the leader's old address
 /// are lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn older_copy_does_not_lead_before_it_has_asked_the_others() {
     let (mut cluster, leader, others, copy) = outdated_leader().await;
     let old_address = cluster.address(leader);
@@ -221,7 +224,8 @@ async fn older_copy_does_not_lead_before_it_has_asked_the_others() {
 }
 
 /// Somebody started the node on a copy of its directory by mistake, and the cluster refused the copy.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn original_directory_is_accepted_after_its_copy_was_refused() {
     let (mut cluster, leader, _, copy) = outdated_leader().await;
     let original = cluster.disk(leader).clone();

@@ -24,7 +24,7 @@ async fn cluster_grown_from_one(options: Options) -> Cluster<Sum> {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn node_that_founded_alone_does_not_found_again_on_an_empty_disk() {
     let mut cluster = cluster_grown_from_one(quick()).await;
     cluster.client_at("client", &[1]).propose(5).await.unwrap();
@@ -40,7 +40,8 @@ async fn node_that_founded_alone_does_not_found_again_on_an_empty_disk() {
 }
 
 /// All nodes lose power, and the founder also loses its disk. The other nodes start a little later.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn lone_founder_does_not_found_again_after_a_power_cut() {
     let mut cluster = cluster_grown_from_one(Options::default()).await;
     cluster.client_at("client", &[1]).propose(5).await.unwrap();
@@ -59,7 +60,8 @@ async fn lone_founder_does_not_found_again_after_a_power_cut() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn nodes_start_though_a_former_members_address_belongs_to_another_cluster() {
     let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
     cluster.client_at("client", &[1, 2, 3]).propose(5).await.unwrap();
@@ -76,6 +78,7 @@ async fn nodes_start_though_a_former_members_address_belongs_to_another_cluster(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn replaced_node_restarts_with_the_same_settings() {
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = (ports::free_address(), ports::free_address());
@@ -115,7 +118,8 @@ async fn cluster_with_new_members() -> (Cluster<Sum>, MemoryDisk) {
 }
 
 /// The members that saw the last start of node 2 were removed. The new members know about this start, too.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn older_copy_is_refused_by_members_that_joined_later() {
     let (mut cluster, copy) = cluster_with_new_members().await;
     cluster.kill_all().await;
@@ -133,7 +137,8 @@ async fn older_copy_is_refused_by_members_that_joined_later() {
 }
 
 /// The copy lacks the leader's address, so node 2 cannot ask the leader. But it believes a leader with a certificate.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn older_copy_believes_an_unknown_leader_with_a_certificate() {
     let (mut cluster, copy) = cluster_with_new_members().await;
     [4, 5]
@@ -151,7 +156,8 @@ async fn older_copy_believes_an_unknown_leader_with_a_certificate() {
 
 /// Node 2 starts on the older copy. It does not know the new members, so it cannot ask them whether its disk is up to date. But the new
 /// members ask node 2 for its vote.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn vote_of_an_older_copy_does_not_count() {
     let (mut cluster, copy) = cluster_with_new_members().await;
     cluster.isolate(4);

@@ -18,7 +18,7 @@ async fn cluster() -> Cluster<Sum> {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn node_of_another_cluster_at_a_wrong_address_is_recognized() {
     let (mut ours, theirs) = (cluster().await, cluster().await);
     let [our_info, their_info] = [&ours, &theirs].map(|cluster| cluster.node(1).status().cluster);

@@ -18,7 +18,8 @@ pub fn damage_newest_snapshot(cluster: &Cluster<Sum>, id: u64) {
     file.write_at(at, &[byte[0] ^ 1]).unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_replica_gets_another_snapshot_if_the_first_one_is_damaged() {
     let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
@@ -43,7 +44,7 @@ async fn a_replica_gets_another_snapshot_if_the_first_one_is_damaged() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_gets_the_state_from_another_snapshot_if_one_is_damaged() {
     let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, |_| Sum::default()).await;

@@ -59,7 +59,7 @@ async fn reports<S: Service>(cluster: &Cluster<S>, text: &str) -> bool {
     cluster.node(1).endpoint().report(0).await.unwrap().events.iter().any(|event| event.text.contains(text))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn followers_take_their_snapshots_before_the_leader() {
     let options = Options { snapshot_records: 3000, snapshot_fetch_timeout: None, ..fetching(LONG) };
     let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
@@ -71,7 +71,8 @@ async fn followers_take_their_snapshots_before_the_leader() {
     assert_eq!(cluster.node(1).status().snapshot, 3000);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_that_never_captures_purges_its_log_serves_a_late_follower_and_restarts() {
     let (captures, make) = counting(|_| {});
     let mut cluster = Cluster::start_with(3, fetching(LONG), make).await;
@@ -98,7 +99,7 @@ async fn a_leader_that_never_captures_purges_its_log_serves_a_late_follower_and_
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_followers_takes_its_own_snapshot() {
     let (captures, make) = counting(|_| {});
     let cluster =
@@ -108,7 +109,7 @@ async fn a_leader_without_followers_takes_its_own_snapshot() {
     assert_eq!(captures.load(Ordering::SeqCst), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_takes_its_own_snapshot_if_no_follower_delivers_in_time() {
     let gate = Gate::default();
     let shared = gate.clone();
@@ -120,7 +121,7 @@ async fn a_leader_takes_its_own_snapshot_if_no_follower_delivers_in_time() {
     assert_eq!(captures.load(Ordering::SeqCst), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_asks_a_follower_that_has_failed_last() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let shared = asked.clone();
@@ -137,7 +138,7 @@ async fn a_leader_asks_a_follower_that_has_failed_last() {
 }
 
 /// Node 2 fails late. By then, node 3 has a snapshot with ten more records than the leader has asked for.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_does_not_fetch_the_same_snapshot_twice() {
     let (gate, asked) = (Gate::default(), Arc::new(AtomicUsize::new(0)));
     let (shared, counter) = (gate.clone(), asked.clone());
@@ -165,7 +166,7 @@ async fn a_leader_does_not_fetch_the_same_snapshot_twice() {
     assert_eq!((asked.load(Ordering::SeqCst), captures.load(Ordering::SeqCst)), (2, 0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_refuses_a_damaged_snapshot() {
     let options = Options { snapshot_records: 1000, ..fetching(LONG) };
     let cluster = Cluster::start_with(3, options, |_| Sum::default()).await;
@@ -179,7 +180,7 @@ async fn a_leader_refuses_a_damaged_snapshot() {
 }
 
 /// The follower's snapshot is ahead of the leader's replica. The leader must not use the file before it has applied those records.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_keeps_no_snapshot_beyond_its_applied_records() {
     let gate = Gate::default();
     let make = HookedSum::factory({
@@ -208,7 +209,7 @@ async fn a_leader_keeps_no_snapshot_beyond_its_applied_records() {
     assert_eq!(snapshot.await.unwrap(), Ok(2));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_serves_only_its_leader_and_captures_no_state_twice() {
     let (captures, make) = counting(|_| {});
     let cluster = Cluster::start_with(3, Options { snapshot_records: 1000, ..fetching(LONG) }, make).await;
@@ -269,7 +270,7 @@ impl StateMachine for OwnFormat {
     fn restore(&mut self, _version: u32, _: OwnFormat) {}
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_refuses_a_snapshot_that_its_build_cannot_read() {
     let cluster = Cluster::start_with(3, fetching(LONG), |_| OwnFormat).await;
     add(&cluster, 10).await;
@@ -277,7 +278,7 @@ async fn a_leader_refuses_a_snapshot_that_its_build_cannot_read() {
     assert!(reports(&cluster, "took a snapshot").await && !reports(&cluster, "fetched a snapshot").await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_former_leader_stops_waiting_for_its_followers() {
     let gate = Gate::default();
     let shared = gate.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lovebird_tests::in_memory::{Cluster, Sum, quick, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn replication_continues_after_the_end_of_a_followers_reply_stream_was_lost() {
     // The network loses the end-of-stream messages from the node `sender`; 0 means none.
     let (sender, lost) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));

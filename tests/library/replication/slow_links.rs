@@ -16,14 +16,15 @@ async fn start(size: u64, delay: Duration) -> Cluster<Sizes> {
     Cluster::start_on(network, size, Options::default(), |_| Sizes).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_large_entry_is_replicated() {
     let cluster = start(3, Duration::from_secs(3)).await;
     let client = cluster.node(cluster.leader().await).client().with_timeout(LONG);
     client.propose(Sizes::command(LARGE)).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_gets_a_large_record() {
     let cluster = start(1, Duration::from_millis(5_500)).await;
     cluster.node(1).client().with_timeout(LONG).propose(Sizes::command(LARGE)).await.unwrap();

@@ -13,6 +13,7 @@ use super::single_node::{GatedSum, NodeSetup, add};
 use lovebird_tests::in_memory::LONG;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_start_that_fails_leaves_the_directory_free() {
     let setup = NodeSetup::new();
     setup.node(GatedSum::default()).start().await.unwrap().shutdown().await;
@@ -38,6 +39,7 @@ async fn a_start_that_fails_leaves_the_directory_free() {
 
 /// A listener at the address of node 2 accepts connections but never answers. So the start takes a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cancelled_start_leaves_the_directory_free() {
     let (setup, silent) = (NodeSetup::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let start =

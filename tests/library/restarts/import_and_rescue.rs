@@ -83,6 +83,7 @@ async fn after_an_import_old_clients_get_right_outcomes_and_old_subscribers_an_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn after_a_rescue_old_clients_get_right_outcomes() {
     let dir = tempfile::tempdir().unwrap();
     let addresses: Vec<String> = (0..3).map(|_| ports::free_address()).collect();
@@ -122,6 +123,7 @@ fn copy(from: &Path, to: &Path) {
 /// A cluster is rescued from an old copy of the node's disk. After this copy was made, the node started again, and a client sent commands.
 /// The copy does not contain these commands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn after_a_rescue_of_an_older_copy_old_clients_get_right_outcomes() {
     let dir = tempfile::tempdir().unwrap();
     let [data, left] = ["data", "copy"].map(|name| dir.path().join(name));

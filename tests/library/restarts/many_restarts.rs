@@ -3,6 +3,7 @@
 use super::single_node::{GatedSum, NodeSetup, add, block_with_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_hundred_restarts_lose_nothing_while_earlier_runs_are_still_busy() {
     let setup = NodeSetup::new();
     let (mut old, mut busy) = (Vec::new(), None);

@@ -75,6 +75,7 @@ async fn errors_say_why_a_node_has_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_slow_command_delays_neither_the_shutdown_nor_the_next_start() {
     let setup = NodeSetup::new();
     let machine = GatedSum::default();
@@ -96,6 +97,7 @@ async fn a_slow_command_delays_neither_the_shutdown_nor_the_next_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_shutdown_call_waits_for_the_end_even_if_another_call_is_cancelled() {
     let setup = NodeSetup::new();
     for run in 1..=5 {
@@ -122,6 +124,7 @@ async fn every_shutdown_call_waits_for_the_end_even_if_another_call_is_cancelled
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_state_machine_that_has_panicked_is_dropped_with_its_node() {
     let setup = NodeSetup::new();
     let machine = GatedSum::default();
@@ -138,7 +141,7 @@ async fn a_state_machine_that_has_panicked_is_dropped_with_its_node() {
 
 /// openraft passes committed entries to the state machine through a queue of about a thousand entries. While this queue is full, openraft
 /// waits.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine() {
     const REQUESTS: u64 = 2000;
     let (follower, leader) = (RaftId::new(1, 1), RaftId::new(2, 2));

@@ -29,7 +29,7 @@ impl StateMachine for LargeReplies {
 
 const MIB: usize = 1 << 20;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_reply_that_is_too_large_for_a_message_is_reported_as_gone() {
     let mut cluster = Cluster::start_with(1, quick(), |_| LargeReplies).await;
     let client = cluster.client_at("client", &[1]);

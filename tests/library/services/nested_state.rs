@@ -46,7 +46,7 @@ impl StateMachine for SearchTree {
 
 /// Encoding a deeply nested state needs a large stack. So every thread that encodes the state must have a large stack, like the thread that
 /// runs `apply`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deeply_nested_state_is_written_to_a_snapshot() {
     let mut cluster = Cluster::start_with(1, quick(), |_| SearchTree::default()).await;
     let client = cluster.client_at("client", &[1]);

@@ -55,7 +55,7 @@ impl PrimaryBackup for Shop {
 
 const ADVICE: &str = "#[serde(skip)]";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_command_that_would_be_read_as_another_is_refused() {
     let cluster = Cluster::start(1, Shop::default).await;
     let client = cluster.client();
@@ -68,7 +68,7 @@ async fn a_command_that_would_be_read_as_another_is_refused() {
     assert_eq!(client.query(Some(Step::Open), Read::Linearizable).await.unwrap().answer.0, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_or_an_outcome_that_would_be_read_as_another_is_refused() {
     let cluster = Cluster::start(1, || Primary(Shop::default())).await;
     for request in [Some(Step::Pay), None] {
@@ -80,14 +80,14 @@ async fn a_request_or_an_outcome_that_would_be_read_as_another_is_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reply_that_would_be_read_as_another_is_an_error() {
     let cluster = Cluster::start(1, Shop::default).await;
     let paid = cluster.client().propose(None).await;
     assert!(matches!(&paid, Err(ProposeError::Codec { reason, .. }) if reason.contains(ADVICE)), "{paid:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_query_or_an_answer_that_would_be_read_as_another_is_an_error() {
     let cluster = Cluster::start(1, Shop::default).await;
     for query in [Some(Step::Pay), None] {

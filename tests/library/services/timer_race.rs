@@ -67,6 +67,7 @@ impl StateMachine for Switch {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_timer_that_appears_while_the_leader_looks_gets_no_wake_after_its_cancellation() {
     let options = Options { wall_clock: releasing_clock, ..steady() };
     let cluster = Cluster::start_with(1, options, |_| Switch::default()).await;

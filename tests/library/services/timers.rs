@@ -128,14 +128,16 @@ impl AlarmService for Primary<Alarms> {
 }
 
 macro_rules! in_both_models {
-    ($($story:ident),+ $(,)?) => {
+    ($runtime:meta; $($(#[$attribute:meta])* $story:ident),+ $(,)?) => {
         $(mod $story {
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[$runtime]
+            $(#[$attribute])*
             async fn state_machine() {
                 super::$story::<super::Alarms>().await;
             }
 
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[$runtime]
+            $(#[$attribute])*
             async fn primary_backup() {
                 super::$story::<lovebird::Primary<super::Alarms>>().await;
             }
@@ -144,15 +146,25 @@ macro_rules! in_both_models {
 }
 
 in_both_models!(
+    tokio::test(start_paused = true);
     an_idle_cluster_wakes_once_and_never_early,
-    commands_and_wakes_have_the_order_of_their_times,
     a_command_in_flight_cancels_a_due_timer,
     timers_that_are_set_and_cancelled_in_flight_stop_no_replica,
+    #[ignore = "slow"]
     a_late_leader_catches_up_before_it_takes_commands,
+    #[ignore = "slow"]
     timers_survive_a_restart_from_snapshots,
     a_restored_follower_knows_its_next_wake,
-    a_wake_that_changes_nothing_does_not_block_commands,
     a_panic_in_wake_names_its_record,
+);
+
+// These stories write without a pause for a second. In virtual time, that would be many more entries.
+in_both_models!(
+    tokio::test(flavor = "multi_thread", worker_threads = 2);
+    #[ignore = "slow"]
+    commands_and_wakes_have_the_order_of_their_times,
+    #[ignore = "slow"]
+    a_wake_that_changes_nothing_does_not_block_commands,
 );
 
 async fn start<S: AlarmService>(options: Options, gate: Gate) -> (Cluster<S>, Client<S>) {

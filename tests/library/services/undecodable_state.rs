@@ -44,7 +44,7 @@ impl StateMachine for Notes {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_state_that_cannot_be_decoded_does_not_replace_the_log() {
     let options = Options { snapshot_records: 10, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, |_| Notes::default()).await;
@@ -63,7 +63,8 @@ async fn a_state_that_cannot_be_decoded_does_not_replace_the_log() {
 
 /// The first snapshot contains an empty state, which can be decoded. The second snapshot is large. The node begins to check the second
 /// snapshot before this snapshot is complete.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_large_state_that_cannot_be_decoded_does_not_replace_an_older_snapshot() {
     let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
     let mut cluster = Cluster::start_with(1, options, |_| Notes::default()).await;
@@ -112,7 +113,7 @@ impl StateMachine for Order {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_state_that_would_be_read_as_another_does_not_replace_the_log() {
     let mut cluster = Cluster::start(1, Order::default).await;
     cluster.client().propose(()).await.unwrap();

@@ -24,7 +24,7 @@ async fn follow(subscription: &mut lovebird::Subscription<Sum>, count: usize) ->
     indexes
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
     let mut cluster = three_nodes::<Sum>(quick()).await;
     increment(&cluster, &ALL, 5).await;
@@ -48,7 +48,8 @@ async fn a_subscriber_gets_every_record_once_even_if_its_node_dies() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_subscriber_never_sees_uncommitted_records() {
     let mut cluster = three_nodes::<Sum>(steady()).await;
     increment(&cluster, &ALL, 1).await;
@@ -76,7 +77,8 @@ async fn a_subscriber_never_sees_uncommitted_records() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact_index() {
     let options = Options { snapshot_records: 10, keep_records: 3, ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;
@@ -117,7 +119,7 @@ async fn a_subscriber_that_comes_too_late_gets_an_error_or_the_state_at_an_exact
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_that_does_not_read_blocks_nobody() {
     let options = Options { snapshot_records: 500, keep_records: 10, ..quick() };
     let mut cluster = three_nodes::<Sum>(options).await;

@@ -40,7 +40,8 @@ async fn cluster_with_a_short_log(network: MemoryNetwork) -> (Cluster<Sum>, u64)
     (cluster, follower)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn records_that_one_node_has_purged_come_from_another() {
     let (mut cluster, follower) = cluster_with_a_short_log(MemoryNetwork::new()).await;
     let from = cluster.node(follower).status().first - 20;
@@ -56,7 +57,8 @@ async fn records_that_one_node_has_purged_come_from_another() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
     let (mut cluster, follower) = cluster_with_a_short_log(MemoryNetwork::new()).await;
     let reader = cluster.client_at("reader", &[follower]);
@@ -68,7 +70,7 @@ async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
     let options = Options { snapshot_records: 20, keep_records: 0, ..quick() };
     let (leader, other, lagging) = (1, 2, 3);
@@ -92,7 +94,8 @@ async fn a_lagging_node_does_not_count_as_a_source_of_later_records() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_record_is_not_purged_just_because_its_transfer_between_nodes_fails() {
     let (_firewall, network) =
         Firewall::closed(Fault::Reset, |message| message.kind == "subscribe reply" && message.to != "reader");

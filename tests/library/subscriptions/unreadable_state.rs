@@ -48,7 +48,7 @@ impl StateMachine for Total {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_state_that_is_too_short_or_too_long_is_an_error_and_is_fetched_again() {
     let cluster = Cluster::start(1, Total::default).await;
     let client = cluster.client();

@@ -48,7 +48,7 @@ async fn expect_state(replies: &mut Replies<SubscribeReply>) {
     assert_eq!(&bytes[..], 7_u64.to_le_bytes(), "the reply must hold the state without the sessions");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
     let (mut cluster, gate) = start().await;
     let closed = gate.close();
@@ -61,7 +61,7 @@ async fn a_subscriber_gets_heartbeats_while_the_state_is_written() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn subscribers_that_ask_for_the_state_together_share_one_copy() {
     let (mut cluster, gate) = start().await;
     let closed = gate.close();

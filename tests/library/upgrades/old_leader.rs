@@ -127,7 +127,7 @@ fn add_up(total: u64, mut sum: Sum) -> u64 {
 
 machine!(Sums, Sum, needs_version_1, add_up);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_deeply_nested_command_that_the_old_release_applied_is_applied() {
     let sum = (1..200).fold(Sum::Number(1), |sum, _| Sum::Plus(Box::new((sum, Sum::Number(1)))));
     assert_eq!(replicated(Sums::default(), &Bincode::encode(&sum).unwrap()).await, 200);
@@ -155,7 +155,7 @@ fn apply_new(sum: u64, command: New) -> u64 {
 
 machine!(NewMachine, New, new_needs, apply_new);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_command_that_the_old_build_cannot_decode_has_no_effect_in_the_new_build() {
     assert_eq!(replicated(NewMachine::default(), &Bincode::encode(&New::Add(10)).unwrap()).await, 10);
     assert_eq!(replicated(NewMachine::default(), &Bincode::encode(&New::Set(10)).unwrap()).await, 0);
@@ -186,7 +186,8 @@ impl PrimaryBackup for Counter {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_primary_continues_from_the_same_state_as_its_backups() {
     let network = network_without_versions();
     let cluster = Cluster::start_on(network, 3, quick(), |_| Primary(Counter::default())).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use lovebird::{
     Change, Client, Context, Node, Operator, Options, ProposeError, Read, Service, Standing, StartError,
@@ -17,6 +17,7 @@ use lovebird_tests::in_memory::{Cluster, parts, quick, steady, stop_reason, unti
 use lovebird_tests::network::{Fault, Firewall};
 use lovebird_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -154,7 +155,8 @@ async fn sum<S: Service<Query = (), Answer = u64>>(node: &Node<S>) -> u64 {
     node.client().with_timeout(TIMEOUT).query((), Read::Linearizable).await.unwrap().answer
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_keep_their_meaning() {
     let mut cluster = MixedCluster::new();
     let one = cluster.start(1, Newer::default()).await.unwrap();
@@ -196,7 +198,7 @@ async fn a_new_command_is_refused_until_all_nodes_are_upgraded_and_old_records_k
     assert_eq!(sum(&three).await, 14);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_stops_at_a_committed_command_that_it_cannot_decode() {
     let mut cluster = MixedCluster::new();
     let _one = cluster.start(1, SameVersion::default()).await.unwrap();
@@ -216,7 +218,7 @@ async fn a_replica_stops_at_a_committed_command_that_it_cannot_decode() {
     assert_eq!(sum(&three).await, 10);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_with_an_older_build_cannot_be_added() {
     let mut cluster = MixedCluster::new();
     let mut newer = Vec::new();
@@ -246,7 +248,8 @@ async fn a_node_with_an_older_build_cannot_be_added() {
 }
 
 /// A leader without a lease cannot write the version entry. If the leader continues to lead in the same term, it must try again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_version_that_was_refused_once_takes_effect_later() {
     // While the firewall is closed, nodes can neither replicate nor vote.
     let (firewall, network) = Firewall::closed(Fault::Loss, |sending| {
@@ -310,7 +313,8 @@ impl StateMachine for Trees {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_command_may_be_large_but_not_deeply_nested() {
     const MANY: u64 = 2_200_000;
     let cluster = Cluster::start_with(1, quick(), |_| Trees::default()).await;
@@ -330,7 +334,8 @@ async fn change(cluster: &MixedCluster, change: Change) -> Result<(), String> {
     operator.change(change, None, drop).await.map(drop).map_err(|error| error.to_string())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_hold_survives_snapshots_and_restarts_and_keeps_the_way_back_open_until_it_is_released() {
     let options = Options { snapshot_records: 1, keep_records: 0, ..quick() };
     let mut cluster = MixedCluster::on(MemoryNetwork::new(), options);
@@ -415,7 +420,7 @@ impl<const SINCE: u32> StateMachine for Timed<SINCE> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn new_timers_wait_for_their_version() {
     let mut cluster = MixedCluster::new();
     let one = cluster.start(1, Timed::<2>::default()).await.unwrap();
@@ -432,7 +437,7 @@ async fn new_timers_wait_for_their_version() {
     assert_eq!(client.propose(OlderCommand::Add(1)).await.unwrap().reply, 101);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_build_without_the_timers_of_the_leader_stops_at_a_wake() {
     let mut cluster = MixedCluster::new();
     let one = cluster.start(1, Timed::<1>::default()).await.unwrap();

@@ -7,6 +7,7 @@ use serde_json::json;
 const LAYOUT: Layout = Layout::ManyGroups;
 
 #[test]
+#[ignore = "slow"]
 fn each_group_has_its_own_log_state_and_keys() {
     let cluster =
         Cluster::start_shared(1, &LAYOUT.flags(&["--snapshot-records", "5", "--keep-records", "0"]));
@@ -41,6 +42,7 @@ fn each_group_has_its_own_log_state_and_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_refuses_to_look_for_its_variables_in_other_groups() {
     let many = ["--groups", "4"];
     let cases: [(&[&str], &[&str], &str); 3] = [

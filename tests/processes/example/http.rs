@@ -50,6 +50,7 @@ fn one_node_calculates_correctly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_gives_the_same_answers() {
     let cluster = Cluster::start_shared(3, &[]);
     for id in cluster.ids() {
@@ -65,6 +66,7 @@ fn every_node_gives_the_same_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refused_command_is_in_the_log_and_changes_nothing() {
     let cluster = Cluster::start_shared(1, &[]);
     let http = cluster.http(1);
@@ -136,6 +138,7 @@ fn a_body_has_at_most_four_kibibytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_reports_its_status() {
     let cluster = Cluster::start_shared(3, &[]);
     for _ in 0..10 {
@@ -183,6 +186,7 @@ fn every_node_reports_its_status() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deadline_is_kept_and_its_default_is_five_seconds() {
     let mut cluster = Cluster::start_shared(3, &[]);
     for id in [2, 3] {
@@ -203,6 +207,7 @@ fn a_deadline_is_kept_and_its_default_is_five_seconds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sigterm_stops_a_busy_node_within_seconds() {
     let mut cluster = Cluster::start_shared(3, &[]);
     cluster.propose(1, "x+=5");

@@ -88,6 +88,7 @@ impl Launcher {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_launched_nodes_keep_their_data_over_a_restart() {
     let workspace = Workspace::new();
     let mut launched = workspace.launch(&[]);
@@ -118,6 +119,7 @@ fn three_launched_nodes_keep_their_data_over_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_launcher_passes_the_groups_to_its_nodes() {
     let workspace = Workspace::new();
     let mut launched = workspace.launch(&["--groups", "3", "--replicas", "1"]);
@@ -133,6 +135,7 @@ fn the_launcher_passes_the_groups_to_its_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_launcher_leaves_no_node_behind() {
     let workspace = Workspace::new();
     let mut launched = workspace.launch(&[]);

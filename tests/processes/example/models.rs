@@ -49,6 +49,7 @@ fn run_statements(mode: &str) -> (Vec<Reply>, Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_models_give_the_same_answers_but_log_requests_or_outcomes() {
     let [(answers, requests), (same, outcomes)] = MODES.map(run_statements);
     assert_eq!(answers, same);
@@ -60,6 +61,7 @@ fn both_models_give_the_same_answers_but_log_requests_or_outcomes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mode_that_differs_from_the_data_or_the_peers_is_an_error() {
     for [mode, other] in [MODES, [MODES[1], MODES[0]]] {
         let mut cluster = start(mode);
@@ -85,6 +87,7 @@ fn a_mode_that_differs_from_the_data_or_the_peers_is_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_same_key_gives_the_same_answer_and_index_after_failures_and_restarts() {
     for mode in MODES {
         let mut cluster = start(mode);
@@ -123,6 +126,7 @@ fn the_same_key_gives_the_same_answer_and_index_after_failures_and_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_with_an_expired_name_is_refused() {
     let cluster = Cluster::start_shared(3, &["--key-expiry-ms", "1500"]);
     let first = cluster.http(1).keyed("alice/1", "x+=5", REQUEST).unwrap();
@@ -137,6 +141,7 @@ fn a_retry_with_an_expired_name_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_read_returns_its_log_index() {
     let mut cluster = start("state-machine");
     let (index, _) = cluster.propose(1, "x+=5");
@@ -211,6 +216,7 @@ impl Events {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_resumes_at_its_last_log_index() {
     let mut cluster = start("primary-backup");
     for _ in 0..5 {
@@ -236,6 +242,7 @@ fn a_subscriber_resumes_at_its_last_log_index() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_that_comes_too_late_gets_an_error_and_can_read_the_snapshot() {
     let cluster = Cluster::start_shared(3, &["--snapshot-records", "20", "--keep-records", "5"]);
     for _ in 0..60 {

@@ -15,6 +15,7 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     let mut cluster = Cluster::start_shared(2, &["--snapshot-records", "5", "--election-ms", "1000"]);
     let leader = cluster.leader();
@@ -52,6 +53,7 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_logs_few_lines_and_no_error() {
     let mut cluster = Cluster::start_shared(3, &[]);
     for id in cluster.ids() {
@@ -69,6 +71,7 @@ fn a_rolling_restart_logs_few_lines_and_no_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_leader_and_a_lost_majority_show_in_log_metrics_and_readiness() {
     let mut cluster = Cluster::start_shared(3, &["--election-ms", "1000"]);
     let paused = cluster.leader();

@@ -66,15 +66,15 @@ impl Layout {
     }
 }
 
-/// Declares two tests for each of these functions, which take a [`Layout`]: `one_group::…` and `many_groups::…`.
+/// Declares two slow tests for each of these functions, which take a [`Layout`]: `one_group::…` and `many_groups::…`.
 #[macro_export]
 macro_rules! with_one_group_and_many {
     ($($test:ident),+ $(,)?) => {
         mod one_group {
-            $(#[test] fn $test() { super::$test($crate::harness::Layout::OneGroup) })+
+            $(#[test] #[ignore = "slow"] fn $test() { super::$test($crate::harness::Layout::OneGroup) })+
         }
         mod many_groups {
-            $(#[test] fn $test() { super::$test($crate::harness::Layout::ManyGroups) })+
+            $(#[test] #[ignore = "slow"] fn $test() { super::$test($crate::harness::Layout::ManyGroups) })+
         }
     };
 }

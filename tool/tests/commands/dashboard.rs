@@ -95,7 +95,8 @@ fn the_page_shows_a_map_of_groups_and_leaders() {
     let mut nodes = Nodes::start(4, 24, Some(3));
     nodes.tool("groups create sessions --machine orders --count 8 --replicas 1").done();
     let address = ports::free_address();
-    let arguments = ["dashboard", "--listen", &address, "--node", &nodes.address(1)].map(str::to_owned);
+    let arguments =
+        ["dashboard", "--listen", &address, "--node", &nodes.cluster.address(1)].map(str::to_owned);
     let tool = Process::start(env!("CARGO_BIN_EXE_lovebird").as_ref(), &arguments, &nodes.path("tool.log"));
     until("the dashboard listens", || tool.output().contains("Ctrl-C").then_some(()));
     let mut browser = Browser::open(&format!("http://{address}/"), &nodes.path("browser"));

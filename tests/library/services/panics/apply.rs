@@ -32,7 +32,7 @@ async fn first_reason(cluster: &Cluster<HookedSum>) -> Stopped {
     select_all(ALL.map(|id| Box::pin(stop_reason(cluster.node(id))))).await.0
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_steps_down_if_only_its_state_machine_panics() {
     let (mut cluster, panics) = start().await;
     let leader = cluster.leader().await;
@@ -50,7 +50,8 @@ async fn a_leader_steps_down_if_only_its_state_machine_panics() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_cluster_that_stopped_on_a_record_continues_with_a_fixed_state_machine() {
     let (mut cluster, panics) = start().await;
     cluster.leader().await;

@@ -13,7 +13,7 @@ const EXECUTE: u64 = 13;
 /// For this request, `execute` returns a command on which `apply` panics.
 const APPLY: u64 = 26;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_the_request_that_makes_the_primary_panic_is_refused() {
     let panics = Arc::new(AtomicU64::new(0));
     let counter = panics.clone();

@@ -78,7 +78,7 @@ impl StateMachine for PanickingSum {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_query_that_panics_does_not_affect_other_queries() {
     let mut cluster = Cluster::start_with(1, quick(), |_| PanickingSum::default()).await;
     let client = cluster.client_at("client", &[1]);

@@ -46,19 +46,21 @@ async fn assert_works_without_snapshots(mut cluster: Cluster<HookedSum>, repair:
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_continues_if_capturing_its_state_panics() {
     let (cluster, repair) = start(Some(ServiceCall::Snapshot)).await;
     assert_works_without_snapshots(cluster, repair).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_continues_if_writing_its_state_panics() {
     let (cluster, repair) = start(Some(ServiceCall::WriteSnapshot)).await;
     assert_works_without_snapshots(cluster, repair).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_continues_if_there_is_no_space_for_a_snapshot() {
     let (cluster, _) = start(None).await;
     let disk = cluster.disk(1).clone();

@@ -1,21 +1,22 @@
 //! A slow `apply`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lovebird::Read;
+use tokio::time::Instant;
 
-use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, quick, until};
+use lovebird_tests::in_memory::{Cluster, HookedSum, ServiceCall, quick, rest, until};
 
 /// Duration of each `apply`.
 const APPLY: Duration = Duration::from_millis(2);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_stale_read_does_not_wait_until_a_whole_entry_is_applied() {
     const COMMANDS: u64 = 1000;
     let options = lovebird::Options { snapshot_records: 100, ..quick() };
     let make = HookedSum::factory(|_, call| {
         if matches!(call, ServiceCall::Apply(_)) {
-            std::thread::sleep(APPLY);
+            rest(APPLY);
         }
     });
     let mut cluster = Cluster::start_with(1, options, make).await;

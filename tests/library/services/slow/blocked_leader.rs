@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use lovebird::{Options, Primary, Read};
 
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, until};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, rest, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_that_is_blocked_by_a_query_steps_down() {
     let gate = Gate::default();
     let shared = gate.clone();
@@ -37,7 +38,7 @@ async fn a_leader_that_is_blocked_by_a_query_steps_down() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_primary_that_is_blocked_by_a_request_steps_down() {
     // The request blocks only the first primary.
     let gate = Gate::default();
@@ -69,14 +70,14 @@ async fn a_primary_that_is_blocked_by_a_request_steps_down() {
 }
 
 /// A caller sends many slow queries, and gives up on each of them. The next command must wait for only a few of these queries.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn abandoned_queries_do_not_pile_up() {
     let asked = Arc::new(AtomicU64::new(0));
     let counter = asked.clone();
     let make = HookedSum::factory(move |_, call| {
         if call == ServiceCall::Query {
             counter.fetch_add(1, Ordering::SeqCst);
-            std::thread::sleep(Duration::from_millis(100));
+            rest(Duration::from_millis(100));
         }
     });
     let mut cluster = Cluster::start_with(1, quick(), make).await;
@@ -94,7 +95,8 @@ async fn abandoned_queries_do_not_pile_up() {
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn writes_continue_after_one_request_has_blocked_every_primary() {
     let gate = Gate::default();
     let (shared, _closed) = (gate.clone(), gate.close());
@@ -109,7 +111,8 @@ async fn writes_continue_after_one_request_has_blocked_every_primary() {
 }
 
 /// The runtime has one thread, so the request shares a message with a good one.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_client_stops_retrying_a_request_that_never_returns() {
     let gate = Gate::default();
     let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Execute(13), &gate), gate.close());
@@ -123,7 +126,8 @@ async fn a_client_stops_retrying_a_request_that_never_returns() {
     assert_eq!(client.propose(1).await.unwrap().reply, 3);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn two_blocked_nodes_of_five_hand_over_to_a_healthy_node() {
     let gate = Gate::default();
     let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Query, &gate), gate.close());
@@ -139,7 +143,8 @@ async fn two_blocked_nodes_of_five_hand_over_to_a_healthy_node() {
     cluster.client().propose(1).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_that_cannot_clone_its_state_steps_down() {
     let make = HookedSum::factory(|node, call| {
         if node == 2 && call == ServiceCall::Clone {
@@ -151,7 +156,7 @@ async fn a_leader_that_cannot_clone_its_state_steps_down() {
     cluster.client().propose(1).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_abandoned_request_does_not_block_a_restarted_node() {
     let gate = Gate::default();
     let (make, _closed) = (HookedSum::blocked_in(ServiceCall::Execute(13), &gate), gate.close());

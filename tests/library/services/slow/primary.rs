@@ -7,13 +7,13 @@ use futures_util::future::{join_all, ready};
 use futures_util::stream::FuturesUnordered;
 use lovebird::{ClientOptions, Options, Primary, ProposeError};
 
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, steady};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, quick, rest, steady};
 
 /// Starts three nodes whose service sleeps in the call `slow`. A leader steps down after three election timeouts without progress.
 async fn start(options: Options, slow: ServiceCall, delay_ms: u64) -> Cluster<Primary<HookedSum>> {
     let make = HookedSum::factory(move |_, call| {
         if call == slow {
-            std::thread::sleep(Duration::from_millis(delay_ms));
+            rest(Duration::from_millis(delay_ms));
         }
     });
     let cluster = Cluster::start_with(3, options, move |node| Primary(make(node))).await;
@@ -21,7 +21,8 @@ async fn start(options: Options, slow: ServiceCall, delay_ms: u64) -> Cluster<Pr
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn one_primary_executes_many_short_requests_without_stepping_down() {
     let mut cluster = start(Options::default(), ServiceCall::Execute(1), 10).await;
     let term = cluster.node(1).status().term;
@@ -34,14 +35,15 @@ async fn one_primary_executes_many_short_requests_without_stepping_down() {
 }
 
 /// A primary steps down if it makes no progress for too long. After that, it waits longer before it steps down again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn request_that_takes_longer_than_the_stall_timeout_is_executed() {
     let mut cluster = start(quick(), ServiceCall::Execute(1), 1100).await;
     assert_eq!(cluster.client_at("client", &[1, 2, 3]).propose(1).await.unwrap().reply, 1);
     cluster.kill_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn state_that_is_slow_to_clone_still_gets_a_primary() {
     let mut cluster = start(quick(), ServiceCall::Clone, 2000).await;
     assert!(cluster.node(1).status().term <= 3, "one leader after another has stepped down");
@@ -49,7 +51,8 @@ async fn state_that_is_slow_to_clone_still_gets_a_primary() {
 }
 
 /// All requests together need eight seconds of work, but each caller has a timeout of five seconds.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn first_of_many_requests_are_answered_before_the_last_are_executed() {
     let mut cluster = start(quick(), ServiceCall::Execute(1), 10).await;
     let client = cluster.client_with("client", &[1, 2, 3], ClientOptions::default());
@@ -60,6 +63,7 @@ async fn first_of_many_requests_are_answered_before_the_last_are_executed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_copy_that_is_slow_to_drop_delays_no_request() {
     let gate = Gate::default();
     let shared = gate.clone();

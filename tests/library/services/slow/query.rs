@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lovebird::{Context, Read, StateMachine};
 
-use lovebird_tests::in_memory::{Cluster, LONG, steady};
+use lovebird_tests::in_memory::{Cluster, LONG, rest, steady};
 
 /// Each query says how long it takes.
 struct Sleeper;
@@ -19,7 +19,7 @@ impl StateMachine for Sleeper {
     fn apply(&mut self, _: &Context, (): ()) {}
 
     fn query(&self, _: &Context, time: Duration) {
-        std::thread::sleep(time);
+        rest(time);
     }
 
     fn snapshot(&self, _: u32) {}
@@ -28,7 +28,7 @@ impl StateMachine for Sleeper {
 }
 
 /// A node sends no heartbeats while new queries arrive. So after two seconds, the client takes the node for silent, and asks again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_slow_query_is_answered_while_its_client_sends_other_queries() {
     let cluster = Cluster::start_with(1, steady(), |_| Sleeper).await;
     let client = cluster.client_at("reader", &[1]).with_timeout(LONG);

@@ -12,7 +12,7 @@ use super::nodes::{Nodes, column};
 use crate::support::{files, json, json_lines, run};
 
 fn import(nodes: &Nodes, backup: &Path) -> String {
-    let (backup, data, address) = (backup.display(), nodes.data(1), nodes.address(1));
+    let (backup, data, address) = (backup.display(), nodes.cluster.data_dir(1), nodes.cluster.address(1));
     format!("import {backup} --data {} --cluster test --id 1 --address {address}", data.display())
 }
 
@@ -23,7 +23,7 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     nodes.tool("groups create single --machine orders --count 3 --replicas 1").done();
     let (orders, single) = (nodes.fill("orders"), nodes.fill("single"));
     let add_to_group_0 =
-        |nodes: &Nodes| nodes.runtime.block_on(nodes.node(1).client().propose(7)).unwrap().reply;
+        |nodes: &Nodes| nodes.runtime.block_on(nodes.cluster.node(1).client().propose(7)).unwrap().reply;
     add_to_group_0(&nodes);
     let backups = nodes.path("backups");
     let export = format!("export --keep 1 --out {}", backups.display());
@@ -50,7 +50,7 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     assert!(second.to_str().unwrap().ends_with("Z-2.groups") && files(&backups).len() == 1, "{second:?}");
     nodes.add("orders", 0, 1000);
     nodes.stop_all();
-    (1..=3).for_each(|id| fs::remove_dir_all(nodes.data(id)).unwrap());
+    (1..=3).for_each(|id| fs::remove_dir_all(nodes.cluster.data_dir(id)).unwrap());
 
     let only_first = run(&import(&nodes, &second.join("group-0.snapshot"))).refused();
     assert!(only_first.contains("is only one of many groups"), "{only_first}");
@@ -58,17 +58,17 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     fs::rename(&file, &aside).unwrap();
     assert!(run(&import(&nodes, &second)).refused().contains("lacks the files of orders/1"));
     assert_eq!(json(&format!("{} --lose-missing-groups", import(&nodes, &second)))["groups"], 8);
-    fs::remove_dir_all(nodes.data(1)).unwrap();
+    fs::remove_dir_all(nodes.cluster.data_dir(1)).unwrap();
     fs::rename(&aside, &file).unwrap();
     assert_eq!(json(&import(&nodes, &second))["groups"], 9);
 
-    nodes.founders = 1;
+    nodes.cluster.initial_members = [1].into();
     nodes.resume(1);
     nodes.wait_until_settled();
     assert_eq!((nodes.sums("orders"), nodes.sums("single"), add_to_group_0(&nodes)), (orders, single, 14));
     for id in [2, 3] {
         nodes.resume(id);
-        nodes.tool(&format!("add {id}={}", nodes.address(id))).done();
+        nodes.tool(&format!("add {id}={}", nodes.cluster.address(id))).done();
     }
     assert_eq!(column(&nodes.json("rebalance")["nodes"], "replicas"), json!([5, 5, 5]));
     nodes.stop(1);
@@ -107,7 +107,7 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
         rows.iter().filter(|row| is(row)).map(|row| row["id"].clone()).collect()
     };
     until("all replicas have their command", || {
-        let replicas = (1..=5).flat_map(|id| nodes.node(id).groups_report().replicas);
+        let replicas = (1..=5).flat_map(|id| nodes.cluster.node(id).groups_report().replicas);
         replicas.filter(|replica| replica.group > 1).all(|replica| replica.applied == 1).then_some(())
     });
 
@@ -117,11 +117,11 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     let mut sums = sums;
     sums[shared] = nodes.add("orders", shared as u32, 100);
     // Group 0 may have lost its leader, and may need several elections.
-    let client = nodes.node(2).client().with_timeout(WAIT_TIMEOUT);
+    let client = nodes.cluster.node(2).client().with_timeout(WAIT_TIMEOUT);
     nodes.runtime.block_on(client.propose(1)).unwrap();
     nodes.runtime.block_on(client.query((), Read::Linearizable)).unwrap();
     until("node 2 has the command", || {
-        let replicas = nodes.node(2).groups_report().replicas;
+        let replicas = nodes.cluster.node(2).groups_report().replicas;
         replicas
             .iter()
             .any(|replica| replica.applied == 2 && replica.group == shared as u32 + 2)
@@ -129,7 +129,11 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     });
     nodes.stop_all();
 
-    let rescue = format!("rescue --data {} --data {}", nodes.data(1).display(), nodes.data(2).display());
+    let rescue = format!(
+        "rescue --data {} --data {}",
+        nodes.cluster.data_dir(1).display(),
+        nodes.cluster.data_dir(2).display()
+    );
     let look = json(&format!("{rescue} --look"));
     let behind = look["directories"][0]["groups"]["behind"].as_array().unwrap();
     assert!(behind.contains(&rows[shared]["id"]), "{look}");

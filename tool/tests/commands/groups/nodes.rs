@@ -1,10 +1,10 @@
 //! Nodes with many groups in the test's own process. They have real ports and real data directories.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lovebird::{Context, GroupClient, Health, Node, NodeBuilder, Read, StateMachine};
+use lovebird::testing::Cluster;
+use lovebird::{Context, GroupClient, Health, Node, NodeBuilder, Options, Read, StateMachine};
 use lovebird_tests::harness::{WAIT_TIMEOUT, ports, until};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -47,89 +47,65 @@ impl StateMachine for Sum {
     }
 }
 
-/// A cluster with the name `orders`.
+/// Lets a test without a runtime use a cluster with the name `orders`, and runs the tool on it.
 pub(crate) struct Nodes {
-    running: BTreeMap<u64, Node<Sum>>,
-    addresses: Vec<String>,
-    /// The nodes from 1 to this id are the initial members. The others join.
-    pub(crate) founders: u64,
-    count: u32,
-    replicas: Option<u32>,
+    pub(crate) cluster: Cluster<Sum>,
     pub(crate) runtime: Runtime,
     directory: TempDir,
 }
 
 impl Nodes {
-    pub(crate) fn stopped(founders: u64, count: u32, replicas: Option<u32>) -> Nodes {
-        let addresses = (0..5).map(|_| ports::free_address()).collect();
+    /// Starts the initial members. `adjust` changes the settings of each node.
+    pub(crate) fn start_with(
+        size: u64,
+        count: u32,
+        adjust: impl Fn(u64, NodeBuilder<Sum>) -> NodeBuilder<Sum> + Send + Sync + 'static,
+    ) -> Nodes {
         // Two threads for each node. With fewer, a busy machine delays the heartbeats of all nodes at once.
         let runtime = Builder::new_multi_thread().worker_threads(10).enable_all().build().unwrap();
         let directory = tempfile::tempdir().unwrap();
-        Nodes { running: BTreeMap::new(), addresses, founders, count, replicas, runtime, directory }
+        let cluster = Cluster::new(size, |node| Sum { node, sum: 0 })
+            .with_options(Options { election: Duration::from_secs(1), ..Options::default() })
+            .on_machine(directory.path().to_owned(), ports::free_address, move |node, builder| {
+                adjust(node, builder.groups("orders", count, move |_| Sum { node, sum: 0 }))
+            });
+        Nodes { cluster: runtime.block_on(cluster.started()), runtime, directory }
     }
 
     /// Starts the initial members, and waits until all groups serve.
-    pub(crate) fn start(founders: u64, count: u32, replicas: Option<u32>) -> Nodes {
-        let mut nodes = Nodes::stopped(founders, count, replicas);
-        (1..=founders).for_each(|id| nodes.resume(id));
+    pub(crate) fn start(size: u64, count: u32, replicas: Option<u32>) -> Nodes {
+        let nodes = Nodes::start_with(size, count, move |_, builder| {
+            replicas.into_iter().fold(builder, NodeBuilder::replicas)
+        });
         nodes.wait_until_settled();
         nodes
     }
 
-    pub(crate) fn builder(&self, node: u64) -> NodeBuilder<Sum> {
-        let mut builder = NodeBuilder::new(move || Sum { node, sum: 0 })
-            .cluster("test")
-            .id(node)
-            .listen(self.address(node))
-            .data_dir(self.data(node))
-            .election_timeout(Duration::from_secs(1))
-            .groups("orders", self.count, move |_| Sum { node, sum: 0 });
-        if let Some(replicas) = self.replicas {
-            builder = builder.replicas(replicas);
-        }
-        match node <= self.founders {
-            true => (1..=self.founders).fold(builder, |builder, id| builder.member(id, self.address(id))),
-            false => builder.join([self.address(1)]),
-        }
-    }
-
-    pub(crate) fn launch(&mut self, id: u64, builder: NodeBuilder<Sum>) {
-        self.running.insert(id, self.runtime.block_on(builder.start()).unwrap());
+    pub(crate) fn join(&mut self, id: u64) {
+        self.runtime.block_on(self.cluster.join(id));
     }
 
     pub(crate) fn resume(&mut self, id: u64) {
-        self.launch(id, self.builder(id));
+        self.runtime.block_on(self.cluster.restart(id));
     }
 
     /// Stops a node without a hand-over.
     pub(crate) fn stop(&mut self, id: u64) {
-        self.runtime.block_on(self.running.remove(&id).unwrap().abort());
+        self.runtime.block_on(self.cluster.kill(id));
     }
 
     pub(crate) fn stop_all(&mut self) {
-        let nodes = std::mem::take(&mut self.running);
+        let nodes = std::mem::take(&mut self.cluster.nodes);
         self.runtime.block_on(futures_util::future::join_all(nodes.values().map(Node::abort)));
-    }
-
-    pub(crate) fn node(&self, id: u64) -> &Node<Sum> {
-        &self.running[&id]
-    }
-
-    pub(crate) fn address(&self, id: u64) -> String {
-        self.addresses[id as usize - 1].clone()
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub(crate) fn data(&self, id: u64) -> PathBuf {
-        self.path(&format!("node-{id}"))
-    }
-
     /// Adds the address of the first running node to a command.
     fn at_first(&self, command: &str) -> String {
-        format!("{command} --node {}", self.address(*self.running.keys().next().unwrap()))
+        format!("{command} --node {}", self.cluster.address(*self.cluster.nodes.keys().next().unwrap()))
     }
 
     pub(crate) fn tool(&self, command: &str) -> ToolOutput {
@@ -157,7 +133,7 @@ impl Nodes {
         let mut shown = String::new();
         until("the groups have settled", || {
             let all = self.json("groups --all");
-            let health: Vec<Health> = self.running.values().map(Node::health).collect();
+            let health: Vec<Health> = self.cluster.nodes.values().map(Node::health).collect();
             let unsettled = all["groups"].as_array().unwrap().iter().find(|row| !is_settled(row));
             let state = format!(
                 "{health:?}, {}, first unsettled: {}",
@@ -173,7 +149,7 @@ impl Nodes {
     }
 
     fn client(&self, name: &str) -> GroupClient<Sum> {
-        let node = self.running.values().next().unwrap();
+        let node = self.cluster.nodes.values().next().unwrap();
         self.runtime.block_on(node.groups::<Sum>(name)).unwrap().with_timeout(WAIT_TIMEOUT)
     }
 

@@ -100,8 +100,8 @@ fn a_new_node_gets_its_share_and_a_leaving_node_gives_it_up() {
     let mut nodes = Nodes::start(3, 8, Some(3));
     let sums = nodes.fill("orders");
     let spread = |nodes: &Nodes, field| column(&nodes.json("groups")["nodes"], field);
-    nodes.resume(4);
-    nodes.tool(&format!("add 4={}", nodes.address(4))).done();
+    nodes.join(4);
+    nodes.tool(&format!("add 4={}", nodes.cluster.address(4))).done();
     assert_eq!(spread(&nodes, "replicas"), json!([8, 8, 8, 0]));
     let done = nodes.json("rebalance --at-once 2");
     assert_eq!(column(&done["nodes"], "replicas"), json!([6, 6, 6, 6]));

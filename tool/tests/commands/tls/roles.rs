@@ -167,11 +167,10 @@ fn each_caller_may_do_exactly_its_part() {
 
 #[test]
 fn each_caller_may_do_exactly_its_part_with_many_groups() {
-    let mut nodes = Nodes::stopped(2, 2, None);
-    let certificates = Certificates::create_in(nodes.path("certs"));
-    for id in [1, 2] {
-        nodes.launch(id, nodes.builder(id).tls(certificates.tls(&format!("node-{id}"))));
-    }
+    let folder = tempfile::tempdir().unwrap();
+    let certificates = Certificates::create_in(folder.path().join("certs"));
+    let of_nodes = [1, 2].map(|id| certificates.tls(&format!("node-{id}")));
+    let nodes = Nodes::start_with(2, 2, move |id, builder| builder.tls(of_nodes[id as usize - 1].clone()));
     let tool = |command: &str, owner| nodes.tool(&format!("{command} {}", certificates.flags(owner)));
     // This command waits until the groups serve.
     tool("groups create orders --machine orders --count 2", "operator-admin").done();
@@ -186,11 +185,11 @@ fn each_caller_may_do_exactly_its_part_with_many_groups() {
     ];
     for (owner, expected, reason) in callers {
         let security = Security::Tls(certificates.tls(owner));
-        let (allowed, reasons) = nodes.runtime.block_on(try_groups(security, &nodes.address(1)));
+        let (allowed, reasons) = nodes.runtime.block_on(try_groups(security, &nodes.cluster.address(1)));
         assert_eq!(allowed, expected, "{owner}: {reasons}");
         assert!(reasons.contains(reason), "{reason:?} is missing in {reasons}");
     }
-    assert_eq!(nodes.runtime.block_on(try_groups(Security::Plaintext, &nodes.address(1))).0, "");
+    assert_eq!(nodes.runtime.block_on(try_groups(Security::Plaintext, &nodes.cluster.address(1))).0, "");
     assert!(tool("groups", "client-app").done().contains("2 groups"));
     assert!(tool("rebalance", "client-app").refused().contains("this needs an operator certificate"));
     assert!(nodes.tool("groups").refused().contains("requires TLS"));

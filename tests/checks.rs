@@ -1,7 +1,11 @@
-//! Runs the unit tests of the arithmetic example and of the benchmark, by including the modules that have tests. In their own packages,
-//! these tests would take much longer to build.
+//! Checks of the source code, and the unit tests of the arithmetic example and of the benchmark.
+//!
+//! For the unit tests, this file includes the modules that have tests. In their own packages, these tests would take much longer to build.
 
 #![allow(unreachable_pub, missing_docs, dead_code, clippy::unwrap_used)]
+
+mod generated_code;
+mod rules;
 
 #[path = "../examples/arithmetic/parse.rs"]
 mod parse;

@@ -3,14 +3,13 @@
 //! The state is small, but its snapshot has 200 MiB. The state machine generates these bytes while it writes the snapshot, and checks them
 //! while it reads the snapshot. So if the memory use grows, the library is the cause.
 //!
-//! This test has its own binary, because it measures the memory of the whole process.
-#![allow(clippy::unwrap_used)]
+//! This test has its own process, because it measures the memory of the whole process.
 
 use std::io::{self, Read, Write};
 
 use lovebird::{Context, Options, Read as Freshness, Snapshot, StateMachine};
-use lovebird_tests::in_memory::{LONG, steady};
-use lovebird_tests::in_process::{Cluster, until};
+use lovebird_tests::in_memory::{LONG, on_machine, steady, until};
+use lovebird_tests::own_process::alone;
 
 const SNAPSHOT_BYTES: u64 = 200 << 20;
 
@@ -99,13 +98,19 @@ fn memory(line: &str) -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() << 10
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks() {
+#[test]
+#[ignore = "slow"]
+fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks() {
+    alone(send_large_snapshot);
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn send_large_snapshot() {
     let options = Options { snapshot_records: 1000, keep_records: 10, ..steady() };
-    let mut cluster = Cluster::<Large>::start(3, options).await;
+    let mut cluster = on_machine::<Large>(3, options).await;
     let leader = cluster.leader().await;
     let behind = leader % 3 + 1;
-    cluster.stop(behind).await;
+    cluster.kill(behind).await;
     let before = memory("VmRSS");
     let client = cluster.node(leader).client().with_timeout(LONG);
     let mut last = 0;
@@ -141,5 +146,5 @@ async fn a_follower_that_needs_purged_entries_gets_a_200_mib_snapshot_in_chunks(
         growth < GROWTH_BYTES_MAX,
         "memory grew by {growth} bytes while {SNAPSHOT_BYTES} bytes were sent"
     );
-    cluster.stop_all().await;
+    cluster.kill_all().await;
 }

@@ -1,21 +1,26 @@
 //! Spans follow a sampled command from its client to `apply`. The test has its own process, because its subscriber is global.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Mutex;
 
 use lovebird_tests::in_memory::{Sum, steady, three_nodes};
+use lovebird_tests::own_process::alone;
 use tracing::Instrument;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::prelude::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_command_in_1024_is_followed_to_every_replica() {
+#[test]
+fn one_command_in_1024_is_followed_to_every_replica() {
+    alone(follow_commands);
+}
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn follow_commands() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let output = tracing_subscriber::fmt::layer()
         .with_span_events(FmtSpan::NEW)
         .with_writer(Mutex::new(file.reopen().unwrap()));
-    let filter: Targets = "spans=info,lovebird::command=debug".parse().unwrap();
+    let filter: Targets = "processes::spans=info,lovebird::command=debug".parse().unwrap();
     tracing_subscriber::registry().with(output).with(filter).init();
     let cluster = three_nodes::<Sum>(steady()).await;
     cluster.make_leader(1).await;

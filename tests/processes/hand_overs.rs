@@ -1,26 +1,23 @@
 //! Counts the hand-overs of a lone write and a lone read, and the allocations of many writes, on three nodes in memory. Unlike timings,
 //! counts are reliable on a busy machine.
 //!
-//! The counts cover the whole process. So the tests of this file run one at a time.
-#![allow(clippy::unwrap_used)]
+//! The counts cover the whole process. So each test has a process of its own.
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use lovebird::{Client, Options, Read};
 use lovebird_core::ports::runtime::trace;
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sum, without_timers};
 use lovebird_tests::network::faulty_network;
+use lovebird_tests::own_process;
 
 static MESSAGES: AtomicU64 = AtomicU64::new(0);
 
-/// Runs a test on a runtime with one thread, while no other test runs.
+/// Runs a test in a process of its own, on a runtime with one thread.
 fn alone(test: impl FnOnce(&tokio::runtime::Runtime)) {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    test(&tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
+    own_process::alone(|| test(&tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()));
 }
 
 /// Counts how often the threads of this process have gone to sleep. Other programs cause only involuntary switches.

@@ -1,5 +1,4 @@
 //! Strangers and broken clients attack a node. The tests check how the node answers.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 mod error_privacy;
 mod extremes;

@@ -1,8 +1,7 @@
 //! Tests of many groups on one cluster, with nodes in the test's own process.
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
 mod service;
-mod cluster;
+mod support;
 
 mod builder;
 mod clients;

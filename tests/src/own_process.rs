@@ -1,0 +1,24 @@
+//! Gives a test a process of its own, for example to measure the whole process or to install a global subscriber.
+
+use std::process::Command;
+
+/// Set in the new process.
+const IS_ALONE: &str = "LOVEBIRD_TEST_IS_ALONE";
+
+/// Starts this test program again with only the calling test, and runs `test` there.
+pub fn alone(test: impl FnOnce()) {
+    if std::env::var_os(IS_ALONE).is_some() {
+        return test();
+    }
+    // The test runner gives the thread of a test the name of that test.
+    let name = std::thread::current().name().unwrap().to_owned();
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    let output = command
+        .args([&name, "--exact", "--include-ignored", "--nocapture"])
+        .env(IS_ALONE, "")
+        .output()
+        .unwrap();
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    println!("{out}{err}");
+    assert!(output.status.success() && out.contains(" 1 passed"), "{name} has failed in its own process");
+}
