@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::command::{Command, Content, Numbering};
 use super::payload::Payload;
-use super::queue::Queue;
 use super::ticket::Ticket;
 use super::{Client, Committed};
 use crate::error::ProposeError;
+use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::ProposalKind;
 use crate::service::Service;

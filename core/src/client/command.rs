@@ -7,10 +7,10 @@ use bytes::BytesMut;
 
 use crate::client::callers::{CallerId, Callers, Delivery};
 use crate::client::payload::Payload;
-use crate::client::queue::{Queue, Queued, too_late};
 use crate::format::record::{Number, RECORD_HEADER_BYTES, push_record};
 use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
+use crate::ports::queue::{Queue, Queued, too_late};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::{is_overload, not_committed, unknown};
 use crate::ports::transport::{Outcome, ProposalKind};

@@ -53,7 +53,6 @@ mod groups;
 pub(crate) mod history;
 pub mod subscription;
 pub mod operator;
-pub(crate) mod queue;
 
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -71,6 +70,7 @@ use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
+use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::is_overload;
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
@@ -87,7 +87,6 @@ pub use options::ClientOptions;
 use outcomes::decode_reply;
 pub use outcomes::{Answered, Committed};
 use payload::Payload;
-use queue::Queue;
 pub(crate) use shared::Core;
 use ticket::Ticket;
 

@@ -11,9 +11,9 @@ use super::nodes::{KnownNode, Nodes};
 use super::options::ClientOptions;
 use super::query::PendingQuery;
 use super::query::sender::QuerySender;
-use super::queue::{Queue, Queued};
 use crate::error::Cause;
 use crate::peers::pipeline::BusyGroups;
+use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Task};
 use crate::ports::transport::ProposalKind;
 

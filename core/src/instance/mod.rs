@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::audit::Audited;
-use crate::client::queue::Queue;
 use crate::format::identity::{GroupId, Identity};
 use crate::format::versions::VersionEntry;
 use crate::formation::Formation;
@@ -26,6 +25,7 @@ use crate::history::History;
 use crate::members::changer::Changer;
 use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
+use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{ClusterInfo, Member, Status};
 use crate::raft::Consensus;

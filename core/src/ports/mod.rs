@@ -1,7 +1,7 @@
 //! The interfaces to time, tasks, randomness, disk and network. This crate uses all five only through these interfaces.
 //!
 //! Each interface has several implementations: the real one, one in memory, and one for the simulator. This module also contains the rights
-//! and the limits of callers.
+//! and the limits of callers, and the bounded queue in which their requests wait.
 
 pub mod runtime;
 pub mod log_store;
@@ -13,5 +13,6 @@ pub mod transport;
 pub mod access;
 pub mod limits;
 pub mod budget;
+pub(crate) mod queue;
 #[doc(hidden)]
 pub mod throttle;

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 
-use crate::client::queue::Queue;
 use crate::planted::{self, Bug};
 use crate::ports::limits::IDLE_STREAM_TIMEOUT;
+use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{not_committed, unknown};
 use crate::ports::transport::request_stream::{RequestStream, no_answer};

@@ -451,9 +451,9 @@ fn final_refusal(reason: &str) -> Outcome {
 #[cfg(all(test, not(madsim)))]
 mod tests {
     use super::*;
-    use crate::client::queue::Queue;
     use crate::format::fence::FenceState;
     use crate::format::record::records;
+    use crate::ports::queue::Queue;
     use crate::ports::runtime::Instant;
     use crate::write::proposal::{Proposal, Sender};
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
-use crate::client::queue::{Queue, Queued, too_late};
 use crate::monitoring::InFlightCommands;
 use crate::ports::budget::{Account, Reservation};
 use crate::ports::limits::ITEM_BYTES;
+use crate::ports::queue::{Queue, Queued, too_late};
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
 use crate::ports::transport::outcome::{Pieces, not_committed, unknown};

@@ -7,13 +7,13 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::client::queue::Queue;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, check_batch, records_in};
 use crate::monitoring::{InFlightCommands, Telemetry};
 use crate::ports::access::Rejection;
 use crate::ports::budget::Account;
 use crate::ports::limits::{BATCH_BYTES_MAX, ITEM_BYTES, REQUEST_BYTES, REQUEST_RECORDS_MAX, capped_timeout};
+use crate::ports::queue::Queue;
 use crate::ports::runtime::trace::{self, Point};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::not_committed;

@@ -12,11 +12,11 @@ use tokio::sync::oneshot;
 
 use super::history::query_as_of;
 use super::{Answered, Client};
-use crate::client::queue::{Queue, Queued};
 use crate::error::{Cause, QueryError};
 use crate::format::codec::{Bincode, Codec};
 use crate::format::query_batch::{QUERY_BYTES_MAX, QUERY_HEADER_BYTES};
 use crate::format::reply::Reply;
+use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::{Confirm, Read};
 use crate::service::Service;

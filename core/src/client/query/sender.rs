@@ -16,12 +16,12 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::{Failure, PendingQuery};
-use crate::client::queue::{Queue, Queued};
 use crate::client::{Denials, GRACE, Nodes, millis};
 use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
 use crate::ports::limits::IDLE_STREAM_TIMEOUT;
 use crate::ports::limits::REQUEST_QUERIES_MAX;
+use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::request_stream::{RequestStream, no_answer};
 use crate::ports::transport::{

@@ -32,7 +32,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::queue::Queue;
 use crate::format::fence::Token;
 use crate::format::identity::{ClusterId, GroupId, Identity, RaftId};
 use crate::format::record::{Number, records_in};
@@ -41,6 +40,7 @@ use crate::members::hand_over::ProposalPause;
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
+use crate::ports::queue::Queue;
 use crate::ports::runtime;
 use crate::ports::transport::outcome::{joined, not_committed, unknown};
 use crate::ports::transport::{Outcome, Part, ProposeOpen, Role};
