@@ -15,11 +15,9 @@ fn code_of_the_messages_is_up_to_date() {
         .out_dir(output.path())
         // Payloads are slices of the received message. They are not copied.
         .bytes(".")
-        // Simulated builds carry messages over simulated links, so they do not need the gRPC client and server.
-        .client_mod_attribute(".", "#[cfg(not(madsim))]")
-        .server_mod_attribute(".", "#[cfg(not(madsim))]")
-        // Leaves out the code that opens connections, because Lovebird's own client opens them.
-        .build_transport(false)
+        // The transport makes and serves the calls from the table of calls.
+        .build_client(false)
+        .build_server(false)
         .compile_fds(descriptors)
         .unwrap();
     let generated = fs::read_to_string(output.path().join("lovebird.v1.rs")).unwrap();

@@ -39,8 +39,8 @@ impl Call {
         }
         // Other damage could turn these two requests into a believable forgery or a valid change of the members.
         let damages: &[Damage] = match request {
-            Request::Change(_) => &[Damage::Remove, Damage::Repeat],
-            Request::Append(..) => &[Damage::Remove, Damage::Repeat, Damage::Truncate],
+            Request::change(_) => &[Damage::Remove, Damage::Repeat],
+            Request::append(..) => &[Damage::Remove, Damage::Repeat, Damage::Truncate],
             _ => &[Damage::Remove, Damage::Repeat, Damage::Truncate, Damage::Overwrite, Damage::Insert],
         };
         let (method, mut messages) = request.encode();

@@ -51,14 +51,14 @@ impl Facts {
         match kind {
             0..=2 => {
                 let open = ProposeOpen { cluster, group, forwarded, incarnation };
-                Request::Propose(open, input.few(|input| self.proposal(input)))
+                Request::propose(open, input.few(|input| self.proposal(input)))
             }
-            3 | 4 => Request::Query(QueryOpen { cluster, group }, input.few(|input| self.queries(input))),
+            3 | 4 => Request::query(QueryOpen { cluster, group }, input.few(|input| self.queries(input))),
             5 => {
                 let from = input.near(self.last_index);
                 let if_purged = input.one_of(&[IfPurged::Tell, IfPurged::SendState]);
                 let with_outputs = input.yes();
-                Request::Subscribe(SubscribeRequest {
+                Request::subscribe(SubscribeRequest {
                     cluster,
                     group,
                     from,
@@ -69,16 +69,16 @@ impl Facts {
             }
             6 => {
                 let (change, expected) = self.change(input);
-                Request::Change(ChangeRequest { group, change, expected, forwarded, incarnation })
+                Request::change(ChangeRequest { group, change, expected, forwarded, incarnation })
             }
             7 => {
                 let to = input.yes().then(|| input.u64());
-                Request::HandOver(HandOverRequest { group, to, forwarded, incarnation })
+                Request::hand_over(HandOverRequest { group, to, forwarded, incarnation })
             }
-            8 => Request::Status(group),
-            9 => Request::TakeSnapshot(group),
-            10 => Request::Export(group),
-            _ => Request::History(HistoryRequest { cluster, group, question: self.question(input, to) }),
+            8 => Request::status(group),
+            9 => Request::take_snapshot(group),
+            10 => Request::export(group),
+            _ => Request::history(HistoryRequest { cluster, group, question: self.question(input, to) }),
         }
     }
 
@@ -201,9 +201,13 @@ impl Facts {
         });
         let from = route.from;
         match kind {
-            0 => Request::Append(route, input.few_or(100, |input| self.append(input, from))),
-            1 => Request::Vote(route, self.vote_request(input, from)),
-            2 => Request::PreVote(route, self.vote_request(input, from)),
+            0 => Request::append(route, input.few_or(100, |input| self.append(input, from))),
+            1 => Request::vote(route, self.vote_request(input, from)),
+            2 if input.rarely() => {
+                let arguments = (route, self.vote_request(input, from), self.leader_vote(input, from));
+                Request::call("vote_after_transfer".to_owned(), Bincode::encode(&arguments).unwrap().into())
+            }
+            2 => Request::pre_vote(route, self.vote_request(input, from)),
             3 => {
                 let mut length = 0;
                 let chunks = input.few(|input| {
@@ -214,13 +218,13 @@ impl Facts {
                 });
                 let last = self.entry_id(input).unwrap_or_default();
                 let id = SnapshotId { last, length: input.near(length), checksum: input.u32() };
-                Request::Snapshot(route, SnapshotOffer { vote: self.leader_vote(input, from), id }, chunks)
+                Request::snapshot(route, SnapshotOffer { vote: self.leader_vote(input, from), id }, chunks)
             }
             4 => {
                 let (from_leader, to) = (self.leader_vote(input, from), self.node(input));
-                Request::Transfer(route, TransferRequest { from_leader, to, last: self.entry_id(input) })
+                Request::transfer(route, TransferRequest { from_leader, to, last: self.entry_id(input) })
             }
-            5 => Request::Hello(Hello {
+            5 => Request::hello(Hello {
                 group: 0,
                 cluster: route.cluster,
                 cluster_key: route.cluster_key,
@@ -231,7 +235,7 @@ impl Facts {
                 claim: input.u64(),
                 takes_part: input.yes(),
             }),
-            _ if input.yes() => Request::ReadRounds(
+            _ if input.yes() => Request::read_rounds(
                 route,
                 input.few_or(100, |input| match input.yes() {
                     true => RoundRequest::Term,
@@ -241,8 +245,8 @@ impl Facts {
                     },
                 }),
             ),
-            _ if input.yes() => Request::FetchSnapshot(route, self.entry_id(input).unwrap_or_default()),
-            _ => Request::ReadIndex(route, input.one_of(&[Confirm::Quorum, Confirm::Lease])),
+            _ if input.yes() => Request::fetch_snapshot(route, self.entry_id(input).unwrap_or_default()),
+            _ => Request::read_index(route, input.one_of(&[Confirm::Quorum, Confirm::Lease])),
         }
     }
 

@@ -13,7 +13,8 @@
 //!
 //! The proxy converts the caller's message to protobuf, checks its size against [`limits::MESSAGE_BYTES_MAX`] and encodes it.
 //! `proto/lovebird.proto` defines the messages, and `wire` has the conversions. The transport carries the bytes to the node. The node
-//! decodes and checks the message, and passes it to its endpoint. The two transports differ only in how they carry the bytes. Payloads are
+//! decodes and checks the message, and passes it to its endpoint. `calls` generates both ends from the core's table of calls, so the two
+//! transports differ only in how they carry the bytes. Payloads are
 //! `bytes` fields and are not copied. For example, the entries of an append are one contiguous buffer in Lovebird's own format, and each
 //! decoded entry is a slice of this buffer. The receiver verifies all checksums.
 //!
@@ -74,6 +75,7 @@ mod grpc;
 mod tls;
 #[cfg(not(madsim))]
 mod connection;
+mod calls;
 pub mod limits;
 mod memory;
 mod proto;

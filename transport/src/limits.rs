@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use lovebird_core::format::entry::BODY_BYTES_MAX;
 use lovebird_core::ports::transport::{TransportError, TransportResult};
-use prost::Message;
+
+use crate::wire::Message;
 
 /// Maximum size of a message: a log entry of the maximum size, plus 1 MiB for the other fields.
 pub const MESSAGE_BYTES_MAX: usize = BODY_BYTES_MAX + (1 << 20);
@@ -76,7 +77,7 @@ pub const STREAMS_MAX: u32 = 1 << 16;
 pub const RESETS_MAX: usize = 1 << 13;
 
 /// Returns an error if the message is too large for the receiver.
-pub(crate) fn check_size(message: &impl Message) -> TransportResult<()> {
+pub(crate) fn check_size(message: &Message) -> TransportResult<()> {
     let bytes = message.encoded_len();
     if bytes > MESSAGE_BYTES_MAX {
         return Err(TransportError::Refused(format!(

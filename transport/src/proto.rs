@@ -1,7 +1,4 @@
-//! Code generated from `proto/lovebird.proto`: the messages, the gRPC clients and the gRPC servers. A simulated build has only the
-//! messages.
-//!
-//! Only [`crate::wire`] and the gRPC files use these types.
-#![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, clippy::unwrap_used)]
+//! The messages of `proto/lovebird.proto`, as generated code. Only [`crate::wire`] uses these types.
+#![allow(dead_code, missing_docs, unreachable_pub, unused_qualifications, clippy::all, clippy::unwrap_used)]
 
 include!("../proto/lovebird.v1.rs");

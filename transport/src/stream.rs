@@ -4,16 +4,14 @@
 //! [`ErrorSlot`], and becomes the last item of the replies.
 
 use std::future::ready;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use futures_util::stream::{self, AbortHandle, Abortable, BoxStream, Stream, StreamExt};
 use lovebird_core::ports::transport::{Replies, TransportError, TransportResult};
-use prost::Message;
 
 use crate::limits::check_size;
-use crate::wire::{Frame, Wire};
+use crate::wire::{Frame, Message, Wire};
 
 /// Error that ended a stream of requests, if there was one.
 #[derive(Clone, Debug, Default)]
@@ -46,40 +44,27 @@ pub(crate) struct SenderHandles {
     pub(crate) cancel: CancelGuard,
 }
 
-/// Requests as protobuf messages. Without this type around the boxed stream, the compiler cannot prove in generic futures that the stream
-/// is `'static`.
-pub(crate) struct Frames<P>(BoxStream<'static, P>);
-
-impl<P> Stream for Frames<P> {
-    type Item = P;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<P>> {
-        self.0.poll_next_unpin(cx)
-    }
-}
-
 /// Converts the opening and the requests to protobuf messages. If a request is too large to send, the stream ends before this request.
-pub(crate) fn outgoing<O, M, P>(open: O, messages: BoxStream<'static, M>) -> (Frames<P>, SenderHandles)
+pub(crate) fn outgoing<O, M>(
+    open: O,
+    messages: BoxStream<'static, M>,
+) -> (BoxStream<'static, Message>, SenderHandles)
 where
     O: Send + 'static,
     M: Send + 'static,
-    P: Message + 'static,
-    Frame<O, M>: Wire<Proto = P>,
+    Frame<O, M>: Wire,
 {
     let error_slot = ErrorSlot::default();
     let recorded = error_slot.clone();
     let frames = stream::once(ready(Frame::Open(open)))
         .chain(messages.map(Frame::Message))
-        .map(Wire::into_proto)
+        .map(Wire::into_message)
         .take_while(move |message| {
             let fits = check_size(message).map_err(|error| recorded.set(error)).is_ok();
             ready(fits)
         });
     let (handle, registration) = AbortHandle::new_pair();
-    (
-        Frames(Abortable::new(frames, registration).boxed()),
-        SenderHandles { error_slot, cancel: CancelGuard(handle) },
-    )
+    (Abortable::new(frames, registration).boxed(), SenderHandles { error_slot, cancel: CancelGuard(handle) })
 }
 
 /// Reads the opening of a stream, and returns it with the requests that follow. The returned stream ends before the first request that
@@ -87,18 +72,17 @@ where
 ///
 /// # Errors
 /// Fails if the stream does not begin with an opening.
-pub(crate) async fn incoming<O, M, P>(
-    frames: impl Stream<Item = TransportResult<P>> + Send + 'static,
+pub(crate) async fn incoming<O, M>(
+    mut frames: Replies<Bytes>,
 ) -> TransportResult<(O, BoxStream<'static, M>, ErrorSlot)>
 where
     O: Send + 'static,
     M: Send + 'static,
-    P: 'static,
-    Frame<O, M>: Wire<Proto = P>,
+    Frame<O, M>: Wire,
 {
     let malformed = |text: &str| TransportError::Malformed(text.to_owned());
-    let mut frames = frames.map(|frame| frame.and_then(Frame::from_proto)).boxed();
-    let open = match frames.next().await {
+    let decode = |frame: TransportResult<Bytes>| frame.and_then(Frame::<O, M>::from_bytes);
+    let open = match frames.next().await.map(decode) {
         Some(Ok(Frame::Open(open))) => open,
         Some(Ok(Frame::Message(_))) => return Err(malformed("the stream does not begin with its opening")),
         Some(Err(error)) => return Err(error),
@@ -107,7 +91,7 @@ where
     let error_slot = ErrorSlot::default();
     let recorded = error_slot.clone();
     let messages = frames.scan((), move |(), frame| {
-        ready(match frame {
+        ready(match decode(frame) {
             Ok(Frame::Message(message)) => Some(message),
             Ok(Frame::Open(_)) => {
                 recorded.set(malformed("the stream was opened twice"));
@@ -145,20 +129,6 @@ where
     .boxed()
 }
 
-/// Decodes a reply. If the reply cannot be decoded, the error is `Broken`, because the node has already handled the request.
-pub(crate) fn read_reply<T: Wire>(address: &str, proto: T::Proto) -> TransportResult<T> {
-    T::from_proto(proto).map_err(|error| TransportError::Broken {
-        address: address.to_owned(),
-        reason: format!("cannot decode its reply: {error}"),
-    })
-}
-
-/// Checks the size of a reply. If the reply is too large, returns the error as text. The node has already handled the request at this
-/// point. So the caller of this function must not turn the error into a refusal.
-pub(crate) fn check_reply(reply: &impl Message) -> Result<(), String> {
-    check_size(reply).map_err(|error| format!("cannot send the reply: {error}"))
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
@@ -184,9 +154,13 @@ mod tests {
         Frame::<ProposeOpen, _>::Message(request(id, 3)).into_proto()
     }
 
+    fn decoded(message: Message) -> proto::ProposeMessage {
+        crate::wire::decode(message.to_bytes()).unwrap()
+    }
+
     /// Reads all frames. Returns the ids of the requests, and the error that ended the requests, if there was one.
     fn read(frames: Vec<proto::ProposeMessage>) -> TransportResult<(Vec<u64>, Option<TransportError>)> {
-        let frames = stream::iter(frames.into_iter().map(Ok));
+        let frames = stream::iter(frames).map(|frame| Ok(Message::new(frame).to_bytes())).boxed();
         let (_, requests, error_slot): (ProposeOpen, Requests, ErrorSlot) =
             incoming(frames).now_or_never().unwrap()?;
         let ids = requests.map(|request| request.id).collect().now_or_never().unwrap();
@@ -223,7 +197,7 @@ mod tests {
     fn a_stream_ends_before_a_request_that_is_too_large() {
         let requests = stream::iter([request(1, 3), request(2, MESSAGE_BYTES_MAX), request(3, 3)]).boxed();
         let (frames, out) = outgoing(ProposeOpen::default(), requests);
-        let frames: Vec<proto::ProposeMessage> = frames.collect().now_or_never().unwrap();
+        let frames: Vec<proto::ProposeMessage> = frames.map(decoded).collect().now_or_never().unwrap();
         assert_eq!(frames, [open(0), message(1)]);
         let mut replies = end_with_error(out.error_slot, out.cancel, stream::iter([Ok(1)]));
         assert_eq!(replies.next().now_or_never().unwrap(), Some(Ok(1)));
@@ -234,7 +208,8 @@ mod tests {
 
     #[test]
     fn dropping_the_handles_ends_the_requests() {
-        let (mut frames, out) = outgoing(ProposeOpen::default(), stream::pending::<ProposeRequest>().boxed());
+        let (frames, out) = outgoing(ProposeOpen::default(), stream::pending::<ProposeRequest>().boxed());
+        let mut frames = frames.map(decoded);
         assert_eq!(frames.next().now_or_never().unwrap(), Some(open(0)));
         assert_eq!(frames.next().now_or_never(), None, "there is nothing to send yet");
         drop(out);

@@ -12,7 +12,8 @@ use crate::monitoring::spans::ProposeSpan;
 use crate::planted::{self, Bug};
 use crate::ports::queue::{Queue, Queued, too_late};
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::{is_overload, not_committed, unknown};
+use crate::ports::transport::outcome::{not_committed, unknown};
+use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Outcome, ProposalKind};
 
 /// Says who chooses the sequence number of a command: the client, the caller, or nobody.
@@ -67,7 +68,7 @@ impl Command {
         match delivery {
             // This attempt certainly failed. But an earlier attempt may have put the command into the log, so the outcome is unknown.
             Delivery::Outcome(Outcome::NotCommitted { reason, retry }) if self.in_doubt => {
-                let may_pass = retry || is_overload(&reason);
+                let may_pass = retry || Code::of(&reason).is_overload();
                 (
                     self.caller,
                     if may_pass {

@@ -72,7 +72,7 @@ use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::is_overload;
+use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::session::Opened;
@@ -297,7 +297,9 @@ impl<S: Service> Client<S> {
     fn cause(&self, outcome: &Outcome, ticket: &Ticket<impl Deref<Target = Queue<Command>>>) -> Cause {
         match outcome {
             _ if ticket.is_denied() => Cause::Denied,
-            Outcome::NotCommitted { reason, retry: false } if !is_overload(reason) => Cause::Refused,
+            Outcome::NotCommitted { reason, retry: false } if !Code::of(reason).is_overload() => {
+                Cause::Refused
+            }
             _ => self.core.temporary_or_closed(),
         }
     }

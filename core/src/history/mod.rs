@@ -54,8 +54,8 @@ pub use keep::Keep;
 pub(crate) use keep::{KeepSettings, Retention};
 pub use pool::ReplayLimits;
 pub(crate) use pool::{ReplayPool, Seat};
+pub(crate) use replay::ReplayError;
 use replay::Source;
-pub(crate) use replay::{NO_REPLAY_FREE, ReplayError};
 
 /// Creates a service in its initial state.
 pub type MakeService = Arc<dyn Fn() -> Erased + Send + Sync>;

@@ -18,6 +18,7 @@ use crate::format::record::{RECORD_HEADER_BYTES, records_in};
 use crate::format::versions::{VersionEntry, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
 use crate::ports::past::{Base, Past};
+use crate::ports::transport::refusal::{Code, NO_REPLAY_FREE};
 use crate::replica::push_skipped;
 use crate::service::context::Context;
 use crate::service::events::Events;
@@ -26,9 +27,6 @@ use crate::service::panics::{UserValue, contain};
 
 /// A replay reads this many bytes of entries at a time.
 const READ_BYTES: usize = 256 << 10;
-
-/// The text of [`ReplayError::Busy`]. Clients look for it.
-pub(crate) const NO_REPLAY_FREE: &str = "no replay is free";
 
 /// Everything that a replay of one group needs.
 pub(super) struct Source {
@@ -48,7 +46,7 @@ pub(crate) enum ReplayError {
     #[error("the history has changed during the replay")]
     Interrupted,
     /// Other jobs occupy the replays. Another node may be free.
-    #[error("{NO_REPLAY_FREE}")]
+    #[error("{}", Code::NoReplayFree.mark(NO_REPLAY_FREE))]
     Busy,
     /// A retry would fail again. The cause may name files or contain user data, so callers on other machines see only the summary.
     #[error("{summary}{}", cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default())]

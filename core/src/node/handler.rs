@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::watch;
@@ -326,6 +327,10 @@ impl Endpoint for Handler {
 
     async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
         self.serve_history(request)
+    }
+
+    async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>> {
+        self.serve_call(&name, request, |_| Ok(self.clone())).await
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {

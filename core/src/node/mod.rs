@@ -9,6 +9,7 @@ mod clients;
 mod monitor;
 mod router;
 mod handler;
+mod calls;
 mod appends;
 mod history;
 mod permissions;

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::format::directory::{Arrangement, DIRECTORY_GROUP};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
 use crate::groups::Groups;
+use crate::node::calls::Receiver;
 use crate::node::handler::Handler;
 use crate::node::permissions::Origin;
 use crate::planted::{self, Bug};
@@ -168,6 +170,14 @@ impl Endpoint for Router {
             }),
             _ => self.handler(request.group)?.history(request).await,
         }
+    }
+
+    async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>> {
+        let handler_for = |receiver| match receiver {
+            Receiver::Member(route) => self.peer_handler(&route),
+            Receiver::Group(group) => self.handler(group),
+        };
+        self.first.serve_call(&name, request, handler_for).await
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {

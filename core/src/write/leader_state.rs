@@ -23,7 +23,8 @@ use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::outcome::{SESSIONS_FULL, not_committed};
+use crate::ports::transport::outcome::not_committed;
+use crate::ports::transport::refusal::{Code, SESSIONS_FULL};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
 use crate::service::Model;
@@ -324,7 +325,10 @@ impl LeaderState {
             }
             Admission::Full => {
                 crate::sometimes!("a command is refused since there is no memory for its reply");
-                Decision::Refused(final_refusal(SESSIONS_FULL))
+                Decision::Refused(Outcome::NotCommitted {
+                    reason: Code::SessionsFull.mark(SESSIONS_FULL),
+                    retry: false,
+                })
             }
             Admission::Expired => {
                 crate::sometimes!("a command comes in a session that is not known any more");
@@ -445,7 +449,8 @@ fn entering_records(batch: &[u8], decisions: &[Decision]) -> Bytes {
 }
 
 fn final_refusal(reason: &str) -> Outcome {
-    Outcome::NotCommitted { reason: reason.to_owned(), retry: false }
+    // The reason may quote the service, whose words must not choose the code.
+    Outcome::NotCommitted { reason: Code::Other.mark(reason), retry: false }
 }
 
 #[cfg(all(test, not(madsim)))]

@@ -14,6 +14,8 @@ mod fetches;
 mod queries;
 mod subscriptions;
 mod operators;
+#[cfg(test)]
+mod named;
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -32,6 +34,8 @@ use lovebird_core::ports::transport::{AppendRequest, Endpoint, Route, Transport,
 pub use calls::*;
 pub use failures::*;
 pub use fetches::*;
+#[cfg(test)]
+pub(crate) use named::*;
 pub use operators::*;
 pub use queries::*;
 pub use script::{Behavior, Event, Events, ScriptedNode};

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, RaftId};
@@ -330,6 +331,11 @@ impl Endpoint for ScriptedNode {
             _ => subscription_replies(request).boxed(),
         };
         Ok(self.perform(behavior, None, self.report_each(answers)))
+    }
+
+    async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>> {
+        let behavior = self.receive("call", &(name, request.clone())).await?;
+        Ok(self.perform(behavior, None, stream::iter([request])))
     }
 
     async fn status(&self, group: GroupId) -> TransportResult<Status> {

@@ -1,41 +1,32 @@
 //! Proxies for remote nodes. A transport has one connection to each address.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{BoxStream, StreamExt};
-use lovebird_core::format::directory::Arrangement;
-use lovebird_core::format::entry::EntryId;
-use lovebird_core::format::identity::{GroupId, NodeId};
-use lovebird_core::ports::transport::{
-    AppendReply, AppendRequest, ArrangeReply, ChangeReply, ChangeRequest, Confirm, Endpoint, ExportPiece,
-    GroupsReport, GroupsRequest, HandOverReply, HandOverRequest, Hello, HelloReply, HistoryReply,
-    HistoryRequest, ProposeOpen, ProposeReply, ProposeRequest, Pulse, QueryOpen, QueryReply, QueryRequest,
-    ReadIndex, Replies, Report, RoundReply, RoundRequest, Route, SnapshotChunk, SnapshotOffer, SnapshotPiece,
-    SnapshotReply, Status as NodeStatus, SubscribeReply, SubscribeRequest, TransferRequest, Transport,
-    TransportError, TransportResult, VoteReply, VoteRequest,
-};
-use prost::Message;
+use futures_util::stream::{BoxStream, Stream, StreamExt};
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::ports::transport::calls::{Method, unknown_call};
+use lovebird_core::ports::transport::{Endpoint, Replies, Transport, TransportError, TransportResult};
+use tonic::client::Grpc;
 use tonic::transport::Channel;
-use tonic::{Response, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
+use super::codec::{PACKAGE, Untyped};
 use super::status::from_status;
+use crate::calls::{Carrier, Proxy, once};
 use crate::limits::{
     CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL,
-    KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, check_size,
+    KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES,
 };
-use crate::proto::clients_client::ClientsClient;
-use crate::proto::operators_client::OperatorsClient;
-use crate::proto::peers_client::PeersClient;
-use crate::stream::{ErrorSlot, Frames, end_with_error, outgoing, read_reply};
 use crate::sync::lock;
 use crate::tls::{Connector, Security};
-use crate::wire::{
-    ExportRequest, Frame, ReadIndexRequest, StatusRequest, TakeSnapshotReply, TakeSnapshotRequest, Wire,
-};
+use crate::wire::Message;
 
 /// Number of calls that may queue for a connection. Further callers wait.
 const QUEUE_CALLS: usize = 4096;
@@ -88,8 +79,8 @@ impl GrpcTransport {
         let allows_plaintext = matches!(self.security, Security::Mixed(_));
         let connector =
             tls.map(|tls| Connector { tls, address: address.clone(), expected, allows_plaintext, timeout });
-        let proxy =
-            Arc::new(Proxy { address, connect_timeout: timeout, connector, channel: OnceLock::new() });
+        let carrier = GrpcCarrier { address, connect_timeout: timeout, connector, channel: OnceLock::new() };
+        let proxy = Arc::new(Proxy(Box::new(carrier)));
         proxies.insert(target, Arc::downgrade(&proxy));
         proxy
     }
@@ -115,12 +106,9 @@ impl Transport for GrpcTransport {
     }
 }
 
-/// Future that sends a request. The future is boxed, because otherwise the compiler cannot prove in generic callers that it is `Send`.
-type ResponseFuture<T> = BoxFuture<'static, Result<Response<T>, Status>>;
-
-/// Proxy for one node.
+/// The connection to one node.
 #[derive(Debug)]
-struct Proxy {
+struct GrpcCarrier {
     address: String,
     connect_timeout: Duration,
     /// Opens TLS connections. Without TLS, tonic opens the connections itself.
@@ -130,82 +118,75 @@ struct Proxy {
     channel: OnceLock<Result<Channel, String>>,
 }
 
-impl Proxy {
+impl GrpcCarrier {
     fn channel(&self) -> TransportResult<Channel> {
         self.channel
             .get_or_init(|| open_channel(&self.address, self.connect_timeout, self.connector.clone()))
             .clone()
             .map_err(|reason| TransportError::Unreachable { address: self.address.clone(), reason })
     }
+}
 
-    fn broken(&self, status: &Status) -> TransportError {
-        from_status(&self.address, status)
+#[async_trait]
+impl Carrier for GrpcCarrier {
+    fn address(&self) -> &str {
+        &self.address
     }
 
-    /// Sends one message and waits for its reply.
-    async fn call<Q: Wire, R: Wire>(
+    /// A task of the connection sends the requests, even before the node has accepted the call. If the caller drops this future or the
+    /// replies, the HTTP/2 stream is reset. The reset cancels the handler on the node. There is one exception: if unread requests fill the
+    /// whole window of the stream, the handler is cancelled only when it reads the next request.
+    async fn carry(
         &self,
-        request: Q,
-        send: impl FnOnce(Channel, Q::Proto) -> ResponseFuture<R::Proto> + Send,
-    ) -> TransportResult<R> {
-        let request = request.into_proto();
-        check_size(&request)?;
-        let reply = send(self.channel()?, request).await.map_err(|status| self.broken(&status))?;
-        read_reply(&self.address, reply.into_inner())
-    }
-
-    /// Sends one message and waits until the node accepts it. Returns the stream of replies.
-    ///
-    /// If the caller drops this future or the replies, the HTTP/2 stream is reset. The reset cancels the handler on the node.
-    async fn server_stream<Q: Wire, R: Wire>(
-        &self,
-        request: Q,
-        send: impl FnOnce(Channel, Q::Proto) -> ResponseFuture<Streaming<R::Proto>> + Send,
-    ) -> TransportResult<Replies<R>> {
-        let request = request.into_proto();
-        check_size(&request)?;
-        let replies = send(self.channel()?, request).await.map_err(|status| self.broken(&status))?;
-        // The caller sends a single request, not a stream. So there is no stream error to report.
-        Ok(self.replies(ErrorSlot::default(), (), replies))
-    }
-
-    /// Opens a stream of requests and waits until the node accepts it.
-    ///
-    /// Meanwhile, a task of the connection already sends the requests. If the caller drops this future or the replies, the requests end and
-    /// the HTTP/2 stream is reset. The reset cancels the handler on the node. There is one exception: if unread requests fill the whole
-    /// window of the stream, the handler is cancelled only when it reads the next request.
-    async fn open<O, M, P, R>(
-        &self,
-        open: O,
-        requests: BoxStream<'static, M>,
-        send: impl FnOnce(Channel, Frames<P>) -> ResponseFuture<Streaming<R::Proto>> + Send,
-    ) -> TransportResult<Replies<R>>
-    where
-        O: Send + 'static,
-        M: Send + 'static,
-        P: Message + 'static,
-        Frame<O, M>: Wire<Proto = P>,
-        R: Wire,
-    {
-        let (frames, out) = outgoing(open, requests);
-        let replies = send(self.channel()?, frames).await.map_err(|status| self.broken(&status))?;
-        Ok(self.replies(out.error_slot, out.cancel, replies))
-    }
-
-    /// Passes the replies on as they arrive. If the requests ended with an error, this error becomes the last reply. Keeps the value
-    /// `guard` until the replies end or are dropped.
-    fn replies<R: Wire>(
-        &self,
-        error_slot: ErrorSlot,
-        guard: impl Send + 'static,
-        replies: Response<Streaming<R::Proto>>,
-    ) -> Replies<R> {
+        method: Method,
+        requests: BoxStream<'static, Message>,
+    ) -> TransportResult<Replies<Bytes>> {
         let address = self.address.clone();
-        let replies = replies.into_inner().map(move |reply| match reply {
-            Ok(reply) => read_reply(&address, reply),
-            Err(status) => Err(from_status(&address, &status)),
-        });
-        end_with_error(error_slot, guard, replies)
+        let failed = move |status: Status| match status.code() {
+            Code::Unimplemented if method.path == "Clients/Call" => unknown_call(),
+            _ => from_status(&address, &status),
+        };
+        let mut replies = start_call(self.channel()?, method.path, requests).await.map_err(&failed)?;
+        if method.streams_replies {
+            return Ok(replies.map(move |reply| reply.map_err(&failed)).boxed());
+        }
+        let reply = replies.message().await.map_err(&failed)?;
+        let reply = reply.ok_or_else(|| failed(Status::internal("the call has no reply")))?;
+        // Without its end, dropping the stream would reset it.
+        replies.trailers().await.map_err(&failed)?;
+        Ok(once(Ok(reply)))
+    }
+}
+
+/// Starts a call of any shape, and waits for the headers of the response. On the wire, a single message is a stream with one message.
+///
+/// The future is boxed, because otherwise the compiler cannot prove that it is `Send`.
+pub(super) fn start_call(
+    channel: Channel,
+    path: &str,
+    requests: BoxStream<'static, Message>,
+) -> BoxFuture<'static, Result<Streaming<Bytes>, Status>> {
+    let path = format!("{PACKAGE}{path}").try_into().expect("the table has only valid paths");
+    let requests = Request::new(Requests(requests));
+    Box::pin(async move {
+        // The proxy has checked the size of each request.
+        let mut client = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        client
+            .ready()
+            .await
+            .map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
+        Ok(client.streaming(requests, path, Untyped).await?.into_inner())
+    })
+}
+
+/// Without this type around the boxed stream, the compiler cannot prove in a future that the stream is `'static`.
+struct Requests(BoxStream<'static, Message>);
+
+impl Stream for Requests {
+    type Item = Message;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Message>> {
+        self.0.poll_next_unpin(cx)
     }
 }
 
@@ -239,201 +220,4 @@ fn open_channel(
         Some(connector) => endpoint.connect_with_connector_lazy(connector),
         None => endpoint.connect_timeout(connect_timeout).tcp_nodelay(true).connect_lazy(),
     })
-}
-
-fn peers(channel: Channel) -> PeersClient<Channel> {
-    PeersClient::new(channel)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-fn clients(channel: Channel) -> ClientsClient<Channel> {
-    ClientsClient::new(channel)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-fn operators(channel: Channel) -> OperatorsClient<Channel> {
-    OperatorsClient::new(channel)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-#[async_trait]
-impl Endpoint for Proxy {
-    async fn append(
-        &self,
-        route: Route,
-        requests: BoxStream<'static, AppendRequest>,
-    ) -> TransportResult<Replies<AppendReply>> {
-        let send = |channel, frames| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).append(frames).await })
-        };
-        self.open(route, requests, send).await
-    }
-
-    async fn vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.call((route, request), |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).vote(request).await })
-        })
-        .await
-    }
-
-    async fn pre_vote(&self, route: Route, request: VoteRequest) -> TransportResult<VoteReply> {
-        self.call((route, request), |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).pre_vote(request).await })
-        })
-        .await
-    }
-
-    async fn snapshot(
-        &self,
-        route: Route,
-        offer: SnapshotOffer,
-        chunks: BoxStream<'static, SnapshotChunk>,
-    ) -> TransportResult<Replies<SnapshotReply>> {
-        let send = |channel, frames| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).snapshot(frames).await })
-        };
-        self.open((route, offer), chunks, send).await
-    }
-
-    async fn fetch_snapshot(&self, route: Route, last: EntryId) -> TransportResult<Replies<SnapshotPiece>> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).fetch_snapshot(request).await })
-        };
-        self.server_stream((route, last), send).await
-    }
-
-    async fn transfer(&self, route: Route, request: TransferRequest) -> TransportResult<()> {
-        self.call((route, request), |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).transfer(request).await })
-        })
-        .await
-    }
-
-    async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
-        self.call(hello, |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).hello(request).await })
-        })
-        .await
-    }
-
-    async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).read_index(request).await })
-        };
-        self.call(ReadIndexRequest(route, confirm), send).await
-    }
-
-    async fn read_rounds(
-        &self,
-        route: Route,
-        requests: BoxStream<'static, RoundRequest>,
-    ) -> TransportResult<Replies<RoundReply>> {
-        let send = |channel, frames| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).read_rounds(frames).await })
-        };
-        self.open(route, requests, send).await
-    }
-
-    async fn propose(
-        &self,
-        open: ProposeOpen,
-        requests: BoxStream<'static, ProposeRequest>,
-    ) -> TransportResult<Replies<ProposeReply>> {
-        let send = |channel, frames| -> ResponseFuture<_> {
-            Box::pin(async move { clients(channel).propose(frames).await })
-        };
-        self.open(open, requests, send).await
-    }
-
-    async fn query(
-        &self,
-        open: QueryOpen,
-        requests: BoxStream<'static, QueryRequest>,
-    ) -> TransportResult<Replies<QueryReply>> {
-        let send = |channel, frames| -> ResponseFuture<_> {
-            Box::pin(async move { clients(channel).queries(frames).await })
-        };
-        self.open(open, requests, send).await
-    }
-
-    async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { clients(channel).subscribe(request).await })
-        };
-        self.server_stream(request, send).await
-    }
-
-    async fn history(&self, request: HistoryRequest) -> TransportResult<Replies<HistoryReply>> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { clients(channel).history(request).await })
-        };
-        self.server_stream(request, send).await
-    }
-
-    async fn status(&self, group: GroupId) -> TransportResult<NodeStatus> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { clients(channel).status(request).await })
-        };
-        self.call(StatusRequest(group), send).await
-    }
-
-    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { peers(channel).pulses(request).await })
-        };
-        self.server_stream(route, send).await
-    }
-
-    async fn groups(&self, request: GroupsRequest) -> TransportResult<GroupsReport> {
-        self.call(request, |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { clients(channel).groups(request).await })
-        })
-        .await
-    }
-
-    async fn arrange(&self, arrangement: Arrangement) -> TransportResult<ArrangeReply> {
-        self.call(arrangement, |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { operators(channel).arrange(request).await })
-        })
-        .await
-    }
-
-    async fn report(&self, group: GroupId) -> TransportResult<Report> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { operators(channel).report(request).await })
-        };
-        self.call(StatusRequest(group), send).await
-    }
-
-    async fn change(&self, request: ChangeRequest) -> TransportResult<Replies<ChangeReply>> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { operators(channel).change(request).await })
-        };
-        self.server_stream(request, send).await
-    }
-
-    async fn hand_over(&self, request: HandOverRequest) -> TransportResult<HandOverReply> {
-        self.call(request, |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { operators(channel).hand_over(request).await })
-        })
-        .await
-    }
-
-    async fn take_snapshot(&self, group: GroupId) -> TransportResult<u64> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { operators(channel).take_snapshot(request).await })
-        };
-        let TakeSnapshotReply(index) = self.call(TakeSnapshotRequest(group), send).await?;
-        Ok(index)
-    }
-
-    async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
-        let send = |channel, request| -> ResponseFuture<_> {
-            Box::pin(async move { operators(channel).export(request).await })
-        };
-        self.server_stream(ExportRequest(group), send).await
-    }
 }

@@ -20,7 +20,6 @@ use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Endpoint;
 use tokio::sync::Notify;
 
-use super::router::Services;
 use crate::limits::{CALL_BYTES, FIRST_CALL_TIMEOUT, RESERVED_PEER_CONNECTIONS};
 use crate::sync::lock;
 
@@ -40,7 +39,6 @@ struct Connections {
 pub(super) struct Remote {
     /// The name in the certificate, or an empty name.
     name: String,
-    pub(super) services: Services,
     pub(super) endpoint: Arc<dyn Endpoint>,
     /// If the caller is a stranger, all its calls get this error.
     pub(super) refusal: Option<String>,
@@ -114,7 +112,6 @@ impl Registry {
         }
         let remote = Arc::new(Remote {
             name,
-            services: Services::new(endpoint.clone()),
             endpoint,
             refusal,
             account,

@@ -9,74 +9,58 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body::Body as HttpBody;
+use lovebird_core::format::directory::Arrangement;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::GroupId;
-use lovebird_core::ports::transport::{
-    AppendRequest, ChangeRequest, Confirm, Endpoint, HandOverRequest, Hello, HistoryRequest, ProposeOpen,
-    ProposeRequest, QueryOpen, QueryRequest, RoundRequest, Route, SnapshotChunk, SnapshotOffer,
-    SubscribeRequest, TransferRequest, VoteRequest,
-};
+use lovebird_core::ports::transport::*;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
+use super::codec::PACKAGE;
 use super::connection_limit::Registry;
 use super::router::Router;
-use crate::wire::{self, Frame, Wire};
+use crate::wire::{Frame, Wire};
 
-/// All messages that a caller sends in one call.
-#[derive(Debug)]
-#[expect(missing_docs, reason = "each variant has the name and the arguments of a method of `Endpoint`")]
-pub enum Request {
-    Append(Route, Vec<AppendRequest>),
-    Vote(Route, VoteRequest),
-    PreVote(Route, VoteRequest),
-    Snapshot(Route, SnapshotOffer, Vec<SnapshotChunk>),
-    FetchSnapshot(Route, EntryId),
-    Transfer(Route, TransferRequest),
-    Hello(Hello),
-    ReadIndex(Route, Confirm),
-    ReadRounds(Route, Vec<RoundRequest>),
-    Propose(ProposeOpen, Vec<ProposeRequest>),
-    Query(QueryOpen, Vec<QueryRequest>),
-    Subscribe(SubscribeRequest),
-    Status(GroupId),
-    Change(ChangeRequest),
-    HandOver(HandOverRequest),
-    TakeSnapshot(GroupId),
-    Export(GroupId),
-    History(HistoryRequest),
-}
-
-impl Request {
-    /// Returns the name of the gRPC method, and the messages in protobuf.
-    pub fn encode(self) -> (&'static str, Vec<Bytes>) {
-        match self {
-            Request::Append(route, requests) => ("Peers/Append", many(route, requests)),
-            Request::Vote(route, request) => ("Peers/Vote", one((route, request))),
-            Request::PreVote(route, request) => ("Peers/PreVote", one((route, request))),
-            Request::Snapshot(route, offer, chunks) => ("Peers/Snapshot", many((route, offer), chunks)),
-            Request::FetchSnapshot(route, last) => ("Peers/FetchSnapshot", one((route, last))),
-            Request::Transfer(route, request) => ("Peers/Transfer", one((route, request))),
-            Request::Hello(hello) => ("Peers/Hello", one(hello)),
-            Request::ReadIndex(route, confirm) => {
-                ("Peers/ReadIndex", one(wire::ReadIndexRequest(route, confirm)))
-            }
-            Request::ReadRounds(route, requests) => ("Peers/ReadRounds", many(route, requests)),
-            Request::Propose(open, requests) => ("Clients/Propose", many(open, requests)),
-            Request::Query(open, requests) => ("Clients/Queries", many(open, requests)),
-            Request::Subscribe(request) => ("Clients/Subscribe", one(request)),
-            Request::Status(group) => ("Clients/Status", one(wire::StatusRequest(group))),
-            Request::Change(request) => ("Operators/Change", one(request)),
-            Request::HandOver(request) => ("Operators/HandOver", one(request)),
-            Request::TakeSnapshot(group) => ("Operators/TakeSnapshot", one(wire::TakeSnapshotRequest(group))),
-            Request::Export(group) => ("Operators/Export", one(wire::ExportRequest(group))),
-            Request::History(request) => ("Clients/History", one(request)),
+macro_rules! requests {
+    (
+        methods { $(
+            $method:ident($($argument:ident: $type:ty),+) $([$requests:ident: $item:ty])? -> $shape:ident<$reply:ty>,
+            $path:literal, $action:ident, $repeatable:ident, $kind:literal $({ $($names:tt)* })?;
+        )* }
+        named $named:tt
+    ) => {
+        /// All messages that a caller sends in one call.
+        #[derive(Debug)]
+        #[allow(missing_docs, non_camel_case_types, reason = "each variant is a method of `Endpoint`, with its arguments")]
+        pub enum Request {
+            $($method($($type,)+ $(Vec<$item>)?),)*
         }
-    }
+
+        impl Request {
+            /// Returns the name of the gRPC method, and the messages in protobuf.
+            #[allow(unused_parens, reason = "a single argument is no tuple")]
+            pub fn encode(self) -> (&'static str, Vec<Bytes>) {
+                match self {
+                    $(Request::$method($($argument,)+ $($requests)?) => ($path, messages!(($($argument),+) $($requests)?)),)*
+                }
+            }
+        }
+    };
 }
+
+macro_rules! messages {
+    ($first:tt) => {
+        one($first)
+    };
+    ($first:tt $requests:ident) => {
+        many($first, $requests)
+    };
+}
+
+lovebird_core::table_of_calls!(requests);
 
 fn one(message: impl Wire) -> Vec<Bytes> {
-    vec![wire::encode(&message.into_proto())]
+    vec![message.into_message().to_bytes()]
 }
 
 fn many<O, M>(open: O, messages: Vec<M>) -> Vec<Bytes>
@@ -116,7 +100,7 @@ impl HttpBody for RequestBody {
 pub async fn call(endpoint: Arc<dyn Endpoint>, method: &str, body: RequestBody) -> BoxStream<'static, ()> {
     let connection =
         Registry::new(1).register(&endpoint, Ok(Default::default())).expect("the registry is empty");
-    let request = http::Request::post(format!("/lovebird.v1.{method}")).extension(connection.remote.clone());
+    let request = http::Request::post(format!("{PACKAGE}{method}")).extension(connection.remote.clone());
     let Ok(response) = Router.call(request.body(Body::new(body)).expect("the path is valid")).await;
     let code = tonic::Status::from_header_map(response.headers()).map(|status| status.code());
     assert_ne!(code, Some(tonic::Code::Unimplemented), "unknown method {method}");

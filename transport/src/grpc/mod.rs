@@ -1,5 +1,6 @@
 //! gRPC over HTTP/2, for production. Each peer has one connection.
 
+mod codec;
 mod counted_body;
 mod client;
 mod accept;

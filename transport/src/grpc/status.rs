@@ -7,22 +7,31 @@
 //! | `INVALID_ARGUMENT` | malformed; the node did nothing |
 //! | any other | broken; the node may have handled the request |
 //!
+//! A refusal also has a [code of its own](refusal), in the metadata `lovebird-refusal`.
+//!
 //! Only Lovebird's own handlers send these three codes. All other codes may also come from tonic or from HTTP/2,
 //! and mean that the call is broken. There is one exception: if the client could not connect, the node has not received the request. Then
 //! the error is `Unreachable`.
 
 use std::error::Error;
 
-use lovebird_core::ports::transport::TransportError;
+use lovebird_core::ports::transport::{TransportError, refusal};
 use tonic::{Code, ConnectError, Status};
 
 use crate::limits::truncate_text;
 use crate::tls::HandshakeRefused;
 
+const REFUSAL_KEY: &str = "lovebird-refusal";
+
 /// Converts an error of the node to the status that the server sends.
 pub(super) fn to_status(error: TransportError) -> Status {
     match error {
-        TransportError::Refused(text) => Status::failed_precondition(truncate_text(text)),
+        TransportError::Refused(reason) => {
+            let (text, code) = refusal::split(&reason);
+            let mut status = Status::failed_precondition(truncate_text(text.to_owned()));
+            status.metadata_mut().insert(REFUSAL_KEY, code.parse().expect("the name of a code is ASCII"));
+            status
+        }
         TransportError::Denied(text) => Status::permission_denied(truncate_text(text)),
         TransportError::Malformed(text) => Status::invalid_argument(truncate_text(text)),
         // `Unreachable` here means that this node could not reach a third node. The caller's request has arrived, so the caller must not
@@ -35,12 +44,15 @@ pub(super) fn to_status(error: TransportError) -> Status {
 
 /// Converts the status that a client receives to an error.
 pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
-    if let Some(refusal) = causes(status).find(|cause| cause.is::<HandshakeRefused>()) {
-        return TransportError::Denied(refusal.to_string());
+    if let Some(refused) = causes(status).find(|cause| cause.is::<HandshakeRefused>()) {
+        return TransportError::Denied(refused.to_string());
     }
     let address = address.to_owned();
     match status.code() {
-        Code::FailedPrecondition => TransportError::Refused(status.message().to_owned()),
+        Code::FailedPrecondition => {
+            let code = status.metadata().get(REFUSAL_KEY).and_then(|code| code.to_str().ok());
+            TransportError::Refused(refusal::join(status.message().to_owned(), code.unwrap_or_default()))
+        }
         // tonic also uses this code for an error of HTTP/2. Such a status has a source.
         Code::PermissionDenied if status.source().is_none() => {
             TransportError::Denied(status.message().to_owned())

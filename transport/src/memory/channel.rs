@@ -4,15 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::{self, AbortHandle, Stream, StreamExt};
-use lovebird_core::ports::transport::{TransportError, TransportResult};
-use prost::Message;
+use futures_util::stream::{self, AbortHandle, StreamExt};
+use lovebird_core::ports::transport::{Replies, TransportError, refusal};
 use tokio::sync::mpsc;
 
 use super::{Delivery, Link};
 use crate::limits::truncate_text;
 use crate::sync::lock;
-use crate::wire::{decode, encode};
+use crate::wire::Message;
 
 /// Number of messages of a stream that may be in flight.
 const CHANNEL_CAPACITY: usize = 32;
@@ -84,9 +83,9 @@ impl Sender {
 
     /// Sends all messages, and then the end of the stream. If there is an error, sends this error instead of the end, and stops. Returns
     /// early if the receiver is gone or the connection breaks.
-    pub(super) async fn pump<P: Message>(mut self, messages: impl Stream<Item = TransportResult<P>> + Send) {
+    pub(super) async fn pump(mut self, messages: Replies<Message>) {
         let item = messages.map(|message| match message {
-            Ok(message) => Item::Message(encode(&message)),
+            Ok(message) => Item::Message(message.to_bytes()),
             Err(error) => Item::Failed(error),
         });
         let mut item = std::pin::pin!(item.chain(stream::iter([Item::End])));
@@ -135,32 +134,26 @@ impl Sender {
 
 impl StreamPrefix {
     /// Returns the copied messages as a stream.
-    pub(super) fn messages<P: Message + Default + 'static>(
-        &self,
-    ) -> impl Stream<Item = TransportResult<P>> + Send + 'static {
+    pub(super) fn messages(&self) -> Replies<Bytes> {
         let messages = lock(&self.0).clone();
-        stream::iter(messages).map(decode)
+        stream::iter(messages).map(Ok).boxed()
     }
 }
 
 impl Receiver {
     /// Returns the messages as they arrive. If the connection breaks, the last item is an error.
-    pub(super) fn messages<P: Message + Default>(
-        self,
-    ) -> impl Stream<Item = TransportResult<P>> + Send + 'static {
+    pub(super) fn messages(self) -> Replies<Bytes> {
         stream::unfold(Some(self), |state| async move {
             let mut this = state?;
             let error = match this.next().await {
-                Some(Item::Message(bytes)) => match decode(bytes) {
-                    Ok(message) => return Some((Ok(message), Some(this))),
-                    Err(error) => broken(&this.link.from, error.to_string()),
-                },
+                Some(Item::Message(bytes)) => return Some((Ok(bytes), Some(this))),
                 Some(Item::Failed(error)) => error,
                 Some(Item::End) => return None,
                 None => connection_closed(&this.link.from),
             };
             Some((Err(error), None))
         })
+        .boxed()
     }
 
     async fn next(&mut self) -> Option<Item> {
@@ -174,7 +167,10 @@ impl Receiver {
 /// `Unreachable` becomes `Broken`, because the caller's request did arrive at this node.
 pub(super) fn error_for_caller(address: &str, error: TransportError) -> TransportError {
     match error {
-        TransportError::Refused(text) => TransportError::Refused(truncate_text(text)),
+        TransportError::Refused(reason) => {
+            let (text, code) = refusal::split(&reason);
+            TransportError::Refused(refusal::join(truncate_text(text.to_owned()), code))
+        }
         TransportError::Denied(text) => TransportError::Denied(truncate_text(text)),
         TransportError::Malformed(text) => TransportError::Malformed(truncate_text(text)),
         error => broken(address, error.to_string()),

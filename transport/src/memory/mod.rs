@@ -14,10 +14,9 @@
 //! network, the server would notice only later that the caller has given up.
 
 mod conditions;
-mod message_kinds;
 mod channel;
 mod tasks;
-mod proxy;
+mod carrier;
 #[cfg(test)]
 mod tests;
 
@@ -33,9 +32,9 @@ use lovebird_core::ports::access::{Action, Caller};
 use lovebird_core::ports::transport::{Endpoint, Transport, TransportError, TransportResult};
 use tokio::sync::oneshot;
 
+use carrier::MemoryCarrier;
 use conditions::TaskSpawner;
 pub use conditions::{Conditions, Delivery, Envelope, Host};
-use proxy::Proxy;
 
 /// A network of nodes. Clones share the same network.
 #[derive(Clone, Default)]
@@ -209,10 +208,15 @@ pub struct MemoryTransport {
 
 impl Transport for MemoryTransport {
     fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        Arc::new(Proxy::new(self.network.clone(), self.own_address.clone(), address.into(), None))
+        Arc::new(MemoryCarrier::proxy(self.network.clone(), self.own_address.clone(), address.into(), None))
     }
 
     fn endpoint_of(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
-        Arc::new(Proxy::new(self.network.clone(), self.own_address.clone(), address.into(), Some(node)))
+        Arc::new(MemoryCarrier::proxy(
+            self.network.clone(),
+            self.own_address.clone(),
+            address.into(),
+            Some(node),
+        ))
     }
 }

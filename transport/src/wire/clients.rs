@@ -1,17 +1,16 @@
-//! Commands of clients, and the status of a node.
+//! Commands of clients, the status of a node, and named calls.
 
+use bytes::Bytes;
 use lovebird_core::format::identity::{ClusterName, GroupId};
+use lovebird_core::ports::transport::calls::{NAMED, Traffic};
 use lovebird_core::ports::transport::{
     ClockReading, ClusterInfo, Member, ProposalKind, ProposeOpen, ProposeRequest, Role, Status,
     TransportError, TransportResult,
 };
 
 use super::{Frame, Wire, convert_optional, known_variant, required};
+use crate::limits::OPERATOR_MESSAGE_BYTES_MAX;
 use crate::proto::{self, propose_message};
-
-/// Asks for the status of a node in a group.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct StatusRequest(pub(crate) GroupId);
 
 impl Wire for ProposeRequest {
     type Proto = proto::ProposeRequest;
@@ -77,15 +76,16 @@ impl Wire for Frame<ProposeOpen, ProposeRequest> {
     }
 }
 
-impl Wire for StatusRequest {
+/// All requests that only name a group have the same fields.
+impl Wire for GroupId {
     type Proto = proto::StatusRequest;
 
     fn into_proto(self) -> proto::StatusRequest {
-        proto::StatusRequest { group: self.0 }
+        proto::StatusRequest { group: self }
     }
 
     fn from_proto(proto: proto::StatusRequest) -> TransportResult<Self> {
-        Ok(StatusRequest(proto.group))
+        Ok(proto.group)
     }
 }
 
@@ -162,5 +162,39 @@ impl Wire for Status {
                 .clock
                 .map(|clock| ClockReading { wall_ns: clock.wall_ns, log_time_ns: clock.log_time_ns }),
         })
+    }
+}
+
+/// The name and the arguments of a named call.
+impl Wire for (String, Bytes) {
+    type Proto = proto::CallRequest;
+
+    fn into_proto(self) -> proto::CallRequest {
+        proto::CallRequest { name: self.0, arguments: self.1 }
+    }
+
+    fn from_proto(proto: proto::CallRequest) -> TransportResult<Self> {
+        // Decoded, the arguments may take many times their size.
+        if proto.arguments.len() > OPERATOR_MESSAGE_BYTES_MAX {
+            return Err(TransportError::Malformed("the arguments of the call are too large".to_owned()));
+        }
+        Ok((proto.name, proto.arguments))
+    }
+
+    fn traffic(&self) -> Option<&'static Traffic> {
+        NAMED.iter().find(|(name, ..)| *name == self.0).map(|(.., traffic)| traffic)
+    }
+}
+
+/// The reply to a named call.
+impl Wire for Bytes {
+    type Proto = proto::CallReply;
+
+    fn into_proto(self) -> proto::CallReply {
+        proto::CallReply { reply: self }
+    }
+
+    fn from_proto(proto: proto::CallReply) -> TransportResult<Self> {
+        Ok(proto.reply)
     }
 }

@@ -1,8 +1,9 @@
 //! Questions about the history.
 
 use lovebird_core::format::identity::ClusterName;
+use lovebird_core::ports::transport::calls::{AUDIT, Traffic};
 use lovebird_core::ports::transport::{
-    HistoryReply, HistoryRequest, HistoryStatus, TransportError, TransportResult,
+    HistoryReply, HistoryRequest, HistoryStatus, Question, TransportError, TransportResult,
 };
 
 use super::{Wire, read, write};
@@ -19,6 +20,10 @@ impl Wire for HistoryRequest {
 
     fn into_proto(self) -> proto::HistoryRequest {
         proto::HistoryRequest { cluster: self.cluster.0, group: self.group, question: write(&self.question) }
+    }
+
+    fn traffic(&self) -> Option<&'static Traffic> {
+        matches!(self.question, Question::Compare { .. }).then_some(&AUDIT)
     }
 
     fn from_proto(proto: proto::HistoryRequest) -> TransportResult<Self> {

@@ -16,20 +16,16 @@ mod peers;
 mod tests;
 
 use bytes::Bytes;
-use prost::Message;
 
 use lovebird_core::format::codec::{Bincode, Codec, Data};
 use lovebird_core::format::entry::{Entry, decode_entries};
+use lovebird_core::ports::transport::calls::Traffic;
 use lovebird_core::ports::transport::{TransportError, TransportResult};
-
-pub(crate) use clients::StatusRequest;
-pub(crate) use operators::{ExportRequest, TakeSnapshotReply, TakeSnapshotRequest};
-pub(crate) use peers::ReadIndexRequest;
 
 /// A message of the core that has a protobuf form.
 pub(crate) trait Wire: Sized + Send + 'static {
     /// The protobuf form.
-    type Proto: Message + Default + 'static;
+    type Proto: prost::Message + Default + 'static;
 
     /// Converts to protobuf. This never fails for a valid message. The conversion panics if `Outcome::Parts` is nested. The
     /// contract forbids this, and protobuf cannot express it.
@@ -40,6 +36,66 @@ pub(crate) trait Wire: Sized + Send + 'static {
     /// # Errors
     /// Returns [`TransportError::Malformed`] if a field is missing or out of range, or if a checksum does not match.
     fn from_proto(proto: Self::Proto) -> TransportResult<Self>;
+
+    /// How a call that begins with this message appears on a network in memory, if the method alone does not tell.
+    fn traffic(&self) -> Option<&'static Traffic> {
+        None
+    }
+
+    /// Converts to a message that a transport can send.
+    fn into_message(self) -> Message {
+        Message::new(self.into_proto())
+    }
+
+    /// Decodes a message that a transport has received.
+    fn from_bytes(bytes: Bytes) -> TransportResult<Self> {
+        Self::from_proto(decode(bytes)?)
+    }
+}
+
+/// A protobuf message of any type. It is not encoded yet, so that gRPC can encode it directly into its own buffer.
+pub(crate) struct Message(Box<dyn Encode>);
+
+/// The methods of [`prost::Message`] that transports need, without generic arguments.
+trait Encode: Send + Sync {
+    fn length(&self) -> usize;
+    fn to_bytes(&self) -> Bytes;
+    #[cfg(not(madsim))]
+    fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>);
+}
+
+impl<P: prost::Message> Encode for P {
+    fn length(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn to_bytes(&self) -> Bytes {
+        encode(self)
+    }
+
+    #[cfg(not(madsim))]
+    fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>) {
+        self.encode(buffer).expect("the buffer grows");
+    }
+}
+
+impl Message {
+    pub(crate) fn new(proto: impl prost::Message + 'static) -> Self {
+        Message(Box::new(proto))
+    }
+
+    pub(crate) fn encoded_len(&self) -> usize {
+        self.0.length()
+    }
+
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        self.0.to_bytes()
+    }
+
+    #[cfg(not(madsim))]
+    pub(crate) fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>) {
+        self.0.write_to(buffer);
+    }
 }
 
 /// A message on a stream of requests.
@@ -51,13 +107,13 @@ pub(crate) enum Frame<O, M> {
     Message(M),
 }
 
-/// Encodes a message, for the in-memory transport.
-pub(crate) fn encode(message: &impl Message) -> Bytes {
+/// Encodes a message.
+fn encode(message: &impl prost::Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
 /// Decodes a message.
-pub(crate) fn decode<P: Message + Default>(bytes: Bytes) -> TransportResult<P> {
+pub(crate) fn decode<P: prost::Message + Default>(bytes: Bytes) -> TransportResult<P> {
     P::decode(bytes).map_err(|error| TransportError::Malformed(error.to_string()))
 }
 

@@ -1,6 +1,6 @@
 //! Requests of operators: changes of the members, hand-over and snapshots.
 
-use lovebird_core::format::identity::{ClusterId, GroupId};
+use lovebird_core::format::identity::ClusterId;
 use lovebird_core::ports::transport::{
     Change, ChangeReply, ChangeRequest, ClusterInfo, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, Member, MembershipVersion, SnapshotProgress, Standing, TransportError, TransportResult,
@@ -9,18 +9,6 @@ use lovebird_core::ports::transport::{
 use super::common::{read_model, write_model};
 use super::{Wire, convert_optional, convert_required, known_variant, required};
 use crate::proto::{self, change, change_reply, hand_over_reply};
-
-/// Asks a node to take a snapshot of a group.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct TakeSnapshotRequest(pub(crate) GroupId);
-
-/// Log index that the newest snapshot covers.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct TakeSnapshotReply(pub(crate) u64);
-
-/// Asks for a snapshot of the current state of a group.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ExportRequest(pub(crate) GroupId);
 
 fn write_standing(standing: Standing) -> i32 {
     let standing = match standing {
@@ -294,39 +282,16 @@ impl Wire for HandOverReply {
     }
 }
 
-impl Wire for TakeSnapshotRequest {
-    type Proto = proto::TakeSnapshotRequest;
-
-    fn into_proto(self) -> proto::TakeSnapshotRequest {
-        proto::TakeSnapshotRequest { group: self.0 }
-    }
-
-    fn from_proto(proto: proto::TakeSnapshotRequest) -> TransportResult<Self> {
-        Ok(TakeSnapshotRequest(proto.group))
-    }
-}
-
-impl Wire for TakeSnapshotReply {
+/// The log index that the newest snapshot covers.
+impl Wire for u64 {
     type Proto = proto::TakeSnapshotReply;
 
     fn into_proto(self) -> proto::TakeSnapshotReply {
-        proto::TakeSnapshotReply { index: self.0 }
+        proto::TakeSnapshotReply { index: self }
     }
 
     fn from_proto(proto: proto::TakeSnapshotReply) -> TransportResult<Self> {
-        Ok(TakeSnapshotReply(proto.index))
-    }
-}
-
-impl Wire for ExportRequest {
-    type Proto = proto::ExportRequest;
-
-    fn into_proto(self) -> proto::ExportRequest {
-        proto::ExportRequest { group: self.0 }
-    }
-
-    fn from_proto(proto: proto::ExportRequest) -> TransportResult<Self> {
-        Ok(ExportRequest(proto.group))
+        Ok(proto.index)
     }
 }
 

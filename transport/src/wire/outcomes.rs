@@ -4,7 +4,9 @@
 //! outcome `parts`, so a part cannot contain parts. Both enums have all other outcomes. To write such an outcome into a reply, the code
 //! first converts it to the enum for parts, and then to the enum for replies. Reading does the same in the opposite direction.
 
-use lovebird_core::ports::transport::{Outcome, Part, ProposeReply, TransportError, TransportResult};
+use lovebird_core::ports::transport::{
+    Outcome, Part, ProposeReply, TransportError, TransportResult, refusal,
+};
 
 use super::{Wire, required};
 use crate::proto::{self, part, propose_reply};
@@ -69,7 +71,12 @@ fn write_one(outcome: Outcome) -> part::Outcome {
             part::Outcome::Committed(proto::Committed { first_index, replies })
         }
         Outcome::NotCommitted { reason, retry } => {
-            part::Outcome::NotCommitted(proto::NotCommitted { reason, retry })
+            let (text, code) = refusal::split(&reason);
+            part::Outcome::NotCommitted(proto::NotCommitted {
+                reason: text.to_owned(),
+                retry,
+                code: code.to_owned(),
+            })
         }
         Outcome::Unknown { reason } => part::Outcome::Unknown(proto::Unknown { reason }),
         Outcome::Expired => part::Outcome::Expired(proto::Expired {}),
@@ -85,8 +92,8 @@ fn read_one(outcome: part::Outcome) -> Outcome {
         part::Outcome::Committed(proto::Committed { first_index, replies }) => {
             Outcome::Committed { first_index, replies }
         }
-        part::Outcome::NotCommitted(proto::NotCommitted { reason, retry }) => {
-            Outcome::NotCommitted { reason, retry }
+        part::Outcome::NotCommitted(proto::NotCommitted { reason, retry, code }) => {
+            Outcome::NotCommitted { reason: refusal::join(reason, &code), retry }
         }
         part::Outcome::Unknown(proto::Unknown { reason }) => Outcome::Unknown { reason },
         part::Outcome::Expired(proto::Expired {}) => Outcome::Expired,

@@ -16,10 +16,6 @@ use crate::proto::{
     self, append_message, append_reply, round_message, round_reply, snapshot_message, snapshot_reply,
 };
 
-/// Asks the leader for a read index.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ReadIndexRequest(pub(crate) Route, pub(crate) Confirm);
-
 fn write_runs(runs: Vec<Run>) -> Vec<proto::Run> {
     runs.into_iter().map(Wire::into_proto).collect()
 }
@@ -368,17 +364,17 @@ impl Wire for Acknowledged {
     }
 }
 
-impl Wire for ReadIndexRequest {
+impl Wire for (Route, Confirm) {
     type Proto = proto::ReadIndexRequest;
 
     fn into_proto(self) -> proto::ReadIndexRequest {
-        let ReadIndexRequest(route, confirm) = self;
+        let (route, confirm) = self;
         proto::ReadIndexRequest { route: Some(route.into_proto()), lease: confirm == Confirm::Lease }
     }
 
     fn from_proto(proto: proto::ReadIndexRequest) -> TransportResult<Self> {
         let confirm = if proto.lease { Confirm::Lease } else { Confirm::Quorum };
-        Ok(ReadIndexRequest(convert_required(proto.route, "route")?, confirm))
+        Ok((convert_required(proto.route, "route")?, confirm))
     }
 }
 

@@ -1,16 +1,14 @@
 //! An operator's calls for the many groups of a cluster.
 
-use futures_util::future::join_all;
-
-use super::{DenialCount, Operator, OperatorError, SILENCE_MAX, in_time, pause, within};
+use super::{DenialCount, Operator, OperatorError};
 use crate::format::directory::{Arrangement, Directory};
-use crate::ports::runtime::Instant;
 use crate::ports::transport::{ArrangeReply, GroupsReport, GroupsRequest, TransportError};
 
 impl Operator {
     /// Asks each given node for its replicas and its view of the directory. Asks all nodes at the same time, and waits 5 s at most.
     pub async fn groups(&self) -> Vec<(String, Result<GroupsReport, TransportError>)> {
-        self.ask_for_groups(GroupsRequest { with_replicas: true, ..GroupsRequest::default() }).await
+        self.ask_all(|node| node.groups(GroupsRequest { with_replicas: true, ..GroupsRequest::default() }))
+            .await
     }
 
     /// The newest directory that any given node knows. `None` if the cluster has only one group, or has not created its directory yet.
@@ -20,7 +18,7 @@ impl Operator {
     pub async fn directory(&self) -> Result<Option<Directory>, OperatorError> {
         let (mut directories, mut reason) = (Vec::new(), String::new());
         let mut denials = DenialCount::new(self.nodes.len());
-        for (_, report) in self.ask_for_groups(GroupsRequest::default()).await {
+        for (_, report) in self.ask_all(|node| node.groups(GroupsRequest::default())).await {
             match report {
                 Ok(report) => directories.push(report.directory),
                 Err(error) => reason = denials.check(&error)?,
@@ -36,31 +34,13 @@ impl Operator {
     /// - [`OperatorError::Refused`]: the cluster did not make the change. The text has the reason.
     /// - [`OperatorError::Unavailable`]: timed out. The change may have been made. You can safely request it again.
     pub async fn arrange(&self, arrangement: Arrangement) -> Result<u64, OperatorError> {
-        let deadline = Instant::now() + self.timeout;
-        loop {
-            let mut reason = String::new();
-            let mut denials = DenialCount::new(self.nodes.len());
-            for (address, node) in &self.nodes {
-                match within(SILENCE_MAX, address, node.arrange(arrangement.clone())).await {
-                    Ok(ArrangeReply::Done { index }) => return Ok(index),
-                    Ok(ArrangeReply::Refused { reason, retry: false }) => {
-                        return Err(OperatorError::Refused(reason));
-                    }
-                    Ok(ArrangeReply::Refused { reason: again, retry: true }) => reason = again,
-                    Err(error) => reason = denials.check(&error)?,
-                }
-            }
-            pause(deadline, reason).await?;
-        }
-    }
-
-    async fn ask_for_groups(
-        &self,
-        request: GroupsRequest,
-    ) -> Vec<(String, Result<GroupsReport, TransportError>)> {
-        let asked = self.nodes.iter().map(|(address, node)| async move {
-            (address.clone(), in_time(address, node.groups(request)).await)
-        });
-        join_all(asked).await
+        let arrangement = &arrangement;
+        self.insist(|node| async move {
+            Ok(match node.arrange(arrangement.clone()).await? {
+                ArrangeReply::Done { index } => Ok(index),
+                ArrangeReply::Refused { reason, retry } => Err((reason, retry)),
+            })
+        })
+        .await
     }
 }

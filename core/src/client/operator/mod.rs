@@ -28,6 +28,7 @@ use thiserror::Error;
 use crate::error::Codes;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, MembershipVersion, Replies, Report, Role, Status, Transport, TransportError,
@@ -140,18 +141,12 @@ impl Operator {
     /// Asks each given node for its status. Returns the status, or the error if the node did not answer. Asks all nodes at the same time,
     /// and waits 5 s at most. Changes nothing.
     pub async fn statuses(&self) -> Vec<(String, Result<Status, TransportError>)> {
-        let asked = self.nodes.iter().map(|(address, node)| async move {
-            (address.clone(), in_time(address, node.status(self.group)).await)
-        });
-        futures_util::future::join_all(asked).await
+        self.ask_all(|node| node.status(self.group)).await
     }
 
     /// Like [`Operator::statuses`], but each node also reports its health, its load and its latest events.
     pub async fn reports(&self) -> Vec<(String, Result<Report, TransportError>)> {
-        let asked = self.nodes.iter().map(|(address, node)| async move {
-            (address.clone(), in_time(address, node.report(self.group)).await)
-        });
-        futures_util::future::join_all(asked).await
+        self.ask_all(|node| node.report(self.group)).await
     }
 
     /// The leader's status. Only the leader knows how much of the log each member holds. If there is no leader, waits for one. Changes
@@ -244,22 +239,13 @@ impl Operator {
     /// - [`OperatorError::Unavailable`]: timed out. Ask again.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<NodeId, OperatorError> {
         let request = HandOverRequest { group: self.group, to, forwarded: false, incarnation: 0 };
-        let deadline = Instant::now() + self.timeout;
-        loop {
-            let mut reason = String::new();
-            let mut denials = DenialCount::new(self.nodes.len());
-            for (address, node) in &self.nodes {
-                match within(SILENCE_MAX, address, node.hand_over(request)).await {
-                    Ok(HandOverReply::Done { leader }) => return Ok(leader),
-                    Ok(HandOverReply::Refused { reason, retry: false }) => {
-                        return Err(OperatorError::Refused(reason));
-                    }
-                    Ok(HandOverReply::Refused { reason: again, retry: true }) => reason = again,
-                    Err(error) => reason = denials.check(&error)?,
-                }
-            }
-            pause(deadline, reason).await?;
-        }
+        self.insist(|node| async move {
+            Ok(match node.hand_over(request).await? {
+                HandOverReply::Done { leader } => Ok(leader),
+                HandOverReply::Refused { reason, retry } => Err((reason, retry)),
+            })
+        })
+        .await
     }
 
     /// Asks one node after the other to take a snapshot, until a node has taken one. Returns the log index that the snapshot covers.
@@ -269,15 +255,7 @@ impl Operator {
     /// # Errors
     /// [`OperatorError::Unavailable`] if none of the nodes took a snapshot. The text has the error of the last node.
     pub async fn take_snapshot(&self) -> Result<u64, OperatorError> {
-        let mut reason = String::new();
-        let mut denials = DenialCount::new(self.nodes.len());
-        for (address, node) in &self.nodes {
-            match within(Duration::MAX, address, node.take_snapshot(self.group)).await {
-                Ok(index) => return Ok(index),
-                Err(error) => reason = denials.check(&error)?,
-            }
-        }
-        Err(OperatorError::Unavailable(reason))
+        self.first_answer(|node| node.take_snapshot(self.group)).await
     }
 
     /// Reads a snapshot from the first node that answers, piece by piece. The snapshot covers all records that this node has applied. Write
@@ -288,15 +266,56 @@ impl Operator {
     /// # Errors
     /// [`OperatorError::Unavailable`] if no node has sent a snapshot. The text has the error of the last node.
     pub async fn export(&self) -> Result<Export, OperatorError> {
+        Ok(Export { pieces: self.first_answer(|node| node.export(self.group)).await?, received: 0 })
+    }
+
+    /// Makes a call at all nodes at the same time, and waits [`REPLY_TIMEOUT`] at most.
+    async fn ask_all<'a, T, F: Future<Output = TransportResult<T>>>(
+        &'a self,
+        call: impl Fn(&'a dyn Endpoint) -> F,
+    ) -> Vec<(String, TransportResult<T>)> {
+        let asked: Vec<_> =
+            self.nodes.iter().map(|(address, node)| in_time(address, call(&**node))).collect();
+        let answers = futures_util::future::join_all(asked).await;
+        self.nodes.iter().map(|(address, _)| address.clone()).zip(answers).collect()
+    }
+
+    /// Makes a call at one node after the other, until one answers. Has no timeout.
+    async fn first_answer<'a, T, F: Future<Output = TransportResult<T>>>(
+        &'a self,
+        call: impl Fn(&'a dyn Endpoint) -> F,
+    ) -> Result<T, OperatorError> {
         let mut reason = String::new();
         let mut denials = DenialCount::new(self.nodes.len());
-        for (address, node) in &self.nodes {
-            match within(Duration::MAX, address, node.export(self.group)).await {
-                Ok(pieces) => return Ok(Export { pieces, received: 0 }),
+        for (_, node) in &self.nodes {
+            match call(&**node).await {
+                Ok(answer) => return Ok(answer),
                 Err(error) => reason = denials.check(&error)?,
             }
         }
         Err(OperatorError::Unavailable(reason))
+    }
+
+    /// Makes a call at one node after the other, again and again, until it succeeds, is refused for good, or times out. The call must be
+    /// safe to repeat. A node's refusal is its reason, and whether a retry may help.
+    async fn insist<'a, T, F: Future<Output = TransportResult<Result<T, (String, bool)>>>>(
+        &'a self,
+        call: impl Fn(&'a dyn Endpoint) -> F,
+    ) -> Result<T, OperatorError> {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let mut reason = String::new();
+            let mut denials = DenialCount::new(self.nodes.len());
+            for (address, node) in &self.nodes {
+                match within(SILENCE_MAX, address, call(&**node)).await {
+                    Ok(Ok(done)) => return Ok(done),
+                    Ok(Err((refused, false))) => return Err(OperatorError::Refused(refused)),
+                    Ok(Err((again, true))) => reason = again,
+                    Err(error) => reason = denials.check(&error)?,
+                }
+            }
+            pause(deadline, reason).await?;
+        }
     }
 }
 
@@ -346,7 +365,7 @@ impl Export {
     }
 }
 
-/// Counts the nodes that deny access during one round of attempts.
+/// Counts the nodes that deny access, or that lack the call, during one round of attempts.
 struct DenialCount {
     nodes: usize,
     denials: usize,
@@ -357,9 +376,12 @@ impl DenialCount {
         DenialCount { nodes, denials: 0 }
     }
 
-    /// Returns the text of a node's error. Fails once most nodes have denied access, because a retry would not help.
+    /// Returns the text of a node's error. Fails once most nodes have denied access or lack the call, because a retry would not help.
     fn check(&mut self, error: &TransportError) -> Result<String, OperatorError> {
-        self.denials += usize::from(matches!(error, TransportError::Denied(_)));
+        self.denials += usize::from(match error {
+            TransportError::Refused(reason) => Code::of(reason) == Code::UnknownCall,
+            other => matches!(other, TransportError::Denied(_)),
+        });
         match 2 * self.denials > self.nodes {
             true => Err(OperatorError::Refused(error.to_string())),
             false => Ok(error.to_string()),
@@ -430,9 +452,6 @@ async fn within<T>(
         address: address.to_owned(),
         reason: format!("it does not answer within {timeout:?}"),
     };
-    if timeout == Duration::MAX {
-        return call.await;
-    }
     runtime::timeout(timeout, call).await.map_err(silent)?
 }
 

@@ -13,8 +13,8 @@ use crate::format::codec::{Bincode, Codec, CodecError, Data};
 use crate::format::entry::EntryKind;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::reply::replies;
-use crate::history::NO_REPLAY_FREE;
 use crate::ports::runtime::Instant;
+use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Endpoint, TransportError};
 use crate::service::Service;
 use crate::service::context::{decode_events, decode_reply};
@@ -125,7 +125,8 @@ impl Failures {
 
     /// Called when a node has ended its stream with an error. A node that is only busy does not count as unreachable.
     pub(super) fn note_refusal(&mut self, node: &Arc<dyn Endpoint>, error: &TransportError) {
-        let is_busy = matches!(error, TransportError::Refused(reason) if reason == NO_REPLAY_FREE);
+        let is_busy =
+            matches!(error, TransportError::Refused(reason) if Code::of(reason) == Code::NoReplayFree);
         if is_busy && !self.includes(node) {
             self.since = Instant::now();
         }

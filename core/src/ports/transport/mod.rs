@@ -12,6 +12,10 @@
 //! - A proxy returns [`TransportError::Unreachable`] only if it is certain that no part of the call has arrived.
 //! - One proxy is one connection, which all calls share. If the connection is lost, the next call connects again.
 
+#[doc(hidden)]
+pub mod calls;
+#[doc(hidden)]
+pub mod refusal;
 mod clients;
 mod groups;
 mod history;
@@ -105,7 +109,7 @@ pub enum AppendReply {
 }
 
 /// Asks for a vote. A pre-vote only asks whether the receiver would grant its vote.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRequest {
     /// The candidate's vote.
     pub vote: Vote,
@@ -119,7 +123,7 @@ pub struct VoteRequest {
 }
 
 /// The reply to a [`VoteRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteReply {
     /// The vote of the replying node.
     pub vote: Vote,
@@ -474,6 +478,15 @@ pub trait Endpoint: Send + Sync + 'static {
 
     /// Sends the node's newest snapshot, from its first byte to its last. If the node has no snapshot, it first takes one.
     async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>>;
+
+    /// Makes one of the calls that have no method of their own. Their names and messages are private to Lovebird, and later versions add
+    /// more. A transport carries the name, the request and the replies unchanged. It authorizes [`Action::Status`], and the node checks
+    /// the further permission that each name needs.
+    ///
+    /// A transport may keep the default, which refuses. The cluster then still works, but lacks the features that need these calls.
+    async fn call(&self, _name: String, _request: Bytes) -> TransportResult<Replies<Bytes>> {
+        Err(calls::unknown_call())
+    }
 }
 
 /// Connects to nodes by address.

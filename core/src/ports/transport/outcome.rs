@@ -7,19 +7,6 @@ use bytes::Buf;
 use crate::format::reply::{end_of_reply, split_replies};
 use crate::ports::transport::{Outcome, Part};
 
-/// The leader's reason if the memory for sessions is full. The leader sends it without `retry`, so that the caller learns of the overload
-/// at once. But a later call may succeed, so clients recognize this text.
-pub(crate) const SESSIONS_FULL: &str = "the memory for sessions is full; try again when clients have received earlier replies, or when \
-                                        sessions have expired";
-
-/// Part of the leader's reason if a name has reached one of its limits. Clients recognize it in the same way.
-pub(crate) const LIMIT_REACHED: &str = "has reached its limit of";
-
-/// Whether a later call may succeed, although the leader has refused this one for good.
-pub(crate) fn is_overload(reason: &str) -> bool {
-    reason == SESSIONS_FULL || reason.contains(LIMIT_REACHED)
-}
-
 pub(crate) fn not_committed(reason: impl Into<String>) -> Outcome {
     Outcome::NotCommitted { reason: reason.into(), retry: true }
 }

@@ -1,6 +1,7 @@
 //! Runs the conformance suite over real sockets, and tests the behavior of connections.
 
 mod connections;
+mod older_builds;
 mod relay;
 
 use std::collections::BTreeMap;
@@ -22,10 +23,12 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
+use super::client::start_call;
 use super::{GrpcTransport, serve};
 use crate::conformance::{Behavior, Event, Events, Fixture, ScriptedNode, TIMEOUT};
 use crate::limits::{MESSAGE_BYTES_MAX, SHUTDOWN_GRACE};
-use crate::proto::{self, clients_client::ClientsClient};
+use crate::proto;
+use crate::wire::Message;
 use relay::Relay;
 
 /// Connection limit of the test servers.
@@ -89,6 +92,10 @@ fn run(test: impl Future<Output = ()>) {
 
 mod suite {
     crate::transport_conformance!(super::run, super::Sockets::new());
+    crate::transport_conformance! { @each super::run, super::Sockets::new(),
+        a_call_of_any_name_arrives
+        a_refusal_keeps_its_code_with_any_text
+    }
 }
 
 /// Starts a scripted node behind a relay. Returns a proxy that goes through the relay.
@@ -303,8 +310,8 @@ async fn server_refuses_a_request_over_the_limit() {
     let open = proto::ProposeMessage { kind: Some(proto::propose_message::Kind::Open(Default::default())) };
     let large = proto::ProposeRequest { run: vec![0; MESSAGE_BYTES_MAX].into(), ..Default::default() };
     let large = proto::ProposeMessage { kind: Some(proto::propose_message::Kind::Request(large)) };
-    let requests = iter([open, large]);
-    let mut replies = in_time(ClientsClient::new(channel).propose(requests)).await.unwrap().into_inner();
+    let requests = iter([open, large].map(Message::new)).boxed();
+    let mut replies = in_time(start_call(channel, "Clients/Propose", requests)).await.unwrap();
     let status = in_time(replies.next()).await.unwrap().unwrap_err();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition, "{status}");
 }

@@ -69,6 +69,10 @@ fn run(test: impl Future<Output = ()>) {
 
 mod suite {
     crate::transport_conformance!(super::run, super::Nodes::new());
+    crate::transport_conformance! { @each super::run, super::Nodes::new(),
+        a_call_of_any_name_arrives
+        a_refusal_keeps_its_code_with_any_text
+    }
 }
 
 /// Creates a network with a scripted node, and a proxy for it.

@@ -58,7 +58,7 @@ fn fields_that_older_nodes_omit_get_defaults() {
     assert_eq!(request.unwrap().kind, ProposalKind::Commands);
     let route = proto::Route { from: node, to: node, ..Default::default() };
     let proto = proto::ReadIndexRequest { route: Some(route), ..Default::default() };
-    assert_eq!(ReadIndexRequest::from_proto(proto).unwrap().1, Confirm::Quorum);
+    assert_eq!(<(Route, Confirm)>::from_proto(proto).unwrap().1, Confirm::Quorum);
 }
 
 #[test]
@@ -80,4 +80,12 @@ fn empty_and_nested_parts_are_malformed() {
     let whole = ProposeReply { id: 1, outcome: Outcome::Parts(vec![part]) };
     let nested = read(decode(encode(&whole.into_proto())).unwrap());
     assert_eq!(nested.unwrap_err().to_string(), "malformed: missing part's outcome");
+}
+
+#[test]
+fn a_named_call_with_large_arguments_is_malformed() {
+    let bytes_max = crate::limits::OPERATOR_MESSAGE_BYTES_MAX;
+    let call = |bytes| proto::CallRequest { name: "any".to_owned(), arguments: vec![0; bytes].into() };
+    assert!(<(String, Bytes)>::from_proto(call(bytes_max)).is_ok());
+    assert!(matches!(<(String, Bytes)>::from_proto(call(bytes_max + 1)), Err(TransportError::Malformed(_))));
 }

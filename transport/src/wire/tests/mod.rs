@@ -208,9 +208,9 @@ fn hello_reply() -> impl Strategy<Value = HelloReply> {
     )
 }
 
-fn read_index_request() -> impl Strategy<Value = ReadIndexRequest> {
+fn read_index_request() -> impl Strategy<Value = (Route, Confirm)> {
     let confirm = prop_oneof![Just(Confirm::Quorum), Just(Confirm::Lease)];
-    (route(), confirm).prop_map(|(route, confirm)| ReadIndexRequest(route, confirm))
+    (route(), confirm)
 }
 
 fn propose_request() -> impl Strategy<Value = ProposeRequest> {
@@ -358,7 +358,7 @@ round_trips! {
     read_index_requests: read_index_request();
     read_index_replies: any::<u64>().prop_map(|number| ReadIndex { raft_index: number });
     round_opening: route().prop_map(Frame::<Route, RoundRequest>::Open);
-    round_requests: (read_index_request(), any::<Option<u64>>()).prop_map(|(ReadIndexRequest(_, confirm), term)| {
+    round_requests: (read_index_request(), any::<Option<u64>>()).prop_map(|((_, confirm), term)| {
         Frame::<Route, _>::Message(term.map_or(RoundRequest::Term, |term| RoundRequest::ReadIndex { confirm, term }))
     });
     round_replies: prop_oneof![
@@ -378,7 +378,9 @@ round_trips! {
     query_replies: query_reply();
     subscriptions: subscribe_request();
     subscription_replies: subscribe_reply();
-    status_requests: any::<u32>().prop_map(StatusRequest);
+    status_requests: any::<u32>();
+    named_calls: (any::<String>(), bytes());
+    replies_to_named_calls: bytes();
     statuses: status();
 }
 
@@ -395,7 +397,7 @@ proptest! {
         check_no_panic::<()>(&bytes)?;
         check_no_panic::<Hello>(&bytes)?;
         check_no_panic::<HelloReply>(&bytes)?;
-        check_no_panic::<ReadIndexRequest>(&bytes)?;
+        check_no_panic::<(Route, Confirm)>(&bytes)?;
         check_no_panic::<ReadIndex>(&bytes)?;
         check_no_panic::<Frame<ProposeOpen, ProposeRequest>>(&bytes)?;
         check_no_panic::<ProposeReply>(&bytes)?;
@@ -403,7 +405,8 @@ proptest! {
         check_no_panic::<QueryReply>(&bytes)?;
         check_no_panic::<SubscribeRequest>(&bytes)?;
         check_no_panic::<SubscribeReply>(&bytes)?;
-        check_no_panic::<StatusRequest>(&bytes)?;
+        check_no_panic::<u32>(&bytes)?;
+        check_no_panic::<(String, Bytes)>(&bytes)?;
         check_no_panic::<Status>(&bytes)?;
     }
 

@@ -114,9 +114,9 @@ round_trips! {
     change_replies: change_reply();
     hand_overs: hand_over_request();
     hand_over_replies: hand_over_reply();
-    requests_for_snapshots: any::<u32>().prop_map(TakeSnapshotRequest);
-    indexes_of_snapshots: any::<u64>().prop_map(TakeSnapshotReply);
-    requests_for_exports: any::<u32>().prop_map(ExportRequest);
+    requests_for_snapshots: any::<u32>();
+    indexes_of_snapshots: any::<u64>();
+    requests_for_exports: any::<u32>();
     pieces_of_exports: export_piece();
 }
 
@@ -129,9 +129,7 @@ proptest! {
         check_no_panic::<ChangeReply>(&bytes)?;
         check_no_panic::<HandOverRequest>(&bytes)?;
         check_no_panic::<HandOverReply>(&bytes)?;
-        check_no_panic::<TakeSnapshotRequest>(&bytes)?;
-        check_no_panic::<TakeSnapshotReply>(&bytes)?;
-        check_no_panic::<ExportRequest>(&bytes)?;
+        check_no_panic::<u64>(&bytes)?;
         check_no_panic::<ExportPiece>(&bytes)?;
     }
 }

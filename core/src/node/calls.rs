@@ -1,0 +1,103 @@
+//! Answers the [named calls](crate::ports::transport::calls). Each has a method here, with the name and the arguments of its row.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+
+use super::handler::Handler;
+use super::permissions::Origin;
+use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::identity::GroupId;
+use crate::ports::access::Action;
+use crate::ports::log_store::Vote;
+use crate::ports::transport::calls::{encode, unknown_call};
+use crate::ports::transport::{
+    Endpoint, Replies, Route, TransportError, TransportResult, VoteReply, VoteRequest,
+};
+
+impl Handler {
+    async fn vote_after_transfer(
+        &self,
+        route: Route,
+        request: VoteRequest,
+        from: Vote,
+    ) -> TransportResult<VoteReply> {
+        self.instance.consensus.check_terms(from, None)?;
+        self.vote(route, VoteRequest { leadership_transfer: true, ..request }).await
+    }
+}
+
+/// Says who answers a call. It comes from the call's first argument.
+#[derive(Clone, Copy)]
+pub(super) enum Receiver {
+    /// Another member calls this one.
+    Member(Route),
+    /// An operator or a client calls this node's replica of a group.
+    Group(GroupId),
+}
+
+impl From<Route> for Receiver {
+    fn from(route: Route) -> Self {
+        Receiver::Member(route)
+    }
+}
+
+impl From<GroupId> for Receiver {
+    fn from(group: GroupId) -> Self {
+        Receiver::Group(group)
+    }
+}
+
+macro_rules! serve {
+    (
+        methods $methods:tt
+        named { $(
+            $(#[$doc:meta])* $name:ident($to:ident: $to_type:ty $(, $argument:ident: $type:ty)*) -> Reply<$answer:ty>,
+            $action:ident, $repeatable:ident, $kind:literal;
+        )* }
+    ) => {
+        impl Handler {
+            /// Answers a named call. `handler_for` finds the handler of the call's group.
+            pub(super) async fn serve_call(
+                &self,
+                name: &str,
+                request: Bytes,
+                handler_for: impl FnOnce(Receiver) -> TransportResult<Handler>,
+            ) -> TransportResult<Replies<Bytes>> {
+                let reply = match name {
+                    $(stringify!($name) => {
+                        // The permission comes first, so that the node decodes nothing for a caller who lacks it.
+                        self.permissions.check(Action::$action)?;
+                        let ($to, $($argument,)*): ($to_type, $($type,)*) = decode(&request)?;
+                        let handler = handler_for($to.into())?;
+                        handler.admit_call(Action::$action, $to.into())?;
+                        let reply: $answer = handler.$name($to $(, $argument)*).await?;
+                        encode(&reply)
+                    })*
+                    _ => return Err(unknown_call()),
+                };
+                // The call has taken effect, so it is too late to refuse it for a lack of memory. The reply counts until it is sent.
+                let held = self.account.hold_unchecked(reply.len());
+                Ok(stream::iter([Ok(reply)]).map(move |reply| (&held, reply).1).boxed())
+            }
+        }
+    };
+}
+
+crate::table_of_calls!(serve);
+
+impl Handler {
+    fn admit_call(&self, action: Action, receiver: Receiver) -> TransportResult<()> {
+        match receiver {
+            Receiver::Member(route) => self.admit(&route),
+            Receiver::Group(group) => {
+                self.permissions.check_origin(action, Origin::Caller)?;
+                self.check_group(group)
+            }
+        }
+    }
+}
+
+fn decode<T: Data>(request: &[u8]) -> TransportResult<T> {
+    Bincode::decode_new(request)
+        .map_err(|error| TransportError::Malformed(format!("invalid arguments: {error}")))
+}

@@ -1,0 +1,229 @@
+//! The table of all calls between processes: name, shape, permission, and whether a network may repeat the call.
+//!
+//! The table has two parts:
+//!
+//! - **Methods** are the methods of [`Endpoint`], and of the gRPC services in `lovebird.proto`. Programs implement `Endpoint`, so this part
+//!   never grows. `lovebird-transport` generates its proxy, its dispatch and its fuzzer's requests from it.
+//! - **Named calls** travel inside one method, [`Endpoint::call`], as a name and bytes. No transport knows their messages. Each row gives a
+//!   function in this module that makes the call, and an arm in the node that checks the caller and answers.
+//!
+//! # How to add a call
+//!
+//! 1. Add a row to the named calls below. Its types must implement serde's traits, and its arguments may have 1 MiB.
+//! 2. In `node/calls.rs`, add a method with the name and the arguments of the row.
+//! 3. Make the call with this module's function of that name. For an operator, add a method to `Operator` that wraps the function in
+//!    `Operator::insist`, `Operator::first_answer` or `Operator::ask_all`.
+//! 4. For a command of the tool, add its arguments in `tool/src/args`, and run it in `tool/src/online`.
+//!
+//! The first argument of a row says who answers. Before the method runs, the node checks the row's permission, and then:
+//!
+//! | first argument | caller | checks |
+//! |---|---|---|
+//! | `route: Route` | another member | as for a vote: the sender's certificate, the cluster, the group, the receiver, and that the replica runs |
+//! | `group: GroupId` | an operator or a client | that the node holds the group, and that the caller is no node. The replica may have stopped |
+//!
+//! The arguments and the reply travel in bincode. So never change a released row or its types: add a row with another name. An older node
+//! refuses a name that it does not know, and so may a program's own transport. The refusal then has the code
+//! [`UnknownCall`](super::refusal::Code::UnknownCall), and each caller needs a way to continue.
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+
+use super::refusal::Code;
+use super::{Endpoint, Route, TransportError, TransportResult, VoteReply, VoteRequest};
+use crate::format::codec::{Bincode, Codec, Data};
+use crate::ports::access::Action;
+use crate::ports::log_store::Vote;
+
+/// Passes the table to the macro `$expand`. The types in the rows must be in scope there.
+///
+/// - `[requests: T]` is a stream that follows the arguments. `Reply<T>` is one reply, and `Replies<T>` is a stream of replies.
+/// - The permission is an [`Action`]. A transport checks a method's permission before it reads the request.
+/// - A `REPEATABLE` call is harmless if it arrives twice, even very late. The simulator delivers such calls twice.
+/// - The last column names the messages in traces; see [`Traffic`].
+#[doc(hidden)]
+#[macro_export]
+macro_rules! table_of_calls {
+    ($expand:ident) => {
+        $expand! {
+            methods {
+                // Requests from an old connection may arrive after requests from a new one. Consensus must tolerate that.
+                append(route: Route)[requests: AppendRequest] -> Replies<AppendReply>,
+                    "Peers/Append", Replicate, REPEATABLE, "append" { opening: "append opening" };
+                // A call with one reply asks a question, or starts something that a node may do at any time, such as an election.
+                vote(route: Route, request: VoteRequest) -> Reply<VoteReply>,
+                    "Peers/Vote", Replicate, REPEATABLE, "vote";
+                pre_vote(route: Route, request: VoteRequest) -> Reply<VoteReply>,
+                    "Peers/PreVote", Replicate, REPEATABLE, "pre-vote";
+                snapshot(route: Route, offer: SnapshotOffer)[chunks: SnapshotChunk] -> Replies<SnapshotReply>,
+                    "Peers/Snapshot", Replicate, ONCE, "snapshot" { opening: "snapshot opening", request: "snapshot chunk" };
+                // Some calls only send data to their caller. Nobody would read the replies to a second delivery, so it would test nothing.
+                fetch_snapshot(route: Route, last: EntryId) -> Replies<SnapshotPiece>,
+                    "Peers/FetchSnapshot", Replicate, ONCE, "fetch snapshot" { reply: "snapshot piece" };
+                transfer(route: Route, request: TransferRequest) -> Reply<()>,
+                    "Peers/Transfer", Replicate, REPEATABLE, "transfer";
+                hello(hello: Hello) -> Reply<HelloReply>,
+                    "Peers/Hello", Replicate, REPEATABLE, "hello";
+                read_index(route: Route, confirm: Confirm) -> Reply<ReadIndex>,
+                    "Peers/ReadIndex", Replicate, REPEATABLE, "read index";
+                read_rounds(route: Route)[requests: RoundRequest] -> Replies<RoundReply>,
+                    "Peers/ReadRounds", Replicate, REPEATABLE, "read round" { opening: "read round opening" };
+                pulses(route: Route) -> Replies<Pulse>,
+                    "Peers/Pulses", Replicate, ONCE, "watch" { reply: "pulse" };
+
+                // A second delivery would apply commands without a session twice.
+                propose(open: ProposeOpen)[requests: ProposeRequest] -> Replies<ProposeReply>,
+                    "Clients/Propose", Propose, ONCE, "propose" { opening: "propose opening" };
+                query(open: QueryOpen)[requests: QueryRequest] -> Replies<QueryReply>,
+                    "Clients/Queries", Query, REPEATABLE, "query" { opening: "query opening" };
+                subscribe(request: SubscribeRequest) -> Replies<SubscribeReply>,
+                    "Clients/Subscribe", Subscribe, ONCE, "subscribe";
+                status(group: GroupId) -> Reply<Status>,
+                    "Clients/Status", Status, REPEATABLE, "status";
+                groups(request: GroupsRequest) -> Reply<GroupsReport>,
+                    "Clients/Groups", Status, REPEATABLE, "groups";
+                // Each question and each named call needs a further permission, which the node checks.
+                history(request: HistoryRequest) -> Replies<HistoryReply>,
+                    "Clients/History", Status, ONCE, "history";
+                call(name: String, request: Bytes) -> Replies<Bytes>,
+                    "Clients/Call", Status, ONCE, "call";
+
+                // A change does not have to name the membership on which it is based. So a late change could undo a newer one.
+                change(request: ChangeRequest) -> Replies<ChangeReply>,
+                    "Operators/Change", ChangeMembers, ONCE, "change";
+                hand_over(request: HandOverRequest) -> Reply<HandOverReply>,
+                    "Operators/HandOver", HandOver, REPEATABLE, "hand-over";
+                take_snapshot(group: GroupId) -> Reply<u64>,
+                    "Operators/TakeSnapshot", TakeSnapshot, REPEATABLE, "take snapshot";
+                export(group: GroupId) -> Replies<ExportPiece>,
+                    "Operators/Export", Export, ONCE, "export" { reply: "export piece" };
+                report(group: GroupId) -> Reply<Report>,
+                    "Operators/Report", Monitor, REPEATABLE, "report";
+                arrange(arrangement: Arrangement) -> Reply<ArrangeReply>,
+                    "Operators/Arrange", ChangeMembers, REPEATABLE, "arrange";
+            }
+            named {
+                /// Asks for a vote in an election that the leader with the vote `from` has asked for.
+                vote_after_transfer(route: Route, request: VoteRequest, from: Vote) -> Reply<VoteReply>,
+                    Replicate, REPEATABLE, "vote";
+            }
+        }
+    };
+}
+
+const REPEATABLE: bool = true;
+const ONCE: bool = false;
+
+/// A row among the methods.
+#[derive(Clone, Copy, Debug)]
+pub struct Method {
+    /// The gRPC service and method, such as `Peers/Vote`.
+    pub path: &'static str,
+    /// The permission that the caller needs.
+    pub action: Action,
+    /// Whether a stream of requests follows the first message.
+    pub streams_requests: bool,
+    /// Whether the node answers with a stream.
+    pub streams_replies: bool,
+    /// How the call appears on a network in memory.
+    pub traffic: &'static Traffic,
+}
+
+/// What a network in memory knows about a call: whether it may repeat the call, and the names of the messages.
+#[derive(Debug)]
+pub struct Traffic {
+    /// Whether the call may be delivered twice.
+    pub repeatable: bool,
+    /// The first message.
+    pub opening: &'static str,
+    /// Each further request.
+    pub request: &'static str,
+    /// The message that says whether the node has accepted a stream.
+    pub accepted: &'static str,
+    /// Each reply.
+    pub reply: &'static str,
+}
+
+macro_rules! traffic {
+    ($repeatable:ident, $kind:literal) => {
+        Traffic {
+            repeatable: $repeatable,
+            opening: $kind,
+            request: $kind,
+            accepted: concat!($kind, " taken"),
+            reply: concat!($kind, " reply"),
+        }
+    };
+}
+
+/// The audit's comparisons are questions about the history, but traces show them under a name of their own.
+pub const AUDIT: Traffic = traffic!(ONCE, "audit");
+
+enum Shape {
+    Reply,
+    Replies,
+}
+
+macro_rules! describe {
+    (
+        methods { $(
+            $method:ident $arguments:tt $([$requests:ident: $item:ty])? -> $shape:ident<$reply:ty>,
+            $path:literal, $action:ident, $repeatable:ident, $kind:literal $({ $($names:tt)* })?;
+        )* }
+        named { $(
+            $(#[$doc:meta])* $name:ident($($argument:ident: $type:ty),+) -> Reply<$answer:ty>,
+            $named_action:ident, $named_repeatable:ident, $named_kind:literal;
+        )* }
+    ) => {
+        /// All methods.
+        pub const METHODS: &[Method] = &[$(Method {
+            path: $path,
+            action: Action::$action,
+            streams_requests: !stringify!($($requests)?).is_empty(),
+            streams_replies: matches!(Shape::$shape, Shape::Replies),
+            traffic: &Traffic { $($($names)*,)? ..traffic!($repeatable, $kind) },
+        }),*];
+
+        /// The name of each named call, its permission, and how it appears on a network in memory.
+        pub const NAMED: &[(&str, Action, Traffic)] =
+            &[$((stringify!($name), Action::$named_action, traffic!($named_repeatable, $named_kind))),*];
+
+        $(
+            $(#[$doc])*
+            pub async fn $name(node: &dyn Endpoint, $($argument: $type),+) -> TransportResult<$answer> {
+                let reply = ask(node, stringify!($name), encode(&($($argument,)+))).await?;
+                // The node has handled the request, so this error must not be a refusal.
+                Bincode::decode_new(&reply).map_err(|error| broken(format!("cannot decode its reply: {error}")))
+            }
+        )*
+    };
+}
+
+table_of_calls!(describe);
+
+impl Method {
+    /// Finds the method with this [`path`](Method::path).
+    pub fn at(path: &str) -> Option<Method> {
+        METHODS.iter().find(|method| method.path == path).copied()
+    }
+}
+
+/// The refusal of a named call that this node, or the transport to it, does not know.
+pub fn unknown_call() -> TransportError {
+    TransportError::Refused(Code::UnknownCall.mark("the node or its transport lacks this call: upgrade them"))
+}
+
+/// Encodes the arguments or the reply of a named call.
+pub(crate) fn encode(message: &impl Data) -> Bytes {
+    Bincode::encode(message).expect("the messages of calls are plain data").into()
+}
+
+/// Makes a named call, and returns its reply.
+async fn ask(node: &dyn Endpoint, name: &str, request: Bytes) -> TransportResult<Bytes> {
+    let reply = node.call(name.to_owned(), request).await?.next().await;
+    reply.unwrap_or_else(|| Err(broken("it ended the call without an answer".to_owned())))
+}
+
+fn broken(reason: String) -> TransportError {
+    TransportError::Broken { address: "the node".to_owned(), reason }
+}
