@@ -47,7 +47,6 @@ pub use invariant::{Invariant, Violation};
 pub use reads::ReadRequest;
 pub(crate) use replay::replay;
 pub(crate) use subscribers::SubscriberRecord;
-pub(crate) use versions::needed_version;
 
 use log_time::LogTime;
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use lovebird_core::client::{Client, Committed, Key};
-use lovebird_core::error::ProposeError;
+use lovebird_core::error::{Cause, ProposeError};
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
 use super::{Caller, ProposalOf, Shared, wait};
-use crate::check::{Checker, ProposeMode, needed_version};
+use crate::check::{Checker, ProposeMode};
 use crate::service::{Subject, encode};
 
 /// Maximum number of attempts for the same command.
@@ -73,7 +73,7 @@ impl<S: Subject> Shared<S> {
                     start = Instant::now();
                 }
                 // The leader has refused a retry, but an earlier copy may still take effect. The attempt has nothing more to wait for.
-                Err(ProposeError::Unknown { reason, .. }) if needed_version(&reason).is_some() => return,
+                Err(ProposeError::Unknown { cause: Cause::Refused, .. }) => return,
                 Err(ProposeError::Unknown { .. }) => {}
                 _ => return,
             }
