@@ -1,0 +1,55 @@
+//! A program that uses everything that the newest release lets a program use. It must compile against the present crates.
+//!
+//! `scripts/api.py` type-checks it three times: `plain` without the crates' features, `featured` with them, and `madsim` for the simulator.
+//! An error here means that the change breaks programs. Mend the change, never these files.
+#![allow(warnings)]
+
+include!("support.rs");
+
+#[path = "lovebird_sometimes.rs"]
+mod of_sometimes;
+#[path = "lovebird_core.rs"]
+mod of_core;
+#[path = "lovebird_storage.rs"]
+mod of_storage;
+#[path = "lovebird_transport.rs"]
+mod of_transport;
+#[path = "lovebird.rs"]
+mod of_lovebird;
+#[path = "lovebird_tool.rs"]
+mod of_tool;
+#[path = "lovebird_simulation.rs"]
+mod of_simulation;
+
+/// The generator knows only the paths of macros.
+mod macros {
+    fn marks(condition: bool) {
+        lovebird_sometimes::sometimes!("reached");
+        lovebird_core::sometimes!(condition, "reached with a condition");
+    }
+
+    #[cfg(featured)]
+    mod conformance {
+        use std::sync::Arc;
+
+        use lovebird_core::ports::transport::{Endpoint, Transport};
+
+        struct Network;
+
+        #[async_trait::async_trait]
+        impl lovebird_transport::conformance::Fixture for Network {
+            async fn start(&mut self, _: Arc<dyn Endpoint>) -> String {
+                loop {}
+            }
+            async fn stop(&mut self, _: &str) {}
+            async fn restart(&mut self, _: &str, _: Arc<dyn Endpoint>) {}
+            fn transport(&self) -> Arc<dyn Transport> {
+                loop {}
+            }
+        }
+
+        fn run(_: impl Future<Output = ()>) {}
+
+        lovebird_transport::transport_conformance!(run, Network);
+    }
+}

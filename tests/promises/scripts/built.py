@@ -1,0 +1,92 @@
+"""Compiles single crates against the libraries that cargo has built already.
+
+A workspace of its own would give the dependencies other features, and cargo would compile nearly all of them again. So the checks ask
+cargo where its libraries are, and call rustc themselves.
+"""
+
+import json
+import os
+import subprocess
+import tomllib
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[3]
+
+# The published packages and their folders. Each package depends only on earlier ones.
+PUBLISHED = {
+    "lovebird-sometimes": "sometimes",
+    "lovebird-core": "core",
+    "lovebird-storage": "storage",
+    "lovebird-transport": "transport",
+    "lovebird": ".",
+    "lovebird-tool": "tool",
+    "lovebird-simulation": "simulation",
+}
+
+# The file of each library, by the name of its crate.
+Crates = dict[str, Path]
+
+
+def crate_of(package: str) -> str:
+    return package.replace("-", "_")
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    return tomllib.loads(path.read_text())
+
+
+class Built:
+    """The libraries of one cargo command in the workspace `root`."""
+
+    def __init__(self, root: Path, command: list[str]) -> None:
+        self.root = root
+        self.locked: list[dict[str, Any]] = read_toml(root / "Cargo.lock")["package"]
+        self.libraries: dict[tuple[str, str], tuple[str, Path]] = {}
+        self.flags: list[str] = ["--edition", "2024", *os.environ.get("RUSTFLAGS", "").split()]
+        printed = subprocess.run(
+            [*command, "--message-format", "json-render-diagnostics"], check=True, stdout=subprocess.PIPE, text=True
+        )
+        folders: set[str] = set()
+        for message in map(json.loads, printed.stdout.splitlines()):
+            if message["reason"] == "build-script-executed":
+                folders.update(message["linked_paths"])
+            elif message["reason"] == "compiler-artifact" and not message["profile"]["test"]:
+                if message["target"]["kind"][0] in ("lib", "rlib", "proc-macro"):
+                    name, version = message["target"]["name"], message["package_id"].replace("#", "@").split("@")[-1]
+                    file = Path(message["filenames"][0])
+                    # For a library that the command has selected, cargo names a link in the folder above `deps`.
+                    if file.parent.name != "deps":
+                        file = next(other for other in file.parent.glob(f"deps/lib{name}-*") if other.samefile(file))
+                    self.libraries[name, version] = (name, file)
+                    folders.add(f"dependency={file.parent}")
+        self.flags += [f"-L{folder}" for folder in sorted(folders)]
+
+    def crates(self, package: str | None = None) -> Crates:
+        """All libraries. Of one with several versions, the version on which `package` depends."""
+        crates = dict(self.libraries.values())
+        for locked in self.locked:
+            if locked["name"] == package:
+                wanted = (dependency.split() for dependency in locked.get("dependencies", []))
+                keys = ((crate_of(words[0]), words[1]) for words in wanted if len(words) > 1)
+                crates.update(self.libraries[key] for key in keys if key in self.libraries)
+        return crates
+
+    def rustc(self, source: Path, crates: Crates, *arguments: str) -> list[str]:
+        """The command that compiles `source`."""
+        externs = [f"--extern={name}={file}" for name, file in crates.items()]
+        return ["rustc", str(source), *self.flags, *externs, *arguments]
+
+    def without_features(self, out: Path) -> Crates:
+        """Type-checks the published crates without their features. The tests turn the features on, so cargo has not done that."""
+        plain: Crates = {}
+        version = read_toml(self.root / "Cargo.toml")["workspace"]["package"]["version"]
+        for package, folder in PUBLISHED.items():
+            name = crate_of(package)
+            crates = {other: file for other, file in self.crates(package).items() if not other.startswith("lovebird")}
+            arguments = ["--crate-type=lib", f"--crate-name={name}", "--emit=metadata", "--cap-lints=allow", "-Cmetadata=plain"]
+            command = self.rustc(self.root / folder / "src/lib.rs", crates | plain, *arguments, f"--out-dir={out}", f"-L{out}")
+            told = {"CARGO_PKG_NAME": package, "CARGO_PKG_VERSION": version, "CARGO_MANIFEST_DIR": str(self.root / folder)}
+            subprocess.run(command, check=True, env=os.environ | told)
+            plain[name] = out / f"lib{name}.rmeta"
+        return self.crates() | plain

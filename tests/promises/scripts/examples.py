@@ -1,0 +1,72 @@
+"""Builds the examples of a release against the present crates, and runs their tests.
+
+`examples.py COMMIT CARGO_COMMAND…` uses the libraries that the command builds. With `--cfg madsim` in RUSTFLAGS, it type-checks the
+examples' simulators instead.
+
+Each program and each test is type-checked. Linking takes several times as long, so the script builds and runs only the tests.
+"""
+
+import os
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from built import ROOT, Built, crate_of
+
+
+def has_tests(folder: Path) -> bool:
+    return any("#[cfg(test)]" in file.read_text() for file in folder.rglob("*.rs"))
+
+
+def check(built: Built, example: Path, out: Path) -> bool:
+    out = out / example.name
+    is_simulated = any("madsim" in flag for flag in built.flags)
+    is_package = (example / "Cargo.toml").exists()
+    crates = built.crates(example.name if is_package else "lovebird")
+    told = os.environ | {"CARGO_PKG_NAME": example.name, "CARGO_PKG_VERSION": "0.0.0", "CARGO_MANIFEST_DIR": str(example)}
+
+    def rustc(source: Path, name: str, *arguments: str) -> None:
+        command = built.rustc(source, crates, f"--crate-name={name}", f"--out-dir={out}", "--cap-lints=allow", "-Cmetadata=old", *arguments)
+        subprocess.run(command, check=True, env=told)
+
+    def test(source: Path, name: str) -> None:
+        rustc(source, name, "--test")
+        done = subprocess.run([out / name], cwd=example, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
+        print(f"{source.relative_to(example.parent)}:", done.stdout if done.returncode else done.stdout.split("\n")[-3], flush=True)
+        done.check_returncode()
+
+    try:
+        if is_package:
+            name = crate_of(example.name)
+            crates.pop(name, None)
+            rustc(example / "src/lib.rs", name, "--crate-type=lib", "--emit=metadata" if is_simulated else "--emit=link")
+            crates[name] = next(out.glob(f"lib{name}.*"))
+            rustc(example / "src/main.rs", "program", "--emit=metadata")
+            if not is_simulated:
+                for source in [example / "src/lib.rs", *example.glob("tests/*.rs")]:
+                    test(source, f"tests_of_{source.stem}")
+        elif not is_simulated:
+            rustc(example / "main.rs", "program", "--emit=metadata")
+            if has_tests(example):
+                test(example / "main.rs", "tests")
+    except subprocess.CalledProcessError:
+        print(f"the released example {example.name}: BROKEN", flush=True)
+        return False
+    if is_package or not is_simulated:
+        print(f"the released example {example.name}: kept", flush=True)
+    return True
+
+
+def main(commit: str, *command: str) -> bool:
+    built = Built(ROOT, list(command))
+    with tempfile.TemporaryDirectory() as name, ThreadPoolExecutor(os.cpu_count()) as pool:
+        archive = subprocess.run(["git", "archive", commit, "examples"], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+        subprocess.run(["tar", "-x", "-C", name], input=archive, check=True)
+        examples = sorted(Path(name, "examples").iterdir())
+        return all(list(pool.map(lambda example: check(built, example, Path(name, "out")), examples)))
+
+
+if __name__ == "__main__":
+    sys.exit(not main(*sys.argv[1:]))
