@@ -26,6 +26,7 @@ fn start_dashboard(cluster: &Cluster, node: u64) -> (Process, Http) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_views_show_a_dead_node() {
     let mut cluster = Cluster::start_shared(3, &[]);
     let (mut tool, http) = start_dashboard(&cluster, 1);

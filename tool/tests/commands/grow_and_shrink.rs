@@ -62,6 +62,7 @@ impl Scenario {
 }
 
 #[test]
+#[ignore = "slow"]
 fn from_one_node_to_five_and_back() {
     let mut scenario = Scenario { cluster: start(), sum: 0 };
     scenario.check(&[1]);

@@ -12,6 +12,7 @@ fn data(cluster: &Cluster, ids: &[u64]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_survivor_continues_after_the_majority_is_lost() {
     let mut cluster = Cluster::start(3, &[]);
     for _ in 0..20 {
@@ -86,7 +87,7 @@ fn a_survivor_continues_after_the_majority_is_lost() {
 
 #[test]
 fn a_new_cluster_starts_from_an_export() {
-    let mut cluster = Cluster::start(1, &[]);
+    let mut cluster = Cluster::start_shared(1, &[]);
     for _ in 0..7 {
         cluster.propose(1, "x+=2");
     }

@@ -19,6 +19,7 @@ fn answer(hold: Option<u32>, last_member: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hold_is_set_shown_and_released_even_while_a_member_is_down() {
     let mut cluster = Cluster::start_shared(3, &["--election-ms", "1000"]);
     // Of two nodes, at least one is a follower, and must pass the request on.

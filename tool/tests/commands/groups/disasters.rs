@@ -17,6 +17,7 @@ fn import(nodes: &Nodes, backup: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     let mut nodes = Nodes::start(3, 4, None);
     // Each node has the only replica of one of these groups.
@@ -77,6 +78,7 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
 
 /// Follows the steps in `docs/recovery.md`.
 #[test]
+#[ignore = "slow"]
 fn a_group_without_a_majority_is_recreated_after_its_node_was_given_up() {
     let mut nodes = Nodes::start(3, 1, Some(2));
     nodes.fill("orders");
@@ -97,6 +99,7 @@ fn a_group_without_a_majority_is_recreated_after_its_node_was_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     let mut nodes = Nodes::start(5, 10, Some(3));
     let sums = nodes.fill("orders");

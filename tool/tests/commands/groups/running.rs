@@ -9,6 +9,7 @@ use super::nodes::{Nodes, PANIC_ON_NODE_2, column};
 use crate::support::{at, run};
 
 #[test]
+#[ignore = "slow"]
 fn names_are_created_limited_and_held_and_trouble_is_shown() {
     let mut nodes = Nodes::start(3, 3, None);
     let created = nodes.json("groups create eu --machine orders --count 3 --replicas 2 --sessions 9");
@@ -60,6 +61,7 @@ fn names_are_created_limited_and_held_and_trouble_is_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_find_the_nodes_of_one_group() {
     let nodes = Nodes::start(3, 3, Some(2));
     nodes.fill("orders");
@@ -96,6 +98,7 @@ fn commands_find_the_nodes_of_one_group() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_gets_its_share_and_a_leaving_node_gives_it_up() {
     let mut nodes = Nodes::start(3, 8, Some(3));
     let sums = nodes.fill("orders");

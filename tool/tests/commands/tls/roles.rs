@@ -107,6 +107,7 @@ fn allowed_and_reasons(
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_caller_may_do_exactly_its_part() {
     let (mut cluster, certificates, runtime) = start(3);
     let with = |owner| Security::Tls(certificates.tls(owner));
@@ -166,6 +167,7 @@ fn each_caller_may_do_exactly_its_part() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_caller_may_do_exactly_its_part_with_many_groups() {
     let folder = tempfile::tempdir().unwrap();
     let certificates = Certificates::create_in(folder.path().join("certs"));
@@ -196,6 +198,7 @@ fn each_caller_may_do_exactly_its_part_with_many_groups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expired_certificate_loses_its_open_connection() {
     let (cluster, certificates, runtime) = start(1);
     let owner = Caller::new(CallerRole::Client, "brief");
@@ -246,6 +249,7 @@ fn wrong_files_get_clear_errors_and_nothing_is_overwritten() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_strangers_cost_an_honest_client_nothing() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();

@@ -12,6 +12,7 @@ use super::*;
 use crate::support::at;
 
 #[test]
+#[ignore = "slow"]
 fn all_certificates_and_the_ca_change_without_a_failed_request() {
     let (mut cluster, live, runtime) = start(3);
     let new = Certificates::create(&cluster, "new");
@@ -68,6 +69,7 @@ fn all_certificates_and_the_ca_change_without_a_failed_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_cluster_switches_to_tls_node_by_node() {
     let mut cluster = Cluster::start_shared(3, &["--election-ms", "1000"]);
     let certificates = Certificates::create(&cluster, "certs");

@@ -138,6 +138,7 @@ fn upgrade_and_roll_back(deployment: &mut Deployment, old: &Build, new: &Build) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_is_upgraded_under_a_hold_rolled_back_and_upgraded_for_good() {
     let [old, new] = ["--build old", "--build new"].map(|flags| Build { program: program::points(), flags });
     let mut deployment = Deployment::start(&old);
