@@ -243,6 +243,9 @@ impl Formation {
     /// If no other node objects, lets this node vote, stand for election and follow a leader. First introduces this run to the nodes that
     /// have answered, so that they remember it.
     pub(crate) async fn take_part(&self, consensus: &Consensus, peers: &Peers) -> Result<(), StartError> {
+        if self.is_further {
+            return self.take_part_in_further_group(consensus, peers).await;
+        }
         let answers = self.ask_all(consensus, peers).await?;
         if self.is_formed() {
             let members = consensus.membership().members;
@@ -260,7 +263,7 @@ impl Formation {
 
     /// Like [`Formation::take_part`], for one of the node's further groups. The first group has already compared the runs. But a copy from
     /// the last run shows only in the groups that have written since then. So each group asks its members once.
-    pub(crate) async fn take_part_in_further_group(
+    async fn take_part_in_further_group(
         &self,
         consensus: &Consensus,
         peers: &Peers,

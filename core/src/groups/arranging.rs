@@ -26,7 +26,8 @@ impl Groups {
     async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
         let unavailable =
             |reason: &str| Refusal::temporary(format!("the directory is unavailable: {reason}"));
-        self.directory_replica
+        self.replicas
+            .directory
             .instance
             .catch_up(REPLY_TIMEOUT)
             .await
@@ -112,7 +113,7 @@ impl Groups {
         if replica.node == self.disk().node {
             return Some(self.replicas.get(group).ok()?.instance.status_now());
         }
-        let endpoint = self.directory_replica.instance.peers.endpoint_of(replica, &Default::default());
+        let endpoint = self.replicas.directory.instance.peers.endpoint_of(replica, &Default::default());
         let status = runtime::timeout(REPLY_TIMEOUT, endpoint.status(group)).await.ok()?.ok()?;
         (status.id == replica.node).then_some(status)
     }

@@ -107,6 +107,11 @@ pub(super) struct LocalDirectory {
 }
 
 impl LocalDirectory {
+    /// The latest directory, unless it is still empty or describes the cluster before a rescue.
+    pub(super) fn of_cluster(&self, cluster: ClusterId) -> Option<Arc<Directory>> {
+        Some(self.get()).filter(|directory| directory.cluster == cluster)
+    }
+
     pub(super) fn get(&self) -> Arc<Directory> {
         lock(&self.latest).clone()
     }

@@ -1,34 +1,25 @@
-//! One replica of a further group. It has the same parts as the replica of the first group, except for the monitor.
+//! One replica of a further group. It has the same [`Lifecycle`] as the replica of the first group.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 use super::directory::DirectoryMachine;
 use super::leading::ReturnPace;
 use super::sleep::{ELECTIONS_AT_ONCE, Founding, Sleeper};
-use super::stores::{OpenStores, Stores};
+use super::stores::OpenStores;
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
-use crate::history::origin_of;
-use crate::instance::Instance;
-use crate::instance::lifecycle::{close, new_replica, stop_on_drop, watch};
-use crate::instance::shutdown::{Shutdown, Tasks};
-use crate::instance::wiring::{Foundation, GroupKind, spawn_critical};
-use crate::instance::{Options, Servers};
+use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
 use crate::monitoring::journal::Severity;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::{NodeShares, Shares};
-use crate::ports::runtime::{self, Signal, WorkerPool, lock};
-use crate::ports::transport::Role;
+use crate::ports::runtime::{Signal, WorkerPool, lock};
 use crate::raft::write_first_entry;
-use crate::replica::Surroundings;
-use crate::replica::stop::Stop;
 use crate::service::{Erased, Service};
 use crate::write::door::Door;
 
@@ -153,61 +144,25 @@ impl SharedParts {
     pub(super) async fn open(
         &self,
         NewReplica { group, id, label, door, shares, first_voters }: NewReplica,
-        Erased(machine): Erased,
+        service: Erased,
     ) -> Result<Arc<Hosted>, StartError> {
-        let SharedParts { first, options, metadata, .. } = self;
-        let (log, snapshots) = self.open_stores(group, first_voters).await.map_err(StartError::Storage)?;
-        let identity = Identity { id, model: machine.model(), ..first.identity.clone() };
-        let stop = Arc::new(Stop::of_group(label.clone()));
-        let surroundings = Surroundings {
-            origin: origin_of(identity.origin(), group),
-            worker: self.workers.worker(),
-            telemetry: first.replica.telemetry().for_group(label.clone()),
-        };
-        let replica = new_replica(&identity, group, machine, options, stop.clone(), surroundings);
-        let peers = Arc::new(first.peers.for_group(group, &identity, self.liveness.clone(), shares));
-        let (kind, tasks, metadata) =
-            (GroupKind::Further(door.clone()), Arc::new(Tasks::default()), metadata.clone());
-        let foundation = Foundation {
-            identity,
-            group,
-            kind,
-            options: *options,
-            log,
-            snapshots,
-            metadata,
-            shared_history: first.history.node.clone(),
-            peers,
-            replica,
-            stop,
-        };
-        let servers = foundation.start(&tasks).await?;
-        let instance = servers.instance.clone();
-        let (parts, watched) = (self.clone(), instance.clone());
-        tasks.add(runtime::spawn(async move { parts.on_stop(group, &label, watch(watched, |_| ()).await) }));
-        Ok(Arc::new(Hosted {
-            shutdown: Shutdown::new(instance.consensus.clone(), tasks.clone(), instance.replica.clone(), ()),
-            alive: Mutex::new(Some(stop_on_drop(instance.consensus.clone()))),
-            instance,
-            servers,
-            door,
-            tasks,
-            is_settling: AtomicBool::new(false),
-            is_measuring: AtomicBool::new(false),
-            returns: Mutex::default(),
-        }))
-    }
-
-    async fn open_stores(
-        &self,
-        group: GroupId,
-        first_voters: Option<BTreeSet<RaftId>>,
-    ) -> io::Result<Stores> {
-        let (log, snapshots) = self.stores.open(group).await?;
+        let (log, snapshots) = self.stores.open(group).await.map_err(StartError::Storage)?;
         if let Some(voters) = first_voters {
-            write_first_entry(&*log, group, voters).await?;
+            write_first_entry(&*log, group, voters).await.map_err(StartError::Storage)?;
         }
-        Ok((log, snapshots))
+        let (first, worker, liveness) = (self.first.clone(), self.workers.worker(), self.liveness.clone());
+        let identity = Identity { id, model: service.0.model(), ..first.identity.clone() };
+        let (options, metadata, shared_history) =
+            (self.options, self.metadata.clone(), first.history.node.clone());
+        let kind =
+            GroupKind::Further { first, label: label.clone(), door: door.clone(), worker, liveness, shares };
+        let foundation =
+            Foundation { identity, group, kind, options, log, snapshots, metadata, shared_history };
+        // The stores stay open until the node erases the group, or ends.
+        let (life, parts) = (Lifecycle::open(foundation, service, ()).await?, self.clone());
+        life.watch(move |reason| parts.on_stop(group, &label, reason));
+        let (instance, (is_settling, is_measuring, returns)) = (life.instance.clone(), Default::default());
+        Ok(Arc::new(Hosted { instance, life, door, is_settling, is_measuring, returns }))
     }
 
     /// Called when a group has stopped or could not start. Only a failure of the state machine or of consensus leaves the others running.
@@ -232,12 +187,8 @@ impl SharedParts {
 /// One replica of a further group on this node.
 pub(super) struct Hosted {
     pub(super) instance: Arc<Instance>,
-    pub(super) servers: Arc<Servers>,
+    pub(super) life: Lifecycle,
     pub(super) door: Option<Arc<Door>>,
-    pub(super) tasks: Arc<Tasks>,
-    shutdown: Shutdown,
-    /// Dropping the sender stops consensus.
-    alive: Mutex<Option<oneshot::Sender<()>>>,
     /// Whether a task is changing the members.
     pub(super) is_settling: AtomicBool,
     /// Whether a task is taking a snapshot to measure the state.
@@ -248,8 +199,8 @@ pub(super) struct Hosted {
 impl Hosted {
     /// Lets the replica vote, stand for election and follow a leader.
     pub(super) async fn take_part(&self, parts: &SharedParts, founding: Option<Founding>) {
-        let Instance { formation, consensus, peers, stop, group, .. } = &*self.instance;
-        match formation.take_part_in_further_group(consensus, peers).await {
+        let Instance { stop, group, .. } = &*self.instance;
+        match self.life.take_part().await {
             Ok(()) => parts.not_running.remove(*group),
             Err(error @ StartError::OldCopy { .. }) => return stop.set(Stopped::Refused(error.to_string())),
             Err(error) => return stop.set(Stopped::Internal(error.to_string())),
@@ -257,28 +208,6 @@ impl Hosted {
         if stop.get().is_some() {
             return parts.not_running.fail(*group);
         }
-        self.tasks.add(spawn_critical(stop, Sleeper::new(self.instance.clone(), parts, founding).run()));
-    }
-
-    pub(super) fn leads(&self) -> bool {
-        self.instance.consensus.leadership().role == Role::Leader && self.instance.stop.get().is_none()
-    }
-
-    /// Refuses new requests, ends the waiting ones with an error, and stops consensus and the tasks.
-    pub(super) fn close(&self) {
-        close(&self.instance, Stopped::Shutdown);
-        drop((lock(&self.alive).take(), self.tasks.abort()));
-    }
-
-    /// Closes the replica, and waits until its state machine is dropped.
-    pub(super) async fn end(&self) {
-        self.close();
-        self.shutdown.wait().await;
-    }
-}
-
-impl Drop for Hosted {
-    fn drop(&mut self) {
-        self.close();
+        self.life.tasks.add(spawn_critical(stop, Sleeper::new(self.instance.clone(), parts, founding).run()));
     }
 }

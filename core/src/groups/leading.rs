@@ -101,7 +101,7 @@ impl Groups {
         let instance = &hosted.instance;
         if is_unsettled(directory, instance) {
             if !hosted.is_settling.swap(true, Ordering::SeqCst) {
-                hosted.tasks.add(runtime::spawn(self.clone().settle(hosted.clone())));
+                hosted.life.tasks.add(runtime::spawn(self.clone().settle(hosted.clone())));
             }
         } else if let Some(placement) =
             directory.placements.get(&instance.group).filter(|placement| placement.is_settled)
@@ -144,7 +144,7 @@ impl Groups {
 
     async fn try_to_settle(&self, instance: &Instance) -> Result<(), String> {
         // With an old placement, this leader could undo a move that an earlier leader has reported as settled.
-        self.directory_replica.instance.catch_up(PAUSE_MAX).await?;
+        self.replicas.directory.instance.catch_up(PAUSE_MAX).await?;
         let target = || {
             self.directory()
                 .filter(|directory| is_unsettled(directory, instance))
@@ -199,7 +199,7 @@ impl Groups {
         loop {
             runtime::sleep(election).await;
             let before = std::mem::take(&mut terms);
-            for hosted in self.replicas.started().into_iter().filter(|hosted| hosted.leads()) {
+            for hosted in self.replicas.started().into_iter().filter(|hosted| hosted.instance.leads()) {
                 let (group, term) = (hosted.instance.group, hosted.instance.consensus.leadership().term);
                 terms.insert(group, term);
                 // A new leader waits for one round. Its predecessor may decline the group, but its pulses say so only a moment later.
@@ -223,7 +223,7 @@ impl Groups {
         let group = hosted.instance.group;
         let placement =
             directory.placements.get(&group).filter(|placement| placement.leader != self.disk().node)?;
-        if !placement.is_settled || !hosted.leads() {
+        if !placement.is_settled || !hosted.instance.leads() {
             return None;
         }
         let successor = *placement.voters.iter().find(|voter| voter.node == placement.leader)?;
@@ -249,9 +249,9 @@ pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
         door.set_full(measured > limit);
     }
     let may_be_full = measured <= limit && measured + added > limit && added > limit / MEASURE_DIVISOR;
-    if may_be_full && hosted.leads() && !hosted.is_measuring.swap(true, Ordering::SeqCst) {
+    if may_be_full && hosted.instance.leads() && !hosted.is_measuring.swap(true, Ordering::SeqCst) {
         let measuring = hosted.clone();
-        hosted.tasks.add(runtime::spawn(async move {
+        hosted.life.tasks.add(runtime::spawn(async move {
             // The snapshot manager reports its own failures.
             if measuring.instance.snapshots.take_now().await.is_err() {
                 runtime::sleep(PAUSE_MAX).await;

@@ -57,38 +57,25 @@ mod survey;
 mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-
-use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
 
 use crate::client::{Client, Core};
 use crate::error::StartError;
-use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, check_name};
+use crate::format::directory::{Directory, GROUPS_MAX, GroupLimits, check_name};
 use crate::format::identity::{GroupId, RaftId};
-use crate::instance::shutdown::Tasks;
-use crate::instance::wiring::spawn_critical;
-use crate::instance::{Instance, Servers};
+use crate::instance::{Instance, Servers, Tasks, spawn_critical};
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::group_stores::GroupStores;
-use crate::ports::runtime::{self, Signal};
+use crate::ports::runtime::Signal;
 use crate::ports::transport::Transport;
 use crate::service::panics::UserValue;
 use crate::service::{Erased, Model, Service};
 pub use directory::read_directory;
 use directory::{DirectoryMachine, LocalDirectory, Settled};
-use hosted::Hosted;
 pub(crate) use hosted::SharedParts;
 use replicas::Replicas;
 pub(crate) use stores::OpenStores;
-
-/// Number of groups that a node starts, stops or hands over at the same time.
-const GROUPS_AT_ONCE: usize = 32;
-
-/// A node that shuts down waits this long for the state machines of its further groups.
-const END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Says for which group a state machine is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -205,20 +192,18 @@ pub(crate) fn check(
 /// The further groups of one node.
 pub(crate) struct Groups {
     parts: SharedParts,
-    definitions: BTreeMap<String, GroupDefinition>,
+    definitions: Arc<BTreeMap<String, GroupDefinition>>,
     rebalances: bool,
     transport: Arc<dyn Transport>,
     /// The latest state of this node's replica of the directory.
     local: Arc<LocalDirectory>,
-    directory_replica: Arc<Hosted>,
     directory_client: Client<DirectoryMachine>,
-    replicas: Replicas,
+    pub(crate) replicas: Arc<Replicas>,
     /// The reports that this node's leaders have for the directory.
     settled: Mutex<BTreeMap<GroupId, Settled>>,
     has_settled: Signal,
     /// Whether this node may be writing the first entry of the directory.
     is_founding: AtomicBool,
-    is_leaving: AtomicBool,
     /// The groups that this node does not want to lead now.
     declined: Mutex<Vec<GroupId>>,
     /// The members that have failed to send pulses, and whether they have said that their program has no groups.
@@ -238,26 +223,22 @@ impl Groups {
         are_ready: Arc<AtomicBool>,
         connect: impl FnOnce(Arc<Servers>) -> Core,
     ) -> Result<Arc<Self>, StartError> {
-        replicas::erase_leftovers(&parts).await.map_err(StartError::Storage)?;
-        let local = Arc::new(LocalDirectory::default());
-        let directory_replica = parts.open_directory(DirectoryMachine::new(local.clone())).await?;
-        let client = connect(directory_replica.servers.clone());
+        let definitions = definitions.into_iter().map(|definition| (definition.name.clone(), definition));
+        let (definitions, local) =
+            (Arc::new(BTreeMap::from_iter(definitions)), Arc::new(LocalDirectory::default()));
+        let replicas = Arc::new(Replicas::open(parts.clone(), definitions.clone(), local.clone()).await?);
+        let client = connect(replicas.directory.life.servers.clone());
         let groups = Arc::new(Groups {
             parts,
-            definitions: definitions
-                .into_iter()
-                .map(|definition| (definition.name.clone(), definition))
-                .collect(),
+            definitions,
             rebalances,
             transport,
             local,
-            directory_replica,
             directory_client: Client::of(client),
-            replicas: Replicas::default(),
+            replicas,
             settled: Mutex::default(),
             has_settled: Signal::default(),
             is_founding: AtomicBool::new(false),
-            is_leaving: AtomicBool::new(false),
             declined: Mutex::default(),
             silent: Mutex::default(),
             are_ready,
@@ -265,7 +246,7 @@ impl Groups {
         });
         if let Some(contradiction) = groups.contradiction(&groups.local.get()) {
             groups.close();
-            groups.end().await;
+            groups.replicas.end().await;
             return Err(StartError::Config(contradiction));
         }
         let stopping = groups.clone();
@@ -281,8 +262,8 @@ impl Groups {
         let groups = self.clone();
         self.spawn(async move {
             groups.watch_nodes().await;
-            groups.directory_replica.take_part(&groups.parts, None).await;
-            groups.spawn(groups.clone().follow_directory());
+            groups.replicas.directory.take_part(&groups.parts, None).await;
+            groups.spawn(groups.replicas.clone().follow_directory());
             groups.spawn(groups.clone().survey());
             groups.spawn(groups.clone().report_settled());
             groups.spawn(groups.clone().return_leaderships());
@@ -303,9 +284,8 @@ impl Groups {
         self.first().identity.id
     }
 
-    /// The latest directory, unless it is still empty or describes the cluster before a rescue.
     fn directory(&self) -> Option<Arc<Directory>> {
-        Some(self.local.get()).filter(|directory| directory.cluster == self.first().identity.cluster)
+        self.local.of_cluster(self.first().identity.cluster)
     }
 
     /// Says how the program's definitions contradict the directory, if they do.
@@ -331,62 +311,9 @@ impl Groups {
         })
     }
 
-    /// The servers of a further group, or the reason why this node has none.
-    pub(crate) fn servers_of(&self, group: GroupId) -> Result<Arc<Servers>, String> {
-        match group {
-            DIRECTORY_GROUP => Ok(self.directory_replica.servers.clone()),
-            _ => self.replicas.get(group).map(|hosted| hosted.servers.clone()),
-        }
-    }
-
-    /// All replicas that have started, the directory's first.
-    fn all(&self) -> Vec<Arc<Hosted>> {
-        [self.directory_replica.clone()].into_iter().chain(self.replicas.started()).collect()
-    }
-
-    pub(crate) fn servers(&self) -> Vec<Arc<Servers>> {
-        self.all().iter().map(|hosted| hosted.servers.clone()).collect()
-    }
-
-    /// Hands over all groups that this node leads, before it shuts down. Gives up after a few seconds.
-    pub(crate) async fn hand_over_all(&self) {
-        self.is_leaving.store(true, Ordering::SeqCst);
-        self.parts.not_running.changes.raise();
-        let led = self.all().into_iter().filter(|hosted| hosted.leads());
-        let handing_over = stream::iter(led).for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move {
-            if let Err(refusal) = hosted.instance.changer.hand_over.run_briefly().await {
-                tracing::debug!(
-                    group = hosted.instance.group,
-                    reason = refusal.reason,
-                    "could not hand leadership over"
-                );
-            }
-        });
-        // The other nodes elect leaders for the remaining groups.
-        let _ =
-            runtime::timeout(self.parts.options.election * 10, Box::pin(handing_over) as BoxFuture<'_, ()>)
-                .await;
-    }
-
-    /// Makes all further groups refuse their requests, because the node has stopped.
+    /// Stops the tasks, and makes all further groups refuse their requests, because the node has stopped.
     pub(crate) fn close(&self) {
         drop(self.tasks.abort());
         self.replicas.close();
-        self.all().iter().for_each(|hosted| hosted.close());
-    }
-
-    /// Waits until all further groups have ended. Call [`Groups::close`] first.
-    pub(crate) async fn end(&self) {
-        let ending = stream::iter(self.all())
-            .for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move { hosted.end().await });
-        if runtime::timeout(END_TIMEOUT, Box::pin(ending) as BoxFuture<'_, ()>).await.is_err() {
-            tracing::warn!("the node shuts down while the state machines of some groups are still busy");
-        }
-        self.forget_replicas();
-    }
-
-    /// Frees the memory of the replicas, even if somebody still holds the node's endpoint.
-    pub(crate) fn forget_replicas(&self) {
-        self.replicas.clear();
     }
 }

@@ -90,7 +90,7 @@ impl Groups {
             let after = self.change_first_group(request, progress).await?;
             if cancels && Some(after) == version {
                 // With an old copy of the directory, this node could miss the mark that it must remove.
-                self.directory_replica.instance.catch_up(REPLY_TIMEOUT).await.map_err(|reason| {
+                self.replicas.directory.instance.catch_up(REPLY_TIMEOUT).await.map_err(|reason| {
                     Refusal::temporary(format!("the directory is unavailable: {reason}"))
                 })?;
             }
@@ -365,7 +365,7 @@ impl Groups {
                 || ((repair.is_some() || !placement.is_settled)
                     && placement.replicas().any(|id| nodes.contains(&id.node)))
         });
-        let members = self.directory_replica.instance.replica.position().membership;
+        let members = self.replicas.directory.instance.replica.position().membership;
         // A node that leaves need not become a learner first. It may never have answered.
         let has_followed = wanted(directory, DIRECTORY_GROUP)
             .is_some_and(|(wanted, _)| members.voters == [wanted.voters])

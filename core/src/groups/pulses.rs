@@ -70,14 +70,15 @@ impl Groups {
         );
         let knows_directory = self.knows_directory();
         let has_directory = self.is_founding.load(Ordering::SeqCst)
-            || self.directory_replica.instance.formation.is_formed()
+            || self.replicas.directory.instance.formation.is_formed()
             || knows_directory;
         Pulse {
             run: self.parts.metadata.get().runs.last().map_or(0, |run| run.token),
             term,
             members_at,
             has_directory,
-            takes_leaders: self.are_ready.load(Ordering::Relaxed) && !self.is_leaving.load(Ordering::SeqCst),
+            takes_leaders: self.are_ready.load(Ordering::Relaxed)
+                && !self.replicas.is_leaving.load(Ordering::SeqCst),
             machines: self.definitions.keys().cloned().collect(),
             stopped: self.parts.not_running.list(),
             declined: lock(&self.declined).clone(),

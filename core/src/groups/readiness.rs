@@ -33,7 +33,7 @@ impl Groups {
     /// directory and lost its disk at once. The cluster must then be able to remove it without a directory.
     pub(super) fn has_directory_anywhere(&self) -> bool {
         let has_one = |disk: &_| self.parts.liveness.is_node_up(*disk) && self.had_directory(*disk);
-        self.directory_replica.instance.formation.is_formed()
+        self.replicas.directory.instance.formation.is_formed()
             || self.knows_directory()
             || self.first().consensus.membership().members.keys().any(has_one)
     }
@@ -122,7 +122,7 @@ impl Groups {
     fn has_replaced_lost_disk(&self, directory: &Directory) -> bool {
         let disk = self.disk();
         let is_on_lost_disk = |id: RaftId| id.node == disk.node && !is_on_disk(id, disk);
-        let members = self.directory_replica.instance.replica.position().membership;
+        let members = self.replicas.directory.instance.replica.position().membership;
         let node = directory.nodes.get(&disk.node).filter(|node| node.disk == disk);
         node.is_some_and(|node| !node.should_vote() || (members.is_voter(disk) && !members.is_joint()))
             && directory.index >= self.parts.metadata.get().directory_index

@@ -9,27 +9,48 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use tokio::sync::{Semaphore, oneshot};
 
+use super::directory::{DirectoryMachine, LocalDirectory};
 use super::hosted::{Hosted, NewReplica, SharedParts};
 use super::sleep::Founding;
-use super::{GROUPS_AT_ONCE, Group, Groups};
+use super::{Group, GroupDefinition};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
 use crate::history::MakeService;
-use crate::instance::wiring::spawn_critical;
+use crate::instance::{Servers, spawn_critical};
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Task, lock};
 use crate::replica::stop::Stop;
 use crate::service::panics::contain;
 use crate::write::door::{Door, NameQuota};
 
-/// The replicas of the groups that have a name.
-#[derive(Default)]
-pub(super) struct Replicas(Mutex<State>);
+/// Number of groups that a node starts, stops or hands over at the same time.
+const GROUPS_AT_ONCE: usize = 32;
+
+/// A node that shuts down waits this long for the state machines of its further groups.
+const END_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) const STARTING: &str = "the group is still starting on this node";
+
+/// The replicas of a node's further groups.
+pub(crate) struct Replicas {
+    parts: SharedParts,
+    definitions: Arc<BTreeMap<String, GroupDefinition>>,
+    local: Arc<LocalDirectory>,
+    pub(super) directory: Arc<Hosted>,
+    /// The replicas of the groups that have a name.
+    named: Mutex<State>,
+    /// Whether the node is shutting down, and wants no more leaderships.
+    pub(super) is_leaving: AtomicBool,
+}
 
 #[derive(Default)]
 struct State {
@@ -47,16 +68,28 @@ struct Slot {
 }
 
 impl Replicas {
+    /// Opens the replica of the directory. [`Replicas::follow_directory`] opens the others.
+    pub(super) async fn open(
+        parts: SharedParts,
+        definitions: Arc<BTreeMap<String, GroupDefinition>>,
+        local: Arc<LocalDirectory>,
+    ) -> Result<Self, StartError> {
+        erase_leftovers(&parts).await.map_err(StartError::Storage)?;
+        let directory = parts.open_directory(DirectoryMachine::new(local.clone())).await?;
+        let (named, is_leaving) = Default::default();
+        Ok(Replicas { parts, definitions, local, directory, named, is_leaving })
+    }
+
     /// The replica of a group, or the reason why there is none.
     pub(super) fn get(&self, group: GroupId) -> Result<Arc<Hosted>, String> {
-        match lock(&self.0).slots.get(&group) {
+        match lock(&self.named).slots.get(&group) {
             Some(slot) => slot.opened.clone().unwrap_or_else(|| Err(STARTING.to_owned())),
             None => Err(format!("this node does not host group {group}")),
         }
     }
 
     pub(super) fn started(&self) -> Vec<Arc<Hosted>> {
-        lock(&self.0).slots.values().filter_map(|slot| slot.opened.clone()?.ok()).collect()
+        lock(&self.named).slots.values().filter_map(|slot| slot.opened.clone()?.ok()).collect()
     }
 
     /// The groups whose replica is still opening, or could not open.
@@ -66,56 +99,86 @@ impl Replicas {
             Some(Err(reason)) => Some((*group, Some(reason.clone()))),
             None => Some((*group, None)),
         };
-        lock(&self.0).slots.iter().filter_map(reason).collect()
+        lock(&self.named).slots.iter().filter_map(reason).collect()
     }
 
     pub(super) fn quota(&self, name: &str) -> Option<Arc<NameQuota>> {
-        lock(&self.0).quotas.get(name).cloned()
+        lock(&self.named).quotas.get(name).cloned()
     }
 
-    /// Opens no more replicas.
+    /// All replicas that have started, the directory's first.
+    pub(super) fn all(&self) -> Vec<Arc<Hosted>> {
+        [self.directory.clone()].into_iter().chain(self.started()).collect()
+    }
+
+    pub(crate) fn servers(&self) -> Vec<Arc<Servers>> {
+        self.all().iter().map(|hosted| hosted.life.servers.clone()).collect()
+    }
+
+    /// The servers of a further group, or the reason why this node has none.
+    pub(crate) fn servers_of(&self, group: GroupId) -> Result<Arc<Servers>, String> {
+        match group {
+            DIRECTORY_GROUP => Ok(self.directory.life.servers.clone()),
+            _ => self.get(group).map(|hosted| hosted.life.servers.clone()),
+        }
+    }
+
+    /// Hands over all groups that this node leads, before it shuts down. Gives up after a few seconds.
+    pub(crate) async fn hand_over_all(&self) {
+        // The pulses tell the other nodes not to hand these groups back.
+        self.is_leaving.store(true, Ordering::SeqCst);
+        self.parts.not_running.changes.raise();
+        let led =
+            self.all().into_iter().map(|hosted| hosted.instance.clone()).filter(|instance| instance.leads());
+        let handing_over = stream::iter(led).for_each_concurrent(GROUPS_AT_ONCE, |instance| async move {
+            if let Err(refusal) = instance.changer.hand_over.run_briefly().await {
+                tracing::debug!(
+                    group = instance.group,
+                    reason = refusal.reason,
+                    "could not hand leadership over"
+                );
+            }
+        });
+        // The other nodes elect leaders for the remaining groups.
+        let _ =
+            runtime::timeout(self.parts.options.election * 10, Box::pin(handing_over) as BoxFuture<'_, ()>)
+                .await;
+    }
+
+    /// Opens no more replicas, and halts those that have started.
     pub(super) fn close(&self) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.named);
         state.is_closed = true;
         state.slots.values().filter_map(|slot| slot.opening.as_ref()).for_each(Task::abort);
+        drop(state);
+        self.all().iter().for_each(|hosted| hosted.life.halt());
     }
 
-    pub(super) fn clear(&self) {
-        let slots = std::mem::take(&mut lock(&self.0).slots);
+    /// Waits until all replicas have ended. Call [`Replicas::close`] first.
+    pub(crate) async fn end(&self) {
+        let ending = stream::iter(self.all())
+            .for_each_concurrent(GROUPS_AT_ONCE, |hosted| async move { hosted.life.end().await });
+        if runtime::timeout(END_TIMEOUT, Box::pin(ending) as BoxFuture<'_, ()>).await.is_err() {
+            tracing::warn!("the node shuts down while the state machines of some groups are still busy");
+        }
+        self.forget();
+    }
+
+    /// Frees the memory of the replicas, even if somebody still holds the node's endpoint.
+    pub(crate) fn forget(&self) {
+        let slots = std::mem::take(&mut lock(&self.named).slots);
         drop(slots);
     }
-}
 
-pub(super) const STARTING: &str = "the group is still starting on this node";
-
-/// Erases the data of all groups that the metadata does not list.
-pub(super) async fn erase_leftovers(parts: &SharedParts) -> io::Result<()> {
-    let mut leftovers = parts.stores.stored().await?;
-    let has_list = {
-        let metadata = parts.metadata.get();
-        leftovers.retain(|group| *group != DIRECTORY_GROUP && !metadata.replicas.contains_key(group));
-        metadata.directory_index > 0 || !metadata.replicas.is_empty()
-    };
-    if !has_list && !leftovers.is_empty() {
-        return Err(io::Error::other(format!(
-            "the data directory holds {} groups, but the file `metadata`, which lists them, is lost: replace this member",
-            leftovers.len()
-        )));
-    }
-    crate::sometimes!(!leftovers.is_empty(), "a starting node erases a group that has moved away");
-    parts.stores.erase(leftovers).await
-}
-
-impl Groups {
     /// Keeps the replicas in line with the directory, until the node stops.
     pub(super) async fn follow_directory(self: Arc<Self>) {
         let turns = Arc::new(Semaphore::new(GROUPS_AT_ONCE));
         loop {
             let changes = self.local.changes.count();
-            if let Some(directory) = self.directory()
+            if let Some(directory) = self.local.of_cluster(self.parts.first.identity.cluster)
                 && let Err(error) = self.update_list(&directory).await
             {
-                return self.first().stop.set(Stopped::Storage(error.to_string()));
+                return self.parts.first.stop.set(Stopped::Storage(error.to_string()));
             }
             self.open_listed(&self.local.get(), &turns);
             self.local.changes.after(changes).await;
@@ -125,7 +188,7 @@ impl Groups {
     /// Takes the list of replicas from the directory. Erases the replicas that are not in it.
     async fn update_list(&self, directory: &Directory) -> io::Result<()> {
         let own = |(group, placement): (&GroupId, &Placement)| {
-            Some((*group, placement.replica_on(self.disk())?.incarnation))
+            Some((*group, placement.replica_on(self.parts.first.identity.id)?.incarnation))
         };
         let wanted: BTreeMap<GroupId, u64> = directory.placements.iter().filter_map(own).collect();
         let (index, metadata) = (directory.index, &self.parts.metadata);
@@ -143,6 +206,7 @@ impl Groups {
         };
         if !gone.is_empty() {
             crate::sometimes!("a node erases a group that has moved away");
+            // End the replicas, remove them from the list, and only then erase their data.
             for group in &gone {
                 self.end_replica(*group).await;
             }
@@ -154,18 +218,19 @@ impl Groups {
             unlist.await?;
             self.parts.stores.erase(gone).await?;
         }
+        // A new replica starts only after it is on the list.
         metadata.change(move |metadata| (metadata.replicas, metadata.directory_index) = (wanted, index)).await
     }
 
     async fn end_replica(&self, group: GroupId) {
-        let opening = lock(&self.replicas.0).slots.get_mut(&group).and_then(|slot| slot.opening.take());
+        let opening = lock(&self.named).slots.get_mut(&group).and_then(|slot| slot.opening.take());
         if let Some(opening) = opening {
             opening.abort();
             opening.ended().await;
         }
-        let slot = lock(&self.replicas.0).slots.remove(&group);
+        let slot = lock(&self.named).slots.remove(&group);
         if let Some(Ok(hosted)) = slot.and_then(|slot| slot.opened) {
-            hosted.end().await;
+            hosted.life.end().await;
         }
         self.parts.not_running.remove(group);
     }
@@ -173,24 +238,27 @@ impl Groups {
     /// Begins to open all listed replicas that are not open yet, and whose name the directory knows.
     fn open_listed(self: &Arc<Self>, directory: &Arc<Directory>, turns: &Arc<Semaphore>) {
         let listed = self.parts.metadata.get().replicas.clone();
-        let mut state = lock(&self.replicas.0);
+        let mut state = lock(&self.named);
         for (group, incarnation) in listed {
             if state.is_closed || state.slots.contains_key(&group) {
                 continue;
             }
             let Some((text, name)) = directory.name_of(group) else { continue };
             let quota = state.quotas.entry(text.clone()).or_insert_with(|| self.new_quota(text, name));
-            let (id, door) = (RaftId::new(self.disk().node, incarnation), Arc::new(Door::new(quota.clone())));
+            let (id, door) = (
+                RaftId::new(self.parts.first.identity.id.node, incarnation),
+                Arc::new(Door::new(quota.clone())),
+            );
             let founding = directory.placements.get(&group).and_then(|placement| Founding::of(placement, id));
             let first_voters = founding.and_then(Founding::early_entry);
             let (label, shares) = (directory.label(group), self.parts.shares.of_name(text));
             let new = NewReplica { group, id, label, door: Some(door), shares, first_voters };
-            let (groups, directory, turns) = (self.clone(), directory.clone(), turns.clone());
-            let opening = spawn_critical(&self.first().stop, async move {
+            let (this, directory, turns) = (self.clone(), directory.clone(), turns.clone());
+            let opening = spawn_critical(&self.parts.first.stop, async move {
                 let turn = turns.acquire().await;
-                let mut opening = pin!(groups.open_replica(new, &directory));
+                let mut opening = pin!(this.open_replica(new, &directory));
                 // A slow group gives up its turn, so that it does not hold up the others.
-                if runtime::timeout(groups.parts.options.election, &mut opening).await.is_err() {
+                if runtime::timeout(this.parts.options.election, &mut opening).await.is_err() {
                     drop(turn);
                     opening.await;
                 }
@@ -201,7 +269,7 @@ impl Groups {
 
     fn new_quota(&self, text: &str, name: &Name) -> Arc<NameQuota> {
         let refusals =
-            self.first().replica.telemetry().labels.and("name", text).counter(metrics::LIMITED_COMMANDS);
+            self.parts.first.replica.telemetry().labels.and("name", text).counter(metrics::LIMITED_COMMANDS);
         refusals.increment(0);
         let quota = NameQuota::new(text.to_owned(), refusals);
         quota.set(name.limits, 1.0 / f64::from(name.count));
@@ -217,7 +285,7 @@ impl Groups {
             summary
         });
         let hosted = {
-            let mut state = lock(&self.replicas.0);
+            let mut state = lock(&self.named);
             let is_closed = state.is_closed;
             let Some(slot) = state.slots.get_mut(&group).filter(|_| !is_closed) else { return };
             slot.opened.insert(opened).clone()
@@ -255,4 +323,22 @@ impl Groups {
             error => Stopped::Internal(error.to_string()),
         })
     }
+}
+
+/// Erases the data of all groups that the metadata does not list.
+async fn erase_leftovers(parts: &SharedParts) -> io::Result<()> {
+    let mut leftovers = parts.stores.stored().await?;
+    let has_list = {
+        let metadata = parts.metadata.get();
+        leftovers.retain(|group| *group != DIRECTORY_GROUP && !metadata.replicas.contains_key(group));
+        metadata.directory_index > 0 || !metadata.replicas.is_empty()
+    };
+    if !has_list && !leftovers.is_empty() {
+        return Err(io::Error::other(format!(
+            "the data directory holds {} groups, but the file `metadata`, which lists them, is lost: replace this member",
+            leftovers.len()
+        )));
+    }
+    crate::sometimes!(!leftovers.is_empty(), "a starting node erases a group that has moved away");
+    parts.stores.erase(leftovers).await
 }

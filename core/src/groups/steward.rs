@@ -40,10 +40,10 @@ impl Groups {
             let news = self.parts.liveness.changes.count() + self.parts.not_running.changes.count();
             let changes = self.local.changes.count();
             members.now();
-            let is_formed = self.directory_replica.instance.formation.is_formed();
+            let is_formed = self.replicas.directory.instance.formation.is_formed();
             let outcome = match is_formed {
                 false => self.found_directory().await,
-                true if self.directory_replica.leads() => {
+                true if self.replicas.directory.instance.leads() => {
                     self.update_directory(planned != Some((changes, news))).await
                 }
                 true => Err(Refusal::temporary("another node leads the directory")),
@@ -124,7 +124,7 @@ impl Groups {
             return Err(Refusal::temporary("not all nodes are ready for the directory"));
         }
         self.is_founding.store(true, Ordering::SeqCst);
-        let (directory, founders) = (&self.directory_replica.instance, &membership.voters[0]);
+        let (directory, founders) = (&self.replicas.directory.instance, &membership.voters[0]);
         let founded = match (first.consensus.leadership() == leadership, directory.log.state().vote) {
             // An earlier founder has lost its disk before it could send its first entry.
             (true, Some(vote)) => directory.consensus.initialize_after(vote, founders.clone()).await,
@@ -180,7 +180,7 @@ impl Groups {
 
     /// Gives this cluster's id to a new directory, or to the directory of the cluster before a rescue or an import.
     async fn adopt_directory(&self) -> Result<(), Refusal> {
-        let instance = &self.directory_replica.instance;
+        let instance = &self.replicas.directory.instance;
         // This replica may only be behind. It must not adopt a directory twice.
         instance.catch_up(self.parts.options.election * 2).await.map_err(Refusal::temporary)?;
         let (directory, cluster) = (self.local.get(), self.first().identity.cluster);

@@ -34,7 +34,7 @@ impl Groups {
         let (mut readiness, mut next_metrics) = (Readiness::default(), Instant::now());
         loop {
             let (changes, leaderships) = (self.local.changes.count(), self.parts.leaderships.count());
-            let replicas = self.all();
+            let replicas = self.replicas.all();
             let declining = replicas
                 .iter()
                 .filter(|hosted| hosted.instance.consensus.on_demand().is_some_and(OnDemand::declines));
@@ -42,7 +42,7 @@ impl Groups {
             if let Some(directory) = self.directory() {
                 replicas
                     .iter()
-                    .filter(|hosted| hosted.leads())
+                    .filter(|hosted| hosted.instance.leads())
                     .for_each(|hosted| self.tend(hosted, &directory));
                 self.keep_limits(&replicas, &directory);
                 self.update_readiness(&mut readiness, &replicas, &directory);
@@ -73,7 +73,7 @@ impl Groups {
                 replicas[from..].iter().take_while(|hosted| name.groups().contains(&hosted.instance.group));
             let led = of_name
                 .inspect(|hosted| keep_state_limit(hosted, name))
-                .filter(|hosted| hosted.leads())
+                .filter(|hosted| hosted.instance.leads())
                 .count();
             if let Some(quota) = self.replicas.quota(text) {
                 quota.set(name.limits, led.max(1) as f64 / f64::from(name.count));
@@ -101,7 +101,7 @@ impl Groups {
             let activity = ReplicaActivity::Stopped(failure.unwrap_or_else(|| STARTING.to_owned()));
             ReplicaStatus { group, role: Role::Follower, term: 0, leader: None, applied: 0, activity }
         });
-        let statuses = self.all().into_iter().map(|hosted| status(&hosted.instance)).chain(unopened);
+        let statuses = self.replicas.all().into_iter().map(|hosted| status(&hosted.instance)).chain(unopened);
         statuses.map(|status| (status.group, status)).collect()
     }
 

@@ -6,13 +6,13 @@
 //! | `lifecycle` | opens an instance, lets it take part, watches it for failures, and ends it |
 //! | `wiring` | builds the parts, and starts their tasks |
 //! | `supervisor` | watches the instance's role and membership |
-//! | `shutdown` | the order in which the parts end |
+//! | `tasks` | tasks that end together |
 
 mod options;
-pub(crate) mod lifecycle;
-pub(crate) mod wiring;
+mod lifecycle;
+mod wiring;
 pub(crate) mod supervisor;
-pub(crate) mod shutdown;
+mod tasks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::peers::Peers;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::{ClusterInfo, Member, Status};
+use crate::ports::transport::{ClusterInfo, Member, Role, Status};
 use crate::raft::Consensus;
 use crate::raft::snapshots::{SnapshotInstaller, SnapshotManagerHandle};
 use crate::read::query_server::QueryServer;
@@ -37,8 +37,11 @@ use crate::read::subscription_server::Source;
 use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::write::proposal::Proposal;
+pub(crate) use lifecycle::Lifecycle;
 pub use options::Options;
 use supervisor::LeaderContact;
+pub(crate) use tasks::{Tasks, spawn_critical};
+pub(crate) use wiring::{Foundation, GroupKind};
 
 /// The parts with which the node's own tasks observe and steer one group. Holding them does not keep the group running.
 pub(crate) struct Instance {
@@ -120,6 +123,11 @@ impl Instance {
         let key =
             if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
         ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
+    }
+
+    /// Whether this instance runs, and leads its group.
+    pub(crate) fn leads(&self) -> bool {
+        self.consensus.leadership().role == Role::Leader && self.stop.get().is_none()
     }
 
     /// Whether this group has a leader, and the pulses say that this leader and a majority run.

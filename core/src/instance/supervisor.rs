@@ -9,18 +9,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::Instance;
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
-use crate::format::identity::GroupId;
-use crate::formation::Formation;
-use crate::members::changer::Changer;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
-use crate::peers::Peers;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{AppendRequest, Role};
-use crate::raft::Consensus;
-use crate::replica::stop::Stop;
 use crate::write::planner::Planner;
 
 /// The last message from a leader.
@@ -97,13 +92,7 @@ struct Progress {
 
 /// See the module.
 pub(crate) struct Supervisor {
-    pub(crate) group: GroupId,
-    pub(crate) consensus: Consensus,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) changer: Arc<Changer>,
-    pub(crate) formation: Arc<Formation>,
-    pub(crate) leader_contact: Arc<LeaderContact>,
-    pub(crate) stop: Arc<Stop>,
+    pub(crate) instance: Arc<Instance>,
     pub(crate) planner: Arc<Planner>,
     pub(crate) election: Duration,
 }
@@ -111,27 +100,28 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Runs until consensus has stopped.
     pub(crate) async fn run(self) {
-        let mut watch = self.consensus.watch();
+        let Instance { group, consensus, peers, changer, formation, leader_contact, stop, .. } =
+            &*self.instance;
+        let mut watch = consensus.watch();
         // In the further groups, the directory takes care of lost disks and of removals.
-        let is_first = self.consensus.on_demand().is_none();
-        let mut replaces_disk = self.formation.replaces() || !is_first;
+        let is_first = consensus.on_demand().is_none();
+        let mut replaces_disk = formation.replaces() || !is_first;
         let mut was_member = false;
         let now = Instant::now();
         let mut progress = Progress { reached: 0, at: now, tolerance: 1, handed_over: now };
         loop {
-            let membership = self.consensus.membership();
-            self.peers.update_addresses(&membership);
-            if !replaces_disk && self.formation.takes_part() && is_replacing(self.peers.local(), &membership)
-            {
+            let membership = consensus.membership();
+            peers.update_addresses(&membership);
+            if !replaces_disk && formation.takes_part() && is_replacing(peers.local(), &membership) {
                 crate::sometimes!("a disk replacement continues after a restart");
                 replaces_disk = true;
-                runtime::spawn(replace_lost_disk(self.consensus.clone(), self.peers.clone(), self.group));
+                runtime::spawn(replace_lost_disk(consensus.clone(), peers.clone(), *group));
             }
             if is_first
                 && !was_member
-                && let Ok((_, committed)) = self.consensus.membership_committed().await
+                && let Ok((_, committed)) = consensus.membership_committed().await
             {
-                was_member = committed.members.contains_key(&self.peers.local());
+                was_member = committed.members.contains_key(&peers.local());
             }
             let role = watch.now().role;
             if role != Role::Leader {
@@ -141,34 +131,32 @@ impl Supervisor {
             match role {
                 Role::Leader if self.is_stuck(&mut progress) => self.hand_over(&mut progress).await,
                 Role::Leader => {
-                    self.changer.finish().await;
-                    self.changer.upgrade_versions().await;
+                    changer.finish().await;
+                    changer.upgrade_versions().await;
                 }
                 // After three election timeouts there should be a new leader, and a leader contacts every member. This node has heard from
                 // no leader, so it may have been removed.
-                _ if is_first && self.leader_contact.silence() > self.election * 3 => {
-                    if let Some(removal) =
-                        self.formation.removal(&self.consensus, &self.peers, was_member).await
-                    {
+                _ if is_first && leader_contact.silence() > self.election * 3 => {
+                    if let Some(removal) = formation.removal(consensus, peers, was_member).await {
                         crate::sometimes!("a node finds out that it was removed");
-                        return self.stop.set(Stopped::Removed(removal));
+                        return stop.set(Stopped::Removed(removal));
                     }
-                    self.leader_contact.now();
+                    leader_contact.now();
                 }
                 _ => {}
             }
             // The watch announces changes of the leadership and of the membership.
-            if self.consensus.is_asleep() {
+            if consensus.is_asleep() {
                 tokio::select! {
                     biased;
                     _ = watch.changed() => {}
-                    () = self.consensus.until_awake() => {}
+                    () = consensus.until_awake() => {}
                 }
                 progress.at = Instant::now();
             } else {
                 let _ = runtime::timeout(self.election, watch.changed()).await;
             }
-            if watch.has_ended() || self.consensus.fatal().is_some() {
+            if watch.has_ended() || consensus.fatal().is_some() {
                 return;
             }
         }
@@ -177,9 +165,9 @@ impl Supervisor {
     /// Whether this node's service is stuck. There are two cases. First, the replica has committed entries to apply, but has made no
     /// progress for too long. Second, a primary has been busy with one request for too long, or cannot clone its service.
     fn is_stuck(&self, progress: &mut Progress) -> bool {
-        let replica = &self.changer.replica;
+        let replica = &self.instance.replica;
         let (reached, now) = (replica.reached(), Instant::now());
-        let is_idle = replica.position().last >= self.changer.log.state().committed;
+        let is_idle = replica.position().last >= self.instance.log.state().committed;
         if is_idle || reached != progress.reached {
             (progress.reached, progress.at) = (reached, now);
         }
@@ -188,7 +176,7 @@ impl Supervisor {
         }
         let since = self
             .planner
-            .stuck_since(self.consensus.leadership().term)
+            .stuck_since(self.instance.consensus.leadership().term)
             .map_or(progress.at, |since| since.min(progress.at));
         let usual = if replica.is_cloning() { CLONE_ELECTION_TIMEOUTS } else { STUCK_ELECTION_TIMEOUTS };
         since.until(now) > self.election * usual * progress.tolerance
@@ -201,10 +189,10 @@ impl Supervisor {
             warn,
             "the state machine is stuck in a query, a command or a request: handing leadership over to another node"
         );
-        if let Some(on_demand) = self.consensus.on_demand() {
+        if let Some(on_demand) = self.instance.consensus.on_demand() {
             on_demand.decline_for(self.election * DECLINE_ELECTION_TIMEOUTS * progress.tolerance);
         }
-        match self.changer.hand_over.run(None).await {
+        match self.instance.changer.hand_over.run(None).await {
             Ok(successor) => {
                 crate::sometimes!("a stuck leader hands over");
                 crate::throttled!(warn, leader = successor.node, "handed leadership over to another node");

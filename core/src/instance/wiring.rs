@@ -1,32 +1,30 @@
 //! Connects the parts of an instance.
 
-use std::collections::BTreeSet;
-use std::future::Future;
-use std::panic::AssertUnwindSafe;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::FutureExt;
-
-use super::shutdown::Tasks;
 use super::supervisor::{LeaderContact, Supervisor};
-use super::{Instance, Options, Servers};
-use crate::audit::{Audited, check_not_diverged};
-use crate::error::{StartError, Stopped};
-use crate::format::identity::{GroupId, Identity};
+use super::{Instance, Options, Servers, Tasks, spawn_critical};
+use crate::audit::{Audit, Audited, check_not_diverged};
+use crate::error::StartError;
+use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::formation::{Formation, IfEmpty, listen_time};
-use crate::history::{History, KeepSettings, LivePast, NodeHistory};
+use crate::history::{History, KeepSettings, LivePast, NodeHistory, origin_of};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
 use crate::peers::Peers;
+use crate::peers::cluster::Cluster;
+use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
+use crate::peers::shares::Shares;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
-use crate::ports::runtime::{self, Task};
+use crate::ports::runtime::Worker;
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::Confirm;
+use crate::ports::transport::{Confirm, Transport};
 use crate::raft::snapshots::{Provenance, SnapshotFetcher, SnapshotInstaller, SnapshotManager};
 use crate::raft::{Consensus, ConsensusConfig};
 use crate::read::other_logs::OtherLogs;
@@ -34,13 +32,12 @@ use crate::read::query_server::QueryServer;
 use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
 use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
-use crate::replica::Replica;
+use crate::replica::digests::Digests;
 use crate::replica::stop::Stop;
-use crate::service::Model;
-use crate::service::panics::panic_text;
+use crate::replica::{Replica, SnapshotPolicy, Surroundings};
+use crate::service::Erased;
 use crate::write::door::Door;
 use crate::write::planner::Planner;
-use crate::write::proposal::Proposal;
 use crate::write::proposer::{Proposer, Tokens};
 
 /// The parts from which a node builds one of its groups.
@@ -53,47 +50,84 @@ pub(crate) struct Foundation {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) metadata: Arc<NodeMetadata>,
     pub(crate) shared_history: Arc<NodeHistory>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) stop: Arc<Stop>,
 }
 
-/// Says whether a group is the node's first one.
+/// All that differs between the node's first group and its further groups.
 pub(crate) enum GroupKind {
-    First(IfEmpty),
-    /// One of the [further groups](crate::groups). The directory has no door.
-    Further(Option<Arc<Door>>),
+    /// The fields are those of [`Parts`](crate::node::Parts).
+    First {
+        if_empty: IfEmpty,
+        transport: Arc<dyn Transport>,
+        members: BTreeMap<NodeId, String>,
+        contacts: Vec<String>,
+    },
+    /// One of the [further groups](crate::groups). It uses the connections and the metrics of the first group. The directory has no door.
+    Further {
+        first: Arc<Instance>,
+        label: String,
+        door: Option<Arc<Door>>,
+        worker: Worker,
+        liveness: Arc<Liveness>,
+        shares: Arc<Shares>,
+    },
 }
 
 impl Foundation {
-    /// Starts consensus and the group's tasks. Returns when the replica has applied all records that it knows to be committed.
-    pub(crate) async fn start(self, tasks: &Tasks) -> Result<Arc<Servers>, StartError> {
-        let provenance = self.prepare_audit().await?;
-        let Foundation {
-            identity,
-            group,
-            kind,
-            options,
-            log,
-            snapshots,
-            metadata,
-            shared_history,
-            peers,
-            replica,
-            stop,
-        } = self;
-        let (if_empty, door, is_further) = match kind {
-            GroupKind::First(if_empty) => (if_empty, None, false),
-            GroupKind::Further(door) => (IfEmpty::Wait, door, true),
+    /// Builds the parts, and starts their tasks. Returns when the replica has applied all records that it knows to be committed.
+    pub(super) async fn start(self, Erased(machine): Erased, tasks: &Tasks) -> Result<Servers, StartError> {
+        let Foundation { identity, group, kind, options, log, snapshots, metadata, shared_history } = self;
+        let Options { heartbeat, election, wall_clock, keep, keep_records, .. } = options;
+        let is_further = matches!(kind, GroupKind::Further { .. });
+
+        // The replica and the peers come first, because consensus needs them.
+        let (stop, surroundings) = match &kind {
+            GroupKind::First { .. } => (Stop::default(), Surroundings::of_first_group(&identity)),
+            GroupKind::Further { first, label, worker, .. } => {
+                let (origin, telemetry) =
+                    (origin_of(identity.origin(), group), first.replica.telemetry().for_group(label.clone()));
+                (Stop::of_group(label.clone()), Surroundings { origin, worker: worker.clone(), telemetry })
+            }
         };
-        let Options { heartbeat, election, wall_clock, .. } = options;
-        let config = ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further };
+        let (stop, policy) = (Arc::new(stop), snapshot_policy(&options));
+        let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
+        let replica =
+            Arc::new(Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings));
+        if options.applies_in_place {
+            replica.allow_in_place();
+        }
+        let (peers, if_empty, door) = match kind {
+            GroupKind::First { if_empty, transport, members, contacts } => {
+                let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
+                (
+                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts),
+                    if_empty,
+                    None,
+                )
+            }
+            GroupKind::Further { first, door, liveness, shares, .. } => {
+                (first.peers.for_group(group, &identity, liveness, shares), IfEmpty::Wait, door)
+            }
+        };
+        let peers = Arc::new(peers);
+
+        // Refuse a replica that the audit has stopped. Otherwise tell the audit where the replica's state comes from.
+        check_not_diverged(&metadata, group, identity.id, options.audit)?;
+        let incarnation = identity.id.incarnation;
+        let provenance =
+            Provenance { group, incarnation, replica: replica.clone(), metadata: metadata.clone() };
+        let loaded = snapshots.list().last().map(|newest| newest.index);
+        provenance.recall(loaded, log.state().last_index).await.map_err(StartError::Storage)?;
+
+        // Consensus restores the newest snapshot, and applies the committed entries after it.
         let past = LivePast { log: log.clone(), snapshots: snapshots.clone(), replica: replica.clone() };
-        let Options { keep, keep_records, history_log_bytes: log_bytes, .. } = options;
-        let keep = KeepSettings { group, keep, log_bytes, keep_records, wall_clock };
+        let keep =
+            KeepSettings { group, keep, log_bytes: options.history_log_bytes, keep_records, wall_clock };
         let history = Arc::new(History::new(shared_history, past, keep));
-        let name = identity.cluster_name.clone();
-        let consensus = Consensus::start(
+        let (name, config) = (
+            identity.cluster_name.clone(),
+            ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further },
+        );
+        let starting = Consensus::start(
             name,
             group,
             config,
@@ -101,260 +135,141 @@ impl Foundation {
             log.clone(),
             snapshots.clone(),
             replica.clone(),
-        )
-        .await
-        .map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+        );
+        let consensus = starting.await.map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
+
+        // Nothing fails or waits from here on. So no task is left behind without an owner.
         let (cluster, versions) = (peers.cluster().clone(), replica.supported());
         let listen_time = listen_time(&identity, election, options.listens_before_founding);
         let formation =
             Formation::new(identity.clone(), cluster, log.clone(), metadata, if_empty, versions, listen_time);
         let formation = Arc::new(if is_further { formation.further() } else { formation });
-        let model = replica.model();
-        let wiring = Wiring {
-            identity,
-            group,
-            options,
-            log,
-            snapshots,
-            peers,
-            consensus,
-            formation,
-            replica,
-            stop,
-            door,
-            history,
-            provenance,
-        };
-        Ok(wiring.start(model, tasks))
-    }
-
-    /// Refuses a replica that the audit has stopped. Otherwise tells the audit where the replica's state comes from.
-    async fn prepare_audit(&self) -> Result<Provenance, StartError> {
-        let Foundation { identity, group, options, log, snapshots, metadata, replica, .. } = self;
-        check_not_diverged(metadata, *group, identity.id, options.audit)?;
-        let (incarnation, replica, metadata) = (identity.id.incarnation, replica.clone(), metadata.clone());
-        let provenance = Provenance { group: *group, incarnation, replica, metadata };
-        let loaded = snapshots.list().last().map(|newest| newest.index);
-        provenance.recall(loaded, log.state().last_index).await.map_err(StartError::Storage)?;
-        Ok(provenance)
-    }
-}
-
-/// The first parts of a group. [`Wiring::start`] builds the other parts from these.
-struct Wiring {
-    identity: Identity,
-    group: GroupId,
-    options: Options,
-    log: Arc<dyn LogStore>,
-    snapshots: Arc<dyn SnapshotStore>,
-    peers: Arc<Peers>,
-    consensus: Consensus,
-    formation: Arc<Formation>,
-    replica: Arc<Replica>,
-    stop: Arc<Stop>,
-    door: Option<Arc<Door>>,
-    history: Arc<History>,
-    provenance: Provenance,
-}
-
-impl Wiring {
-    /// Starts the instance's tasks.
-    fn start(self, model: Model, tasks: &Tasks) -> Arc<Servers> {
-        let election = self.options.election;
-        let queue = Arc::new(Queue::default());
-        let planner = Arc::new(Planner::new(model, self.stop.clone()));
         let pause = Arc::new(ProposalPause::default());
-        let version_upgrade = Arc::new(VersionUpgrade::default());
-        let changer = self.changer(pause.clone(), version_upgrade.clone());
-        let proposer = self.proposer(&queue, &planner, pause, version_upgrade);
-        let (reads, lease_reads) = (Arc::new(ReadRounds::default()), Arc::new(ReadRounds::default()));
-        let (snapshot_manager, source) = self.source(lease_reads.clone());
-        let stop = self.stop.clone();
-        let formation = self.formation.clone();
-        let takes_part = async move { formation.wait_to_take_part().await };
-        tasks.add(spawn_critical(&stop, self.consensus.clone().enable_elections(takes_part, election / 2)));
-        tasks.add(spawn_critical(&stop, proposer.run()));
-        let rounds = self.serve_reads(&reads, &lease_reads, tasks);
-        let (id, build) = (self.identity.id, self.options.build);
-        let audit =
-            Arc::new(Audited::new(self.group, id, build, self.consensus.clone(), &source, stop.clone()));
-        let query_server = QueryServer::new(self.replica.clone(), reads.clone(), lease_reads, stop.clone());
-        let (snapshots, provenance) = (self.snapshots, self.provenance);
-        let receiving = Arc::new(SnapshotInstaller { snapshots, provenance, transfers: AtomicU64::new(0) });
-        let instance = Arc::new(Instance {
-            identity: self.identity,
-            group: self.group,
-            formation: self.formation,
-            consensus: self.consensus,
-            peers: self.peers,
-            replica: self.replica,
-            log: self.log,
-            snapshots: source.snapshots.clone(),
-            history: self.history,
-            queue,
-            changer,
-            leader_contact: Arc::new(LeaderContact::default()),
-            stop: self.stop,
-            reads,
-        });
-        tasks.add(spawn_critical(&stop, snapshot_manager.run()));
-        tasks.add(spawn_critical(&stop, supervisor(&instance, planner, election).run()));
-        Arc::new(Servers { instance, query_server, rounds, receiving, source, audit })
-    }
-
-    fn proposer(
-        &self,
-        queue: &Arc<Queue<Proposal>>,
-        planner: &Arc<Planner>,
-        pause: Arc<ProposalPause>,
-        version_upgrade: Arc<VersionUpgrade>,
-    ) -> Proposer {
-        Proposer {
-            origin: self.replica.origin(),
-            group: self.group,
-            consensus: self.consensus.clone(),
-            replica: self.replica.clone(),
-            planner: planner.clone(),
-            peers: self.peers.clone(),
-            queue: queue.clone(),
-            pause,
-            tokens: Tokens::new(&self.identity),
-            upgrade: version_upgrade,
-            door: self.door.clone(),
-        }
-    }
-
-    /// Starts the tasks that find read indexes.
-    fn serve_reads(
-        &self,
-        reads: &Arc<ReadRounds>,
-        lease_reads: &Arc<ReadRounds>,
-        tasks: &Tasks,
-    ) -> Arc<RoundRunner> {
-        let (log, formation, stop) = (self.log.clone(), self.formation.clone(), self.stop.clone());
-        let own_term = Box::new(move || {
-            let vote = formation.takes_part().then(|| log.state().vote)??;
-            // After this node has stopped, another run may vote from the same directory.
-            stop.get().is_none().then_some(vote.term)
-        });
-        let election = self.options.election;
-        let rounds = Arc::new(RoundRunner::new(
-            self.consensus.clone(),
-            self.peers.clone(),
-            own_term,
-            election * 3 / 4,
-        ));
-        for (reads, confirm) in [(reads.clone(), Confirm::Quorum), (lease_reads.clone(), Confirm::Lease)] {
-            let rounds = rounds.clone();
-            tasks.add(spawn_critical(&self.stop, async move {
-                reads.run(election, || rounds.run(confirm)).await
-            }));
-        }
-        tasks.add(spawn_critical(
-            &self.stop,
-            ask_for_prompt_commits(self.consensus.clone(), self.replica.clone(), lease_reads.clone()),
-        ));
-        rounds
-    }
-
-    /// Creates the [`Changer`], which handles members, handovers and version upgrades.
-    fn changer(&self, pause: Arc<ProposalPause>, version_upgrade: Arc<VersionUpgrade>) -> Arc<Changer> {
-        let election = self.options.election;
-        let hand_over = Arc::new(HandOver {
-            consensus: self.consensus.clone(),
-            peers: self.peers.clone(),
-            log: self.log.clone(),
+        let hand_over = HandOver {
+            consensus: consensus.clone(),
+            peers: peers.clone(),
+            log: log.clone(),
             pause,
             election,
-        });
-        Arc::new(Changer {
-            model: self.identity.model,
-            consensus: self.consensus.clone(),
-            peers: self.peers.clone(),
-            log: self.log.clone(),
-            replica: self.replica.clone(),
-            hand_over,
-            version_upgrade,
+        };
+        let changer = Arc::new(Changer {
+            model: identity.model,
+            consensus: consensus.clone(),
+            peers: peers.clone(),
+            log: log.clone(),
+            replica: replica.clone(),
+            hand_over: Arc::new(hand_over),
+            version_upgrade: Arc::new(VersionUpgrade::default()),
             election,
             current_change: Mutex::new(None),
-        })
-    }
-
-    /// Creates the snapshot manager, and the source from which the node serves subscribers.
-    fn source(&self, reads: Arc<ReadRounds>) -> (SnapshotManager, Arc<Source>) {
-        let fetcher = self.options.snapshot_fetch_timeout.map(|timeout| SnapshotFetcher {
-            consensus: self.consensus.clone(),
-            replica: self.replica.clone(),
-            log: self.log.clone(),
-            snapshots: self.snapshots.clone(),
-            peers: self.peers.clone(),
-            provenance: self.provenance.clone(),
+        });
+        let fetcher = options.snapshot_fetch_timeout.map(|timeout| SnapshotFetcher {
+            consensus: consensus.clone(),
+            replica: replica.clone(),
+            log: log.clone(),
+            snapshots: snapshots.clone(),
+            peers: peers.clone(),
+            provenance: provenance.clone(),
             timeout,
             failed: BTreeSet::new(),
         });
-        let (snapshot_manager, handle) = SnapshotManager::new(
-            self.consensus.clone(),
-            self.history.clone(),
-            self.peers.clone(),
-            self.options.keep_records,
-            fetcher,
-        );
-        let others =
-            OtherLogs { group: self.group, consensus: self.consensus.clone(), peers: self.peers.clone() };
-        let (consensus, peers) = (self.consensus.clone(), self.peers.clone());
-        let trusts_leader = Box::new(move || {
-            // A voter that this node cannot hear may have become the leader.
-            let hears_all = || consensus.membership().voters.iter().flatten().all(|id| peers.seems_up(*id));
-            consensus.is_asleep() && consensus.leadership().leader.is_some() && hears_all()
-        });
-        let (replica, log) = (self.replica.clone(), self.log.clone());
-        let source = Source {
+        let receiving = SnapshotInstaller { snapshots, provenance, transfers: AtomicU64::new(0) };
+        let (snapshot_manager, snapshots) =
+            SnapshotManager::new(consensus.clone(), history.clone(), peers.clone(), keep_records, fetcher);
+        let instance = Arc::new(Instance {
+            identity,
+            group,
+            formation,
+            consensus,
+            peers,
             replica,
             log,
-            snapshots: handle,
-            history: self.history.clone(),
-            others,
-            reads,
-            trusts_leader,
-        };
-        (snapshot_manager, Arc::new(source))
+            snapshots,
+            history,
+            changer,
+            stop,
+            queue: Arc::new(Queue::default()),
+            leader_contact: Arc::new(LeaderContact::default()),
+            reads: Arc::new(ReadRounds::default()),
+        });
+        start_writes(&instance, door, election, tasks);
+        tasks.add(spawn_critical(&instance.stop, snapshot_manager.run()));
+        Ok(start_servers(instance, receiving, &options, tasks))
     }
 }
 
-fn supervisor(instance: &Instance, planner: Arc<Planner>, election: Duration) -> Supervisor {
-    let Instance { group, consensus, peers, changer, formation, leader_contact, stop, .. } = instance;
-    Supervisor {
+fn snapshot_policy(options: &Options) -> SnapshotPolicy {
+    SnapshotPolicy {
+        records: options.snapshot_records.max(1),
+        bytes: options.snapshot_bytes.max(1),
+        keep_bytes: options.keep_bytes,
+        catch_up_bytes: options.catch_up_bytes,
+    }
+}
+
+/// Starts the tasks that write to the log: the elections, the proposer and the supervisor.
+fn start_writes(instance: &Arc<Instance>, door: Option<Arc<Door>>, election: Duration, tasks: &Tasks) {
+    let Instance { identity, group, consensus, peers, replica, queue, changer, stop, .. } = &**instance;
+    let planner = Arc::new(Planner::new(replica.model(), stop.clone()));
+    let proposer = Proposer {
+        origin: replica.origin(),
         group: *group,
         consensus: consensus.clone(),
+        replica: replica.clone(),
+        planner: planner.clone(),
         peers: peers.clone(),
-        changer: changer.clone(),
-        formation: formation.clone(),
-        leader_contact: leader_contact.clone(),
-        stop: stop.clone(),
-        planner,
-        election,
-    }
+        queue: queue.clone(),
+        pause: changer.hand_over.pause.clone(),
+        tokens: Tokens::new(identity),
+        upgrade: changer.version_upgrade.clone(),
+        door,
+    };
+    let formation = instance.formation.clone();
+    let takes_part = async move { formation.wait_to_take_part().await };
+    tasks.add(spawn_critical(stop, consensus.clone().enable_elections(takes_part, election / 2)));
+    tasks.add(spawn_critical(stop, proposer.run()));
+    tasks.add(spawn_critical(stop, Supervisor { instance: instance.clone(), planner, election }.run()));
 }
 
-/// Starts a task that is necessary for the node. If the task panics, the node stops.
-pub(crate) fn spawn_critical(stop: &Arc<Stop>, task: impl Future<Output = ()> + Send + 'static) -> Task {
-    let stop = stop.clone();
-    runtime::spawn(async move {
-        if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-            stop.set(Stopped::Internal(format!("one of the node's tasks panicked: {}", panic_text(&*panic))));
-        }
-    })
-}
-
-#[cfg(all(test, not(madsim)))]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn node_stops_if_one_of_its_tasks_panics() {
-        let stop = Arc::new(Stop::default());
-        spawn_critical(&stop, async { panic!("out of luck") });
-        let reason = stop.wait().await;
-        assert!(reason.to_string().contains("out of luck"), "{reason}");
+/// Builds the servers, and starts the tasks that find read indexes for them.
+fn start_servers(
+    instance: Arc<Instance>,
+    receiving: SnapshotInstaller,
+    options: &Options,
+    tasks: &Tasks,
+) -> Servers {
+    let Instance { identity, group, consensus, peers, replica, reads, stop, .. } = &*instance;
+    let (election, lease_reads) = (options.election, Arc::new(ReadRounds::default()));
+    let own = instance.clone();
+    let own_term = Box::new(move || {
+        let vote = own.formation.takes_part().then(|| own.log.state().vote)??;
+        // After this node has stopped, another run may vote from the same directory.
+        own.stop.get().is_none().then_some(vote.term)
+    });
+    let rounds = Arc::new(RoundRunner::new(consensus.clone(), peers.clone(), own_term, election * 3 / 4));
+    for (reads, confirm) in [(reads.clone(), Confirm::Quorum), (lease_reads.clone(), Confirm::Lease)] {
+        let rounds = rounds.clone();
+        tasks.add(spawn_critical(stop, async move { reads.run(election, || rounds.run(confirm)).await }));
     }
+    let prompt_commits = ask_for_prompt_commits(consensus.clone(), replica.clone(), lease_reads.clone());
+    tasks.add(spawn_critical(stop, prompt_commits));
+    let own = instance.clone();
+    let trusts_leader = Box::new(move || {
+        let Instance { consensus, peers, .. } = &*own;
+        // A voter that this node cannot hear may have become the leader.
+        let hears_all = || consensus.membership().voters.iter().flatten().all(|id| peers.seems_up(*id));
+        consensus.is_asleep() && consensus.leadership().leader.is_some() && hears_all()
+    });
+    let source = Arc::new(Source {
+        replica: replica.clone(),
+        log: instance.log.clone(),
+        snapshots: instance.snapshots.clone(),
+        history: instance.history.clone(),
+        others: OtherLogs { group: *group, consensus: consensus.clone(), peers: peers.clone() },
+        reads: lease_reads.clone(),
+        trusts_leader,
+    });
+    let audit = Audited::new(*group, identity.id, options.build, consensus.clone(), &source, stop.clone());
+    let query_server = QueryServer::new(replica.clone(), reads.clone(), lease_reads, stop.clone());
+    Servers { instance, query_server, rounds, receiving: Arc::new(receiving), source, audit: Arc::new(audit) }
 }

@@ -1,4 +1,8 @@
-//! Opens a node, lets it join its cluster, and stops it. [`Node`](super::Node) documents these steps.
+//! Opens a node, lets it join its cluster, and stops it. [`Node`](super::Node) documents these steps. Each group goes through its own
+//! [`Lifecycle`]. The node adds what exists only once: the metadata, the monitor, the audit, its own clients, and the lock on the directory.
+//!
+//! After the shutdown, the node cannot write any more, even if the program still holds a handle to it. Another node may then use the
+//! directory.
 //!
 //! Rust compiles an `async fn` in the crate that polls it. The methods here return boxed futures instead, so that users do not compile
 //! the node and openraft again after each change to their service.
@@ -9,9 +13,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::sync::oneshot;
 
 use super::clients::{OwnClients, local_client};
 use super::handler::Handler;
@@ -26,22 +28,15 @@ use crate::format::identity::{Identity, NodeId};
 use crate::groups::{self, Groups, Hosting, OpenStores, SharedParts};
 use crate::history::bookmarks::Bookmarks;
 use crate::history::{NodeHistory, ReplayPool};
-use crate::instance::lifecycle::{close, new_replica, stop_on_drop, watch};
-use crate::instance::shutdown::{Shutdown, Tasks};
-use crate::instance::wiring::{Foundation, GroupKind};
-use crate::instance::{Instance, Servers};
+use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Servers};
 use crate::members::replace_lost_disk::replace_lost_disk;
 use crate::monitoring::NodeState;
-use crate::peers::Peers;
-use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime::{self, Signal};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest, Role};
-use crate::replica::Surroundings;
-use crate::replica::stop::Stop;
+use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest};
 use crate::service::{Erased, Model};
 
 /// During its shutdown, a node waits at most this long for the results of its clients' last requests.
@@ -58,12 +53,10 @@ pub(super) struct UntypedNode {
     pub(super) clients: Arc<OwnClients>,
     /// `None` if the node has only its first group.
     pub(super) groups: Option<Arc<Groups>>,
-    pub(super) tasks: Arc<Tasks>,
+    /// The first group. Its tasks include those of the whole node, and its end closes all files.
+    pub(super) life: Lifecycle,
     /// Raised when the node is shut down.
     closed: Signal,
-    shutdown: Shutdown,
-    /// Dropping this sender stops consensus.
-    _alive: oneshot::Sender<()>,
 }
 
 impl UntypedNode {
@@ -100,19 +93,20 @@ impl UntypedNode {
     pub(super) fn join(&self) -> BoxFuture<'_, Result<(), StartError>> {
         Box::pin(async move {
             let Instance { formation, peers, consensus, stop, .. } = &*self.first;
-            // The node may stop meanwhile, for example because it learns of its removal. That reason says more than "raft stopped".
-            formation.take_part(consensus, peers).await.map_err(|error| match (error, stop.get()) {
-                (StartError::Internal(_), Some(reason)) => StartError::Stopped(reason),
-                (error, _) => error,
-            })?;
-            self.tasks.add(runtime::spawn(formation.clone().run(
+            self.life.take_part().await?;
+            // Only the first group forms the cluster, and replaces a lost disk. The directory does that for the further groups.
+            self.life.tasks.add(runtime::spawn(formation.clone().run(
                 consensus.clone(),
                 peers.clone(),
                 stop.clone(),
             )));
             if formation.replaces() {
                 let group = self.first.group;
-                self.tasks.add(runtime::spawn(replace_lost_disk(consensus.clone(), peers.clone(), group)));
+                self.life.tasks.add(runtime::spawn(replace_lost_disk(
+                    consensus.clone(),
+                    peers.clone(),
+                    group,
+                )));
             }
             if let Some(groups) = &self.groups {
                 groups.start();
@@ -135,10 +129,11 @@ impl UntypedNode {
     pub(super) fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.first.stop.get().is_none() {
+                // Hand over all leaderships while the first group still keeps this node in the cluster.
                 if let Some(groups) = &self.groups {
-                    groups.hand_over_all().await;
+                    groups.replicas.hand_over_all().await;
                 }
-                if self.first.status_now().role == Role::Leader {
+                if self.first.leads() {
                     match self.first.changer.hand_over.run_briefly().await {
                         Ok(successor) => tracing::info!(leader = successor.node, "handed leadership over"),
                         Err(refusal) => {
@@ -146,6 +141,7 @@ impl UntypedNode {
                         }
                     }
                 }
+                // The new leaders answer the requests that are in flight.
                 let answered = async {
                     while self.clients.is_awaited() {
                         runtime::sleep(POLL_INTERVAL).await;
@@ -162,9 +158,10 @@ impl UntypedNode {
         Box::pin(async move {
             self.close();
             if let Some(groups) = &self.groups {
-                groups.end().await;
+                groups.replicas.end().await;
             }
-            self.shutdown.wait().await;
+            // The first group ends last, because it closes the files of all groups.
+            self.life.end().await;
         })
     }
 
@@ -181,7 +178,7 @@ impl UntypedNode {
     pub(super) fn servers(&self) -> impl Fn() -> Vec<Arc<Servers>> + Send + Sync + use<> {
         let (first, groups) = (self.handler.servers.clone(), self.groups.as_ref().map(Arc::downgrade));
         move || {
-            let further = groups.as_ref().and_then(Weak::upgrade).map(|groups| groups.servers());
+            let further = groups.as_ref().and_then(Weak::upgrade).map(|groups| groups.replicas.servers());
             [first.clone()].into_iter().chain(further.into_iter().flatten()).collect()
         }
     }
@@ -192,13 +189,13 @@ impl UntypedNode {
         let replicas = Arc::new(move || Vec::from_iter(all().iter().map(|servers| servers.audit.clone())));
         let peers = self.first.peers.clone();
         let auditor = Auditor::new(first, peers, replicas, metadata, options.audit, options.election);
-        self.tasks.add(runtime::spawn(auditor.run()));
-        self.tasks.add(runtime::spawn(watch_subscribers(self.first.clone(), self.servers())));
-        self.tasks.add(runtime::spawn(self.first.history.node.replays.clone().tidy()));
+        self.life.tasks.add(runtime::spawn(auditor.run()));
+        self.life.tasks.add(runtime::spawn(watch_subscribers(self.first.clone(), self.servers())));
+        self.life.tasks.add(runtime::spawn(self.first.history.node.replays.clone().tidy()));
     }
 
     fn close(&self) {
-        let reason = close(&self.first, Stopped::Shutdown);
+        let reason = self.life.close();
         self.clients.close(&reason);
         self.first.history.close();
         self.closed.raise();
@@ -212,20 +209,19 @@ impl UntypedNode {
 impl Drop for UntypedNode {
     fn drop(&mut self) {
         self.close();
-        drop(self.tasks.abort());
         if let Some(groups) = &self.groups {
-            groups.forget_replicas();
+            groups.replicas.forget();
         }
     }
 }
 
 async fn open(
-    Erased(machine): Erased,
+    service: Erased,
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
 ) -> Result<UntypedNode, StartError> {
-    let model = machine.model();
+    let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
         parts;
     let metadata = Arc::new(NodeMetadata::new(metadata));
@@ -238,18 +234,15 @@ async fn open(
         groups: stores.clone(),
         guard,
     };
+    // From here on, each error drops `storage`, and so closes the files.
     check(&identity, model, &members)?;
     begin_run(&metadata, &identity).await?;
     groups::check(hosting.as_ref(), group, &metadata)?;
-    let stop = Arc::new(Stop::default());
-    let surroundings = Surroundings::of_first_group(&identity);
-    let replica = new_replica(&identity, group, machine, &options, stop.clone(), surroundings);
-    let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
-    let peers = Peers::new(transport.clone(), group, &identity, cluster, metadata.clone(), members, contacts);
-    let peers = Arc::new(peers);
+    // Open the first group.
     let (replays, bookmarks) =
         (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
-    let (kind, tasks) = (GroupKind::First(if_empty), Arc::new(Tasks::default()));
+    let shared_history = Arc::new(NodeHistory { replays, bookmarks, taps: Arc::default() });
+    let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {
         identity,
         group,
@@ -258,33 +251,22 @@ async fn open(
         log,
         snapshots,
         metadata: metadata.clone(),
-        shared_history: Arc::new(NodeHistory { replays, bookmarks, taps: Arc::default() }),
-        peers,
-        replica,
-        stop,
+        shared_history,
     };
-    let servers = foundation.start(&tasks).await?;
+    let life = Lifecycle::open(foundation, service, storage).await?;
+    // Add the monitor and the node's own clients.
     let (publisher, states) = tokio::sync::watch::channel(NodeState::at_start());
-    let (first, handler) = (servers.instance.clone(), Handler::new(servers, options.limits, states.clone()));
+    let (first, handler) =
+        (life.instance.clone(), Handler::new(life.servers.clone(), options.limits, states.clone()));
     let budgets = [handler.budget.clone(), handler.operator_budget.clone()];
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
     let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);
-    tasks.add(runtime::spawn(monitor.run()));
+    life.tasks.add(runtime::spawn(monitor.run()));
     let clients = Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client));
     let closing = clients.clone();
-    tasks.add(runtime::spawn(watch(first.clone(), move |reason| closing.close(reason)).map(drop)));
-    let shutdown = Shutdown::new(first.consensus.clone(), tasks.clone(), first.replica.clone(), storage);
-    let _alive = stop_on_drop(first.consensus.clone());
-    let mut node = UntypedNode {
-        first,
-        handler,
-        clients,
-        groups: None,
-        tasks,
-        closed: Signal::default(),
-        shutdown,
-        _alive,
-    };
+    life.watch(move |reason| closing.close(&reason));
+    let mut node = UntypedNode { first, handler, clients, groups: None, life, closed: Signal::default() };
+    // Open the directory. The other groups open after `join`, as the directory says.
     if let Some((hosting, stores)) = hosting.zip(stores) {
         let parts = SharedParts::new(node.first.clone(), options, stores, metadata.clone());
         let connect =

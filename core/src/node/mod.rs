@@ -204,7 +204,7 @@ impl<S: Service> Node<S> {
     /// Aborts `task` when the node shuts down. If the node has already shut down, aborts the task at once. [`Node::shutdown`] waits until
     /// the task has ended. Use this for tasks that serve the node, such as its listener.
     pub fn attach(&self, task: Task) {
-        self.inner.tasks.add(task);
+        self.inner.life.tasks.add(task);
     }
 
     /// Stops the node because something that it needs has broken, for example its listening socket. Returns at once. After that,

@@ -38,7 +38,7 @@ impl Router {
         if group == 0 {
             return Ok(self.first.clone());
         }
-        let servers = self.groups.servers_of(group).map_err(TransportError::Refused)?;
+        let servers = self.groups.replicas.servers_of(group).map_err(TransportError::Refused)?;
         let mut handler = Handler { instance: servers.instance.clone(), servers, ..self.first.clone() };
         handler.permissions.serves_nodes = group != DIRECTORY_GROUP;
         Ok(handler)
