@@ -11,7 +11,7 @@
 //! | [`client`] | handles to propose commands, ask queries, subscribe to the log and operate a cluster |
 //! | `write` | the path of a command through a node: stream, queue, leader, log. The leader also writes wakes |
 //! | `read` | the path of a query through a node, subscriptions, and questions about the history |
-//! | `replica` | the state machine, and how far it has applied the log |
+//! | `replica` | the state machine, how far it has applied the log, and the interpreter of the log |
 //! | `peers` | the other nodes: their addresses, their cluster, their pulses, and the check for older copies of data directories |
 //! | [`history`] | replays of past states, and how much history a node keeps |
 //! | `raft` | the adapters for openraft; log time; taking, fetching and receiving snapshots |

@@ -6,7 +6,7 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `replay` | applies one record after the other |
+//! | `replay` | applies one record after the other, with the live replica's interpreter |
 //! | `explorer` | moves a replay to any log index, from the nearest place |
 //! | `jobs` | answers the questions: a query, a state, a record, a digest, the last change, outputs |
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
@@ -223,3 +223,6 @@ impl Archive {
         }
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -1,25 +1,21 @@
-//! Applies committed records to a state machine of its own, one at a time.
+//! Applies committed records to a state machine of its own, one at a time, as the [interpreter](crate::replica::interpreter) says.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::BytesMut;
 use thiserror::Error;
 
 use super::MakeService;
-use crate::format::codec::{Bincode, Codec};
-use crate::format::entry::{Entry, EntryKind};
-use crate::format::fence::{FenceState, count};
+use crate::format::entry::Entry;
+use crate::format::fence::FenceState;
 use crate::format::identity::ClusterId;
 use crate::format::output::RawOutput;
-use crate::format::record::{RECORD_HEADER_BYTES, records_in};
-use crate::format::versions::{VersionEntry, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
 use crate::ports::past::{Base, Past};
 use crate::ports::transport::refusal::{Code, NO_REPLAY_FREE};
-use crate::replica::push_skipped;
+use crate::replica::interpreter::{Fault, Interpreter, check_versions};
 use crate::service::context::Context;
 use crate::service::events::Events;
 use crate::service::machine::Machine;
@@ -72,28 +68,35 @@ impl ReplayError {
     }
 }
 
+impl From<Fault> for ReplayError {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Inconsistent(text) => ReplayError::failed(text),
+            Fault::Outdated { summary, cause } => ReplayError::Failed { summary, cause },
+            Fault::Panic { index, panic } => {
+                ReplayError::caused(format!("the service panicked on record {index}"), panic)
+            }
+        }
+    }
+}
+
 /// A state machine, and its place in the log. After an error, do not use it again.
 pub(super) struct Replay {
     pub(super) machine: Box<dyn Machine>,
     pub(super) events: Arc<Events>,
     place: Place,
-    /// Entries that were read, but not begun.
-    ahead: VecDeque<Entry>,
     reply: BytesMut,
 }
 
 #[derive(Clone, Default)]
 struct Place {
-    /// The log index of the last applied record.
-    index: u64,
-    /// The numbering after the last entry that was begun.
-    numbering: FenceState,
-    versions: Versions,
+    interpreter: Interpreter,
+    /// The last entry that was begun.
+    current: Option<Entry>,
     /// The raft index of the next entry to begin.
     next_entry: u64,
-    /// The records of the last entry that are not applied yet.
-    rest: Bytes,
-    is_wake: bool,
+    /// Entries that were read, but not begun.
+    ahead: VecDeque<Entry>,
 }
 
 impl Replay {
@@ -109,13 +112,13 @@ impl Replay {
         };
         let file = source.past.snapshot(last).map_err(unreadable)?;
         let meta = file.meta();
-        replay.set_versions(meta.version_entry.versions)?;
+        check_versions(meta.version_entry.versions, &*replay.machine)?;
         let mut input = file.open().map_err(unreadable)?;
         io::copy(&mut io::Read::take(&mut input, meta.sessions_bytes), &mut io::sink())
             .map_err(unreadable)?;
         let restored = contain(|| replay.machine.restore(meta.service_version(), &mut input));
         restored.unwrap_or_else(|panic| Err(io::Error::other(panic))).map_err(unreadable)?;
-        (replay.place.index, replay.place.numbering) = (base.index, meta.numbering);
+        replay.place.interpreter = Interpreter::after(meta.numbering, meta.version_entry);
         replay.place.next_entry = base.next_entry();
         Ok(replay)
     }
@@ -124,31 +127,23 @@ impl Replay {
         let made = contain(|| (source.make)().0);
         let machine =
             made.map_err(|panic| ReplayError::caused("the service panicked while it was created", panic))?;
-        Ok(Replay {
-            machine,
-            events: Arc::default(),
-            place: Place::default(),
-            ahead: VecDeque::new(),
-            reply: BytesMut::new(),
-        })
+        Ok(Replay { machine, events: Arc::default(), place: Place::default(), reply: BytesMut::new() })
     }
 
     /// Returns a second replay at the same place. It costs one call of the service's `snapshot`, and one of `restore`.
     pub(super) fn fork(&self, source: &Source) -> Option<Replay> {
-        let (mut fork, version) = (Replay::initial(source).ok()?, self.place.versions.service);
+        let (mut fork, version) = (Replay::initial(source).ok()?, self.context(source).version());
         contain(|| fork.machine.adopt(version, self.machine.copy(version))).ok()?;
-        Some(Replay { place: self.place.clone(), ahead: self.ahead.clone(), ..fork })
+        Some(Replay { place: self.place.clone(), ..fork })
     }
 
     pub(super) fn index(&self) -> u64 {
-        self.place.index
+        self.place.interpreter.index
     }
 
     /// The context of the last applied record. Queries get it, too.
     pub(super) fn context(&self, source: &Source) -> Context {
-        let Place { index, numbering, versions, .. } = &self.place;
-        Context::new(source.origin, *index, numbering.term, Duration::from_nanos(numbering.time))
-            .with_version(versions.service)
+        self.place.interpreter.context(source.origin)
     }
 
     /// Applies the next record, and passes its output to `look`.
@@ -157,79 +152,36 @@ impl Replay {
         source: &Source,
         look: impl FnOnce(RawOutput<&[u8]>) -> T,
     ) -> Result<T, ReplayError> {
-        while self.place.rest.is_empty() {
+        while !self.place.interpreter.has_records() {
             self.begin_entry(source)?;
         }
-        self.place.index += 1;
-        let context = self.context(source).emitting_to(&self.events);
-        let Replay { machine, place, reply, events, .. } = self;
-        let (index, library) = (place.index, place.versions.library);
-        let damaged = |cause: &dyn ToString| {
-            ReplayError::caused(format!("this build cannot decode record {index}"), cause.to_string())
-        };
-        let record =
-            records_in(&place.rest).next().expect("bytes are left").map_err(|error| damaged(&error))?;
+        let mut context = self.context(source).emitting_to(&self.events);
+        let Replay { machine, place: Place { interpreter, current, .. }, reply, events } = self;
+        let entry = current.as_ref().expect("an entry was begun");
         reply.clear();
-        let applied = contain(|| match place.is_wake {
-            true => {
-                machine.wake(&context);
-                Ok(())
-            }
-            false => machine.apply(&context, library, record.payload, reply),
-        });
-        match applied
-            .map_err(|panic| ReplayError::caused(format!("the service panicked on record {index}"), panic))?
-        {
-            Ok(()) => {}
-            Err(error) if library == 0 => push_skipped(reply, &error),
-            Err(error) => return Err(damaged(&error)),
-        }
-        let FenceState { term, time, .. } = place.numbering;
+        let record = interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ())?;
+        let FenceState { term, time, .. } = interpreter.numbering;
         let events = events.take().filter(|_| !planted::is(Bug::ReplayDropsEvents)).unwrap_or_default();
-        let (command, bytes) = (record.payload, RECORD_HEADER_BYTES + record.payload.len());
-        let result = look(RawOutput { index, term, time, command, reply, events: &events });
-        place.rest.advance(bytes);
-        Ok(result)
+        Ok(look(RawOutput {
+            index: interpreter.index,
+            term,
+            time,
+            command: record.payload,
+            reply,
+            events: &events,
+        }))
     }
 
-    /// Moves to the next entry. Follows the same rules as the live replica.
+    /// Reads the next entry, and begins it. A replay has no sessions, so it ignores the entry's effect on them.
     fn begin_entry(&mut self, source: &Source) -> Result<(), ReplayError> {
-        if self.ahead.is_empty() {
-            let read = source.past.entries(self.place.next_entry, READ_BYTES);
-            self.ahead = read.map_err(|error| ReplayError::caused("the log cannot be read", error))?.into();
+        let Place { interpreter, current, next_entry, ahead } = &mut self.place;
+        if ahead.is_empty() {
+            let read = source.past.entries(*next_entry, READ_BYTES);
+            *ahead = read.map_err(|error| ReplayError::caused("the log cannot be read", error))?.into();
         }
-        let next = self.ahead.pop_front().filter(|entry| entry.header.raft_index == self.place.next_entry);
-        let Entry { header, body, .. } = next.ok_or(ReplayError::Interrupted)?;
-        let (before, (after, first_index)) = (self.place.numbering, count(self.place.numbering, &header));
-        if header.first_index != first_index.unwrap_or(0) {
-            return Err(ReplayError::failed(format!(
-                "the log does not continue the state at log index {}",
-                self.place.index
-            )));
-        }
-        (self.place.numbering, self.place.next_entry) = (after, header.raft_index + 1);
-        if header.kind == EntryKind::Version && after.position > before.position {
-            let decoded = VersionEntry::decode(&body);
-            self.set_versions(
-                decoded
-                    .map_err(|error| ReplayError::caused("this build cannot decode a version entry", error))?
-                    .versions,
-            )?;
-        }
-        if let Some(index) = first_index {
-            (self.place.rest, self.place.is_wake) = (body, header.kind == EntryKind::Wake);
-            if !self.place.is_wake && header.codec != Bincode::ID {
-                return Err(ReplayError::failed(format!(
-                    "this build does not support the codec of record {index}"
-                )));
-            }
-        }
+        let next = ahead.pop_front().filter(|entry| entry.header.raft_index == *next_entry);
+        *next_entry += 1;
+        interpreter.begin(current.insert(next.ok_or(ReplayError::Interrupted)?), &*self.machine)?;
         Ok(())
-    }
-
-    fn set_versions(&mut self, versions: Versions) -> Result<(), ReplayError> {
-        self.place.versions = versions;
-        unsupported_reason(Versions::supported(self.machine.version()), versions)
-            .map_or(Ok(()), |reason| Err(ReplayError::failed(reason)))
     }
 }

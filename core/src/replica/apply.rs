@@ -1,4 +1,4 @@
-//! Applies committed entries to the state, the sessions and the position.
+//! Applies committed entries to the state, the sessions and the position, as the [interpreter](super::interpreter) says.
 //!
 //! The replica applies entries in short jobs of about [`JOB_TIME`]. Queries can run between two jobs, so they do not wait long. A
 //! job may end in the middle of an entry. Queries then see the state after the last applied record.
@@ -9,23 +9,19 @@ use bytes::{Bytes, BytesMut};
 
 use super::copy_for_leader::begin;
 use super::digests::EntryDigest;
+use super::interpreter::{Effect, Interpreter};
 use super::replies::{ReplyCollector, session_time};
-use super::{AppliedState, JobSize, give_up, halt, lock};
-use crate::error::Stopped;
-use crate::format::codec::{Bincode, Codec, CodecError};
+use super::{AppliedState, JobSize, lock, or_halt};
+use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::{Entry, EntryKind};
-use crate::format::fence::{FenceState, count};
 use crate::format::identity::Membership;
 use crate::format::output::RawOutput;
-use crate::format::record::{RECORD_HEADER_BYTES, records_in};
+use crate::format::record::records_in;
 use crate::format::reply::push_reply;
-use crate::format::versions::{VersionEntry, unsupported_reason};
+use crate::format::versions::VersionEntry;
 use crate::monitoring::spans;
-use crate::planted::{self, Bug};
 use crate::ports::runtime::TimeLimit;
-use crate::service::context::Context;
 use crate::service::machine::Machine;
-use crate::service::panics::contain;
 use crate::session::{Opening, SessionTable, WhenFull};
 
 /// The result of applying an entry.
@@ -127,18 +123,8 @@ impl Job {
 /// One entry, and how far it has been applied.
 struct Step {
     entry: Entry,
-    /// The log index, the log time and the fence after the entry.
-    after: FenceState,
-    /// The versions for the records of this entry and for later entries.
-    version_entry: VersionEntry,
-    /// The value for [`AppliedEntry::first_index`].
-    reply_index: Option<u64>,
-    /// Whether the entry is valid and has commands. If `false`, [`Step::begin`] has already applied the whole entry.
-    has_records: bool,
-    /// Total size of the records that are already applied, in bytes.
-    offset: usize,
-    /// The log index of the next record.
-    next: u64,
+    interpreter: Interpreter,
+    effect: Effect,
     replies: ReplyCollector,
     /// `None` if the audit is off, or if the entry has no valid records.
     digest: Option<EntryDigest>,
@@ -148,128 +134,112 @@ impl Step {
     /// Begins to apply the next entry. After that, [`Step::apply_records`] applies the records of the entry.
     fn begin(applying: &AppliedState, machine: &mut dyn Machine, committed: CommittedEntry) -> Step {
         let CommittedEntry { entry, is_awaited } = committed;
-        let (last, before, mut version_entry) = {
+        let (last, numbering, before) = {
             let position = lock(&applying.position);
             (position.last, position.numbering, position.version_entry)
         };
-        let header = &entry.header;
         if let Some(last) = last {
             assert!(
-                header.raft_index == last.raft_index + 1,
+                entry.header.raft_index == last.raft_index + 1,
                 "cannot apply entry {} after {last}: entries must be applied in order and without gaps",
                 entry.id()
             );
         }
-        let (after, first_index) = count(before, header);
-        assert!(
-            header.first_index == first_index.unwrap_or(0),
-            "entry {} begins with log index {} in the log, but this replica counted {first_index:?}",
-            entry.id(),
-            header.first_index
-        );
-        let when_full = WhenFull::of(version_entry.versions.library);
+        // The interpreter says what the entry does.
+        let mut interpreter = Interpreter::after(numbering, before);
+        let effect = or_halt(interpreter.begin(&entry, machine));
+        let Interpreter { numbering: after, version_entry, .. } = interpreter;
+        // The sessions follow. The replies to commands reach them later, in `apply_records`.
+        let when_full = WhenFull::of(before.versions.library);
         let mut replies = ReplyCollector::new(is_awaited, when_full);
-        let mut reply_index = first_index;
-        let mut has_records = false;
-        let mut digest = applying.digests.as_ref().and(first_index).map(|_| EntryDigest::default());
-        match header.kind {
-            EntryKind::Blank | EntryKind::Membership => {}
-            EntryKind::Barrier => {
-                if version_entry.versions.library >= 1 {
+        match effect {
+            Effect::None => {}
+            Effect::Barrier => {
+                if before.versions.library >= 1 {
                     lock(&applying.sessions).lead(after.token);
                 }
                 begin(applying, machine, after, version_entry);
             }
-            EntryKind::Sessions => {
-                if after.position > before.position {
-                    let mut sessions = lock(&applying.sessions);
-                    open_sessions(&mut sessions, &entry, after.time, when_full, &mut replies.batch);
-                    reply_index = Some(after.last_index + 1);
-                }
+            Effect::Sessions => open_sessions(
+                &mut lock(&applying.sessions),
+                &entry,
+                after.time,
+                when_full,
+                &mut replies.batch,
+            ),
+            Effect::Version => {
+                announce_versions(applying, version_entry);
+                lock(&applying.sessions).apply_versions(before, version_entry);
             }
-            EntryKind::Version => {
-                if after.position > before.position {
-                    let before = version_entry;
-                    version_entry = take_version(applying, &entry);
-                    lock(&applying.sessions).apply_versions(before, version_entry);
-                    reply_index = Some(after.last_index + 1);
-                }
-            }
-            EntryKind::Wake => {
-                if first_index.is_some() {
-                    applying.apply_wake(machine, after, version_entry.versions.service, &mut digest);
-                }
-            }
-            EntryKind::Commands | EntryKind::Outcomes => {
-                if first_index.is_some() {
-                    check_records(&entry, machine);
-                    has_records = true;
-                }
-            }
+            // A replay can apply the log in either model. But this replica may come to lead.
+            Effect::Commands => assert!(
+                entry.header.kind == machine.model().entry_kind(),
+                "entry {} holds {:?}, which a service of the {} model cannot apply: start a service of the log's model",
+                entry.id(),
+                entry.header.kind,
+                machine.model()
+            ),
+            Effect::Wake => crate::sometimes!("a replica applies a wake"),
         }
-        let next = first_index.unwrap_or(0);
-        Step { entry, after, version_entry, reply_index, has_records, offset: 0, next, replies, digest }
+        let is_audited = applying.digests.is_some() && matches!(effect, Effect::Commands | Effect::Wake);
+        Step { entry, interpreter, effect, replies, digest: is_audited.then(EntryDigest::default) }
     }
 
     /// Applies records until the entry is complete or the job's time is over. Returns whether the entry is complete.
     fn apply_records(&mut self, applying: &AppliedState, machine: &mut dyn Machine, job: &mut Job) -> bool {
-        if !self.has_records {
-            return true;
-        }
-        let Step { entry, after, version_entry, offset, next, replies, digest, .. } = self;
-        let (term, time, versions) =
-            (entry.header.term, Duration::from_nanos(after.time), version_entry.versions);
-        let has_spans = spans::are_enabled();
-        let context = Context::new(applying.origin, *next, term, time).with_version(versions.service);
-        let (mut context, mut tap) = (context.emitting_to(&applying.events), applying.tap.writer(*next));
-        for record in records_in(&entry.body[*offset..]) {
-            let record = record.unwrap_or_else(|e| panic!("invalid records in entry {}: {e}", entry.id()));
-            context.set_index(*next);
+        let Step { entry, interpreter, effect, replies, digest } = self;
+        let has_replies = match effect {
+            Effect::Commands => true,
+            Effect::Wake => false,
+            _ => return true,
+        };
+        let (term, time, has_spans) = (entry.header.term, interpreter.numbering.time, spans::are_enabled());
+        let enter_span = |number, index| {
+            let span = has_spans.then(|| spans::apply(applying.telemetry.node, number, index));
+            span.flatten().map(tracing::Span::entered)
+        };
+        let mut context = interpreter.context(applying.origin).emitting_to(&applying.events);
+        let mut tap = applying.tap.writer(interpreter.index + 1);
+        while interpreter.has_records() {
             let start = replies.batch.len();
-            let span = has_spans.then(|| spans::apply(applying.telemetry.node, record.number, *next));
-            let _entered = span.flatten().map(tracing::Span::entered);
-            match contain(|| machine.apply(&context, versions.library, record.payload, &mut replies.batch)) {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => undecodable(versions.library, *next, &error, &mut replies.batch),
-                Err(panic) => give_up(*next, panic),
+            let record =
+                or_halt(interpreter.apply_next(entry, machine, &mut context, &mut replies.batch, enter_span));
+            // The audit and the subscribers get the record's output.
+            let (index, events) = (interpreter.index, applying.events.take());
+            if let (Some(digest), Some(events)) = (&mut *digest, &events) {
+                digest.add_events(index, events);
             }
-            let events = applying.take_events(*next, digest);
             if let Some(tap) = &mut tap {
                 let (command, reply, events) =
                     (record.payload, &replies.batch[start..], events.as_deref().unwrap_or_default());
-                tap.push(&RawOutput { index: *next, term, time: after.time, command, reply, events });
+                tap.push(&RawOutput { index, term, time, command, reply, events });
             }
-            replies.push(record.number);
-            *next += 1;
-            *offset += RECORD_HEADER_BYTES + record.payload.len();
-            job.steps += 1;
+            // The sessions get the replies in groups, so that their lock is taken rarely.
+            if has_replies {
+                replies.push(record.number);
+                job.steps += 1;
+            }
             if job.is_over() {
                 break;
             }
             if replies.is_group_full() {
-                store(replies, digest, applying, *next, after.time);
+                store(replies, digest, applying, index + 1, time);
             }
         }
-        store(replies, digest, applying, *next, after.time);
-        drop(tap);
-        applying.reach(*next - 1, after.time);
-        if *offset < entry.body.len() {
-            return false;
+        if has_replies {
+            store(replies, digest, applying, interpreter.index + 1, time);
         }
-        assert!(
-            *next - 1 == after.last_index,
-            "entry {} ends at log index {}, but its header gives {}",
-            entry.id(),
-            *next - 1,
-            after.last_index
-        );
-        true
+        // Only now may queries and subscribers learn of the new records.
+        drop(tap);
+        applying.reach(interpreter.index, time);
+        !interpreter.has_records()
     }
 
     /// Moves the position to the end of the entry.
     fn finish(self, applying: &AppliedState, machine: &dyn Machine) -> AppliedEntry {
-        let Step { entry, after, version_entry, reply_index, replies, digest, .. } = self;
-        applying.update_next_wake(machine, after.last_index, version_entry.versions.service);
+        let Step { entry, interpreter, effect, replies, digest } = self;
+        let Interpreter { numbering: after, version_entry, .. } = interpreter;
+        applying.update_next_wake(&interpreter, machine);
         if let Some((digests, digest)) = applying.digests.as_ref().zip(digest) {
             // The mark comes first. Otherwise another replica could ask between the two steps, and hear that there is none.
             if digests.has_mark(entry.header.first_index - 1, after.last_index) {
@@ -287,19 +257,12 @@ impl Step {
         position.numbering = after;
         position.version_entry = version_entry;
         drop(position);
-        AppliedEntry { first_index: reply_index, replies: replies.finish() }
-    }
-}
-
-impl AppliedState {
-    /// Takes the events of the record `index`, and adds them to the digest of its entry.
-    #[inline]
-    pub(super) fn take_events(&self, index: u64, digest: &mut Option<EntryDigest>) -> Option<Bytes> {
-        let events = self.events.take()?;
-        if let Some(digest) = digest {
-            digest.add_events(index, &events);
-        }
-        Some(events)
+        let first_index = match effect {
+            Effect::None | Effect::Barrier => None,
+            Effect::Sessions | Effect::Version => Some(after.last_index + 1),
+            Effect::Commands | Effect::Wake => Some(entry.header.first_index),
+        };
+        AppliedEntry { first_index, replies: replies.finish() }
     }
 }
 
@@ -317,18 +280,9 @@ fn store(
     replies.enter(&applying.sessions, next, time);
 }
 
-/// Applies a version entry. Stops the node if this build does not support the new versions.
-fn take_version(applying: &AppliedState, entry: &Entry) -> VersionEntry {
-    let version_entry = VersionEntry::decode(&entry.body).unwrap_or_else(|e| {
-        halt(Stopped::Outdated(format!("cannot decode version entry {} ({e})", entry.id())))
-    });
-    if let Some(reason) = unsupported_reason(applying.supported, version_entry.versions) {
-        crate::sometimes!("a node meets a version that it does not support, and stops");
-        halt(Stopped::Outdated(reason));
-    }
+fn announce_versions(applying: &AppliedState, VersionEntry { versions, hold, .. }: VersionEntry) {
     // A node may hold thousands of groups, and one line for each would flood the log.
     if applying.telemetry.is_of_first_group() {
-        let VersionEntry { versions, hold, .. } = version_entry;
         tracing::info!(
             library = versions.library,
             service = versions.service,
@@ -336,7 +290,6 @@ fn take_version(applying: &AppliedState, entry: &Entry) -> VersionEntry {
             "these versions are in force from here on"
         );
     }
-    version_entry
 }
 
 fn open_sessions(
@@ -355,40 +308,4 @@ fn open_sessions(
         let opened = table.open(&opening, time, when_full);
         push_reply(replies, Ok(&Bincode::encode(&opened).expect("the result of an opening is plain data")));
     }
-}
-
-/// Stops the replica if this build cannot apply the records of an entry.
-///
-/// # Panics
-/// Panics if the log was written for the other service model (see [`crate::format::model`]).
-fn check_records(entry: &Entry, machine: &dyn Machine) {
-    let header = &entry.header;
-    if header.codec != Bincode::ID {
-        let text =
-            format!("entry {} uses codec {}, which this build does not support", entry.id(), header.codec);
-        halt(Stopped::Outdated(text));
-    }
-    assert!(
-        header.kind == machine.model().entry_kind(),
-        "entry {} holds {:?}, which a service of the {} model cannot apply: start a service of the log's model",
-        entry.id(),
-        header.kind,
-        machine.model()
-    );
-}
-
-/// Handles a committed command that this build cannot decode. Other replicas may have applied the command, so this replica must stop.
-/// Release 0.1 skipped a command that it could not decode, and told the client. In a log without a version entry, this build also skips the
-/// command.
-fn undecodable(library: u32, index: u64, error: &CodecError, replies: &mut BytesMut) {
-    if library > 0 && !planted::is(Bug::SkipUnreadable) {
-        crate::sometimes!("a node cannot decode a committed command, and stops");
-        halt(Stopped::Outdated(format!("this build cannot decode record {index} ({error})")));
-    }
-    push_skipped(replies, error);
-}
-
-/// Appends the reply to a command that release 0.1 has skipped.
-pub(crate) fn push_skipped(replies: &mut BytesMut, error: &CodecError) {
-    push_reply(replies, Err(&format!("no replica can decode the command, which had no effect: {error}")));
 }

@@ -1,7 +1,6 @@
 //! A replica: the state machine and its position in the log.
 //!
-//! A replica applies committed entries in order. For each entry, it computes the log indexes with [`count`](crate::format::fence::count).
-//! The log engine used the same function when it appended the entry, so the replica must get the same log indexes as the log engine. Some
+//! A replica applies committed entries in order. The [`interpreter`] says what each entry does, and computes its log indexes. Some
 //! committed entries are not valid, for example the entries of a replaced leader ([`crate::format::fence`]). If an entry is valid, the
 //! replica applies the records of the entry one by one. The replica of the first group has its own thread for this work, and all
 //! others share a pool. But small jobs may run in place ([`jobs`]).
@@ -20,6 +19,7 @@
 //! A panic in the user's `apply`, `wake` or `restore` stops the node. A panic in this module also stops the node.
 
 mod copy_for_leader;
+pub(crate) mod interpreter;
 mod apply;
 mod timer;
 pub(crate) mod tap;
@@ -63,13 +63,14 @@ pub(crate) use apply::AppliedEntry;
 use apply::Backlog;
 use copy_for_leader::AwaitedBarrier;
 use digests::Digests;
+use interpreter::Fault;
 pub(crate) use jobs::JobSize;
 use jobs::Placement;
 use snapshot_policy::{Amount, Growth};
 use tap::Tap;
 use timer::NextWake;
 
-pub(crate) use apply::{CommittedEntry, push_skipped};
+pub(crate) use apply::CommittedEntry;
 pub(crate) use copy_for_leader::LeaderStart;
 pub(crate) use snapshot_policy::{SnapshotPolicy, Turn};
 
@@ -469,10 +470,18 @@ impl Replica {
     }
 }
 
-/// Stops the replica because the state machine panicked at this log index. The panic may have left the state half-changed.
-fn give_up(index: u64, panic: String) -> ! {
-    // The panic message was printed already.
-    halt(Stopped::StateMachine { index, panic })
+/// Stops the replica after a fault of its interpreter.
+#[inline]
+fn or_halt<T>(result: Result<T, Fault>) -> T {
+    result.unwrap_or_else(|fault| match fault {
+        Fault::Inconsistent(text) => panic!("{text}"),
+        Fault::Outdated { summary, cause: None } => halt(Stopped::Outdated(summary)),
+        Fault::Outdated { summary, cause: Some(cause) } => {
+            halt(Stopped::Outdated(format!("{summary} ({cause})")))
+        }
+        // The panic may have left the state half-changed. Its message was printed already.
+        Fault::Panic { index, panic } => halt(Stopped::StateMachine { index, panic }),
+    })
 }
 
 /// Stops the replica from its own thread. After that, no job can use the replica's state. This function prints no panic message.

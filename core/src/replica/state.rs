@@ -3,12 +3,12 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use super::interpreter::{Interpreter, check_versions};
 use super::pace::Paced;
 use super::snapshot_policy::Amount;
-use super::{JobSize, Position, Replica, give_up, halt, lock};
+use super::{JobSize, Position, Replica, halt, lock, or_halt};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
-use crate::format::versions::unsupported_reason;
 use crate::monitoring::StateCopy;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{Instant, Worker};
@@ -135,22 +135,19 @@ impl Replica {
         let restored = self
             .run(JobSize::Large, move |machine, applying| {
                 let meta = file.meta().clone();
-                if let Some(reason) = unsupported_reason(applying.supported, meta.version_entry.versions) {
-                    halt(Stopped::Outdated(reason));
-                }
+                or_halt(check_versions(meta.version_entry.versions, machine.as_ref()));
                 let mut input = file.open()?;
                 let sessions = read_sessions(&meta, &mut *input)?;
                 match contain(|| machine.restore(meta.service_version(), &mut *input)) {
                     Ok(restored) => restored?,
                     Err(panic) => {
                         let panic = format!("while it restored the snapshot up to this index: {panic}");
-                        give_up(meta.numbering.last_index, panic)
+                        halt(Stopped::StateMachine { index: meta.numbering.last_index, panic })
                     }
                 }
                 applying.update_next_wake(
+                    &Interpreter::after(meta.numbering, meta.version_entry),
                     machine.as_ref(),
-                    meta.numbering.last_index,
-                    meta.service_version(),
                 );
                 let last = meta.last_entry();
                 *lock(&applying.sessions) = sessions;
