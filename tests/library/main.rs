@@ -8,6 +8,8 @@ mod clocks;
 mod history;
 mod members;
 mod monitoring;
+#[path = "../promises/mod.rs"]
+mod promises;
 mod replication;
 mod restarts;
 mod services;

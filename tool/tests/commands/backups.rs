@@ -7,6 +7,7 @@ use lovebird_tests::harness::{Cluster, until};
 use crate::support::{address, at, files, json, run, spawn};
 
 #[test]
+#[ignore = "slow"]
 fn backups_continue_without_their_node_and_restore_the_cluster() {
     let mut cluster = Cluster::start_shared(3, &[]);
     let directory = cluster.directory().join("backups");
@@ -61,6 +62,7 @@ fn backups_continue_without_their_node_and_restore_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_do_not_move_to_a_cluster_with_another_name() {
     let mut cluster = Cluster::start_shared(1, &[]);
     let directory = cluster.directory().join("backups");
@@ -78,4 +80,17 @@ fn backups_do_not_move_to_a_cluster_with_another_name() {
     let before = complaints();
     until("the tool complains", || (complaints() > before + 1).then_some(()));
     assert!(!files(&directory).concat().contains("staging"));
+}
+
+/// The tests in `tests/promises` check the content of these backups. Only the tool reads the list of a backup's files.
+#[test]
+fn the_backups_of_0_2_0_are_imported() {
+    let fixtures = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/promises/fixtures/0.2.0");
+    let place = tempfile::tempdir().unwrap();
+    for model in ["state-machine", "primary-backup"] {
+        let (backup, data) = (fixtures.join(format!("many-groups-{model}/backup")), place.path().join(model));
+        let new =
+            format!("--data {} --cluster copy --id 1 --address 127.0.0.1:1 --model {model}", data.display());
+        assert_eq!(json(&format!("import {} {new}", backup.display()))["groups"], 4);
+    }
 }

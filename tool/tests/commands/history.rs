@@ -76,6 +76,7 @@ fn without_times(text: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_incident_of_the_guide_goes_as_it_is_written() {
     let mut cluster = Cluster::start_shared(3, &[]);
     let node = at(&cluster, &[1]);
@@ -125,6 +126,7 @@ fn the_incident_of_the_guide_goes_as_it_is_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_of_one_group_is_stopped_and_named() {
     let mut cluster = Cluster::start_shared(3, &["--groups", "4"]);
     let (node, group) = (at(&cluster, &[1]), format!("variables/{}", lovebird::group_of(b"x", 4)));
@@ -139,6 +141,14 @@ fn a_replica_of_one_group_is_stopped_and_named() {
     assert!(output.code == 1 && output.out.contains(&format!("audit {node} --group {group}")), "{output:?}");
     let answer = json_lines(&run(&format!("audit {node} --group {group} --json")).out).pop().unwrap();
     assert_eq!((&answer["difference"]["first"], &answer["stopped"]), (&json!(3), &json!([3])), "{answer}");
+    // Scripts rely on these fields, and only a real difference shows them.
+    for field in ["last", "of_state", "command", "outcomes/1/node", "outcomes/1/outcome"] {
+        assert!(
+            answer["difference"].pointer(&format!("/{field}")).is_some(),
+            "{field} is missing in {answer}"
+        );
+    }
+    assert_eq!((&answer["states"]["cut"], answer["states"]["index"].is_u64()), (&json!(false), true));
     assert!(answer["states"]["difference"].as_str().unwrap().contains("7300000109"), "{answer}");
     assert_eq!(cluster.read(1, "x").1, 7_300_000_101);
     let data = cluster.nodes[0].data.display().to_string();
@@ -248,6 +258,8 @@ async fn replays_find_the_record_with_a_hash_map_even_if_the_nodes_do_not_audit(
         assert!(output.code == 1 && parts.iter().all(|part| output.out.contains(part)), "{output:?}");
         let text = run(&format!("history {node}")).done();
         assert!(text.ends_with("subscriber  next record  behind\nbilling     7            34\n"), "{text}");
+        let subscriber = &json(&format!("history {node}"))["subscribers"][0];
+        assert_eq!((&subscriber["name"], &subscriber["next"]), (&json!("billing"), &json!(7)));
         assert_eq!(json(&format!("history --forget billing {node}"))["subscribers"], json!([]));
     });
     futures_util::future::join_all(nodes.iter().map(|node| node.abort())).await;

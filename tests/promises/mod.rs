@@ -1,0 +1,23 @@
+//! The two promises of each release: programs keep working, and data keeps opening. `.ci/promises` runs all checks that need more than
+//! `cargo test`.
+//!
+//! | promise | check |
+//! |---|---|
+//! | the public items of all crates | `api/`, a program that uses each of them. `scripts/api.py` type-checks it |
+//! | the release's examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
+//! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
+//! | no new closed type | `tests/rules.rs` |
+//! | data directories and backups | [`data`] opens `fixtures/`. Those of 0.1 are in `tests/library/upgrades` |
+//! | old and new nodes in one cluster | `.ci/upgrade` |
+//!
+//! # After a release
+//!
+//! 1. `python3 tests/promises/scripts/generate.py COMMIT` writes `api/` again. A release keeps all that earlier ones had.
+//! 2. Extend `scripts/tours.py` by the new commands and routes. `scripts/interface.py record` adds what the release's programs do.
+//! 3. If the release writes a new format, extend `fixtures/writer`, and run `fixtures/write COMMIT VERSION`.
+//! 4. Add the commit to `.ci/promises` and `.ci/upgrade`.
+
+mod data;
+
+#[path = "fixtures/writer/diary.rs"]
+mod diary;
