@@ -164,6 +164,8 @@ pub fn mix(digest: u64, part: u64) -> u64 {
 }
 
 /// The simulator's own workloads, in each model that they support.
+// Each scenario is a compiled copy of the whole cluster. Only a program that calls an inline function compiles it.
+#[inline]
 pub fn all() -> Vec<Scenario> {
     vec![
         Scenario::replicated::<Arithmetic>("arithmetic"),

@@ -36,13 +36,12 @@ impl AsyncRuntime for Raft {
     type Oneshot = TokioOneshot;
     type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
-    #[track_caller]
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        madsim::task::spawn(future)
+        task::spawn(Box::pin(future))
     }
 
     fn sleep(duration: Duration) -> Sleep {

@@ -5,10 +5,16 @@ use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use futures_util::future::BoxFuture;
 use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{node, sleep, yield_now};
+
+/// Starts a task. The task is boxed, so that madsim's code is not compiled again for each kind of task.
+pub(super) fn spawn<T: Send + 'static>(task: BoxFuture<'static, T>) -> JoinHandle<T> {
+    madsim::task::spawn(task)
+}
 
 /// A running task. The task also ends when its node is killed.
 #[derive(Debug)]
@@ -19,7 +25,7 @@ impl Task {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        Task(madsim::task::spawn(future))
+        Task(spawn(Box::pin(future)))
     }
 
     /// Ends the task at its next await.
@@ -106,9 +112,9 @@ where
     F: FnOnce() -> T + Send + 'static,
 {
     let (done, result) = oneshot::channel();
-    madsim::task::spawn(async move {
+    spawn(Box::pin(async move {
         // An error means that the caller no longer waits for the result.
         let _ = done.send(catch_unwind(AssertUnwindSafe(job)));
-    });
+    }));
     async move { result.await.ok() }
 }
