@@ -1,5 +1,4 @@
 //! Tests of the binary format: data can be read back, damage is detected, and the format never changes.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 

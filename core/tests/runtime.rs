@@ -1,5 +1,4 @@
 //! Tests that both runtimes must pass: tokio in the ordinary build, and madsim with `--cfg madsim`.
-#![allow(clippy::unwrap_used)]
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};

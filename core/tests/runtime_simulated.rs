@@ -1,6 +1,5 @@
 //! Tests the guarantees that only the simulated runtime gives: the seed determines everything, and nodes are isolated from each other.
 #![cfg(madsim)]
-#![allow(clippy::unwrap_used)]
 
 use std::collections::hash_map::DefaultHasher;
 use std::future::Future;
@@ -74,7 +73,7 @@ fn eventful_run(seed: u64) -> Vec<(u64, u64, u64)> {
 /// Runs the simulation with this seed in a new process that does nothing else. Returns the hash of the run's trace.
 fn trace_of_a_fresh_process(seed: u64) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "run_of_the_seed_in_the_environment", "--nocapture"])
+        .args(["--exact", "runtime_simulated::run_of_the_seed_in_the_environment", "--nocapture"])
         .env(SEED_VARIABLE, seed.to_string())
         .output()
         .unwrap();

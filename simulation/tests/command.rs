@@ -1,6 +1,5 @@
 //! Tests the command line as a user sees it.
 #![cfg(madsim)]
-#![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};
 

@@ -1,7 +1,6 @@
 //! Checks the results that clients got in complete runs, with two checkers. The simulator's checker knows the order of the commands in the
 //! log. The search for a linearizable order does not know this order, but must give the same verdict.
 #![cfg(madsim)]
-#![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
 

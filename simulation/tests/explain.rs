@@ -1,6 +1,5 @@
 //! Tests the HTML page of a run.
 #![cfg(not(madsim))]
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use std::fs;
 use std::io::ErrorKind;

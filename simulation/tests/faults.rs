@@ -1,6 +1,5 @@
 //! Defects that simulated runs have found. Each test repeats the faults that trigger one of these defects.
 #![cfg(madsim)]
-#![allow(clippy::unwrap_used)]
 
 use std::sync::mpsc;
 use std::thread;

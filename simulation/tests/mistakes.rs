@@ -1,6 +1,5 @@
 //! The simulator must find the template's mistakes. For the correct service, it must report no violation.
 #![cfg(madsim)]
-#![allow(clippy::unwrap_used)]
 
 #[path = "../examples/template/mistakes.rs"]
 mod mistakes;

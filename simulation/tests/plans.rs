@@ -1,6 +1,5 @@
 //! Tests the plans of seeds, and the saved plans.
 #![cfg(madsim)]
-#![allow(clippy::unwrap_used)]
 
 use std::path::Path;
 

@@ -1,9 +1,9 @@
 //! Runs all saved inputs of the fuzzer through the fuzz targets, without a fuzzer. This checks that old bugs do not return, and that the
 //! fuzz targets still work with the current code.
-#![allow(clippy::unwrap_used, dead_code, unreachable_pub)]
 
 use std::path::{Path, PathBuf};
 
+#[allow(dead_code)]
 #[path = "../../fuzz/storage/mod.rs"]
 mod targets;
 

@@ -3,11 +3,6 @@
 //! `LOVEBIRD_SMALL_DIRECTORY` can name a directory on a file system of a few MiB. Then the test fills this file system. The script
 //! `.ci/full-disk` creates such a file system, but it needs the permission to mount. Without this variable, the test uses real files with a
 //! limit on their total size.
-#![allow(clippy::unwrap_used)]
-
-#[allow(unreachable_pub)]
-#[path = "support/log.rs"]
-mod support;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,7 +14,8 @@ use lovebird_core::ports::log_store::LogStore;
 use lovebird_storage::disk::DiskLock;
 use lovebird_storage::log::{Log, Options, Prepare};
 use lovebird_storage::{Disk, DiskFile, RealDisk};
-use support::*;
+
+use crate::support::*;
 
 /// Real files with a limit on their total size.
 struct Budget(Arc<AtomicU64>);

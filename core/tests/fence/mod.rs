@@ -11,7 +11,6 @@
 //!
 //! Some tests plant an error in the model. The random walks must find each planted error. Otherwise, a search without a violation would
 //! prove nothing.
-#![allow(clippy::unwrap_used)]
 
 mod model;
 

@@ -10,8 +10,8 @@ use lovebird_simulation::plan::Rng;
 use lovebird_simulation::workload::{Workload, mix};
 use serde::{Deserialize, Serialize};
 
-use crate::stock::{ITEMS, Order, Receipt, Stock};
-use crate::workload::order;
+use super::stock::{ITEMS, Order, Receipt, Stock};
+use super::workload::order;
 
 /// This shop sells the first item in its hash table. The order of the table differs between replicas.
 #[derive(Default)]

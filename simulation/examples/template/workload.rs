@@ -3,7 +3,7 @@
 use lovebird_simulation::plan::Rng;
 use lovebird_simulation::workload::{CheckInput, Workload};
 
-use crate::stock::{ITEMS, Order, Stock};
+use super::stock::{ITEMS, Order, Stock};
 
 /// Clients deliver and buy items.
 pub(crate) struct Shop;

@@ -5,7 +5,7 @@ use lovebird_simulation::linearizable::models::{
 };
 use lovebird_simulation::linearizable::{Operation, Verdict, check, replay};
 
-use crate::{completed, contradiction, linearizable};
+use super::{completed, contradiction, linearizable};
 
 type Op = Operation<RegisterInput<u8>, RegisterOutput<u8>>;
 

@@ -1,7 +1,6 @@
 //! Tests the checker of histories in three ways: with examples from the literature, with the labelled histories of another checker
 //! (porcupine), and with random histories for which both checkers must give the same result.
 #![cfg(not(madsim))]
-#![allow(clippy::unwrap_used, missing_docs)]
 
 mod literature;
 mod unknown;

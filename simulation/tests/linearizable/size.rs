@@ -5,7 +5,7 @@ use std::time::Instant;
 use lovebird_simulation::linearizable::models::{Counter, CounterInput};
 use lovebird_simulation::linearizable::{Operation, STEPS_MAX, Verdict, check};
 
-use crate::{contradiction, linearizable};
+use super::{contradiction, linearizable};
 
 const OPERATIONS: u64 = 5_000;
 

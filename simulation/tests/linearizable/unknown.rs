@@ -5,7 +5,7 @@ use lovebird_simulation::linearizable::models::{
 };
 use lovebird_simulation::linearizable::{Operation, STEPS_MAX, Verdict, check};
 
-use crate::{completed, contradiction, linearizable, unknown};
+use super::{completed, contradiction, linearizable, unknown};
 
 const REGISTER: Register<u64> = Register { initial: 0 };
 

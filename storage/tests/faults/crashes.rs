@@ -7,8 +7,8 @@ use lovebird_core::ports::log_store::{Completion, LogStore};
 use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::Fault;
 
+use super::verdict::Row;
 use crate::support::*;
-use crate::verdict::Row;
 
 /// The content of a group's log: the purge point and all entries.
 type Version = (Option<EntryId>, Vec<Entry>);

@@ -8,8 +8,8 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_storage::log::{Check, IfMissing, Options};
 use lovebird_storage::{Disk, MemoryDisk};
 
+use super::verdict::{Row, Verdict, inspection_error, on_the_real_disk, same, verdict};
 use crate::support::*;
-use crate::verdict::{Row, Verdict, inspection_error, on_the_real_disk, same, verdict};
 
 /// Says how the node stopped.
 #[derive(Clone, Copy, PartialEq)]

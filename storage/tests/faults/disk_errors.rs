@@ -8,8 +8,8 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_storage::MemoryDisk;
 use lovebird_storage::disk::{Call, Fault};
 
+use super::verdict::{Row, Verdict, verdict};
 use crate::support::*;
-use crate::verdict::{Row, Verdict, verdict};
 
 pub fn rows() -> Vec<Row> {
     let rows = [

@@ -81,7 +81,7 @@ fn killed_writer_has_kept_all_it_acknowledged() {
 /// process has acknowledged.
 fn run_and_kill(dir: &Path, acknowledged: usize) -> (u64, u64) {
     let mut writer = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "kill::killed_writer_has_kept_all_it_acknowledged", "--nocapture"])
+        .args(["--exact", "faults::kill::killed_writer_has_kept_all_it_acknowledged", "--nocapture"])
         .env(DIRECTORY, dir)
         .stdout(Stdio::piped())
         .spawn()

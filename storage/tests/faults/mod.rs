@@ -1,13 +1,10 @@
 //! Tests every fault in the table of the crate's documentation. The test fails if the table does not match the results. With
 //! `LOVEBIRD_WRITE_TABLE=1`, the test writes a new table. Review the new table before you commit it.
-#![allow(clippy::unwrap_used, unreachable_pub, missing_docs)]
 
 mod crashes;
 mod damage;
 mod disk_errors;
 mod kill;
-#[path = "../support/log.rs"]
-mod support;
 mod verdict;
 
 use std::fmt::Write;

@@ -14,8 +14,8 @@ use lovebird_storage::log::inspect::{Change, Segments, Verdict, verify};
 use lovebird_storage::log::{Check, Drive, Log, ManualWriter, NextStep, Options, Prepare};
 use proptest::prelude::*;
 
-use crate::groups::group_files;
-use crate::model::{Model, next_entry};
+use super::groups::group_files;
+use super::model::{Model, next_entry};
 use crate::support::*;
 
 const GROUPS: GroupId = 5;

@@ -11,7 +11,7 @@ use lovebird_storage::log::inspect::Change;
 use lovebird_storage::log::{Log, NextStep, Options};
 use lovebird_storage::{GroupFiles, MemoryDisk, SnapshotOptions};
 
-use crate::forward::{changes, keep_busy};
+use super::forward::{changes, keep_busy};
 use crate::support::*;
 
 const VOTE: Vote = Vote { term: 1, node: RaftId { node: 1, incarnation: 7 }, committed: true };

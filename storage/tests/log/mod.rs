@@ -1,10 +1,4 @@
 //! Tests the log engine from the outside: through its API and through its disk.
-#![allow(clippy::unwrap_used, unreachable_pub)]
-
-#[path = "../support/log.rs"]
-mod support;
-#[path = "../support/hooked_disk.rs"]
-mod hooked_disk;
 
 mod writes;
 mod reads;

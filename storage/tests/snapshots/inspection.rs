@@ -9,8 +9,8 @@ use lovebird_core::ports::snapshot_store::{SnapshotMeta, SnapshotStore};
 use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory, inspect_file};
 use lovebird_storage::{Disk, MemoryDisk, SnapshotDirectory, SnapshotOptions};
 
+use super::support::meta;
 use crate::hooked_disk::{HookPoint, HookedDisk};
-use crate::support::meta;
 
 const DIR: &str = "/snapshots";
 

@@ -1,12 +1,9 @@
 //! Tests of snapshot files, and of the calls to the disk that create them. The conformance suite tests the behavior that is the same for
 //! all stores.
-#![allow(clippy::unwrap_used, unreachable_pub)]
 
 mod support;
 mod power_loss_disk;
 mod reference_encoder;
-#[path = "../support/hooked_disk.rs"]
-mod hooked_disk;
 
 mod writes;
 mod transfers;

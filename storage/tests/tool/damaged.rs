@@ -8,7 +8,7 @@ use std::sync::Arc;
 use lovebird_storage::{Log, RealDisk};
 use serde_json::json;
 
-use crate::support::*;
+use super::support::*;
 
 /// Runs `verify` on a damaged directory. Returns the advice at the end of the output, and the kind of damage from the JSON output.
 fn refused(dir: &Path) -> (String, String) {

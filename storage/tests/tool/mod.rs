@@ -1,8 +1,9 @@
 //! Runs the tool `lovebird-log` as a separate process. Tests its output and its exit code, and checks that it changes no files.
-#![allow(clippy::unwrap_used, unreachable_pub)]
 
 mod damaged;
 mod undamaged;
 mod running_node;
 mod support;
 mod read_only;
+#[path = "../../src/bin/lovebird-log/time.rs"]
+mod time;

@@ -1,4 +1,4 @@
-//! Checks that the tool changes nothing and needs only read permission. [`tool`](crate::support::tool) also checks after each run that
+//! Checks that the tool changes nothing and needs only read permission. [`tool`](super::support::tool) also checks after each run that
 //! nothing has changed.
 
 use std::fs::{self, Permissions};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use lovebird_storage::{Log, RealDisk};
 
-use crate::support::*;
+use super::support::*;
 
 const COMMANDS: [&[&str]; 4] = [&["verify"], &["list"], &["dump"], &["dump", "--operations"]];
 

@@ -12,7 +12,7 @@ use lovebird_storage::log::{Drive, Log, Options, Prepare};
 use lovebird_storage::snapshot::inspect::{Depth, State, inspect_directory};
 use lovebird_storage::{DataDirectory, Disk, ReadOnlyDisk, RealDisk};
 
-use crate::support::*;
+use super::support::*;
 
 /// Appends, purges and takes snapshots until `ended` is set. Counts the written entries.
 fn write(dir: &Path, ended: &AtomicBool, written: &AtomicU64) {

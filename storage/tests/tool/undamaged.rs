@@ -12,7 +12,7 @@ use lovebird_core::service::Model;
 use lovebird_storage::{DataDirectory, ExpectedIdentity, GroupFiles, Log, RealDisk};
 use serde_json::{Value, json};
 
-use crate::support::*;
+use super::support::*;
 
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/v1")

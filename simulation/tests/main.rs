@@ -1,0 +1,11 @@
+//! The tests that use the simulator from outside. Those that run clusters need `--cfg madsim`.
+#![allow(clippy::unwrap_used, missing_docs)]
+
+mod linearizable;
+mod explain;
+mod guide;
+mod plans;
+mod command;
+mod cross_check;
+mod faults;
+mod mistakes;
