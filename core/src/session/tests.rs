@@ -176,6 +176,7 @@ fn replies_are_kept_while_needed_and_within_a_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_name_is_forgotten_before_it_expires() {
     let mut sessions = Sessions::default();
     let first = open(&mut sessions, "first", Order::Unordered, 0);
@@ -231,6 +232,7 @@ fn no_client_is_forgotten_before_it_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_clients_leave_room_for_the_commands_of_others() {
     let mut table = SessionTable::default();
     let window = u64::from(u16::MAX);

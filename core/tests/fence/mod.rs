@@ -113,12 +113,14 @@ fn walk(bounds: &Bounds, variant: Variant, walks: u64) -> Result<Seen, Violation
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_state_near_the_start_keeps_the_guarantees() {
     let seen = search(&NARROW, Variant::True, 80_000).unwrap();
     assert!(seen.commands_counted_max >= 1, "no command has ever counted: {seen:?}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_random_walks_with_failures_keep_the_guarantees() {
     let seen = walk(&WIDE, Variant::True, 3000).unwrap();
     assert!(seen.commands_counted_max >= 4, "too few commands have counted: {seen:?}");

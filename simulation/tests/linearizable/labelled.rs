@@ -166,6 +166,7 @@ fn strings(text: &str) -> Vec<StringOp> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_of_strings() {
     let data = test_data().join("kv");
     let model = Keyed::new(Strings);

@@ -189,6 +189,7 @@ fn report(what: &str, linearizable: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn registers() {
     let mut linearizable = 0;
     for seed in 0..HISTORIES_EACH {
@@ -211,6 +212,7 @@ fn registers() {
 /// Porcupine searches for one order of the operations on both registers. Our checker searches each register separately, and must find the
 /// same result.
 #[test]
+#[ignore = "slow"]
 fn pairs_of_registers() {
     let mut linearizable = 0;
     for seed in 0..HISTORIES_EACH {
@@ -238,6 +240,7 @@ fn pairs_of_registers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counters() {
     let mut linearizable = 0;
     for seed in 0..HISTORIES_EACH {

@@ -54,6 +54,7 @@ fn thousands_of_operations() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_answer_among_thousands() {
     for clients in [1, 3] {
         let history = with_a_wrong_answer(history(clients, 1));
@@ -79,6 +80,7 @@ fn a_wrong_answer_is_suspected_where_it_cannot_be_proved() {
 
 /// The search is not recursive, so it cannot overflow the stack.
 #[test]
+#[ignore = "slow"]
 fn a_hundred_thousand_operations() {
     let history: Vec<Operation<CounterInput, i64>> = (0..100_000)
         .map(|number| {

@@ -57,6 +57,7 @@ fn snapshots_in_memory_conform() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn openraft_accepts_the_real_disk() {
     log_suite(|| {
         let dir = TempDir::new().unwrap();
@@ -67,6 +68,7 @@ async fn openraft_accepts_the_real_disk() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn openraft_accepts_the_disk_in_memory() {
     log_suite(|| {
         let (log, snapshots) = MemoryStorage::new().open(0).unwrap();

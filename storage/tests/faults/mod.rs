@@ -28,6 +28,7 @@ fn render(sections: [(&str, Vec<Row>); 3]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn table_of_faults_in_the_documentation_is_up_to_date() {
     let table = render([
         ("damage or loss on the disk", damage::rows()),

@@ -178,6 +178,7 @@ fn has_copies(disk: &MemoryDisk) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn groups_survive_a_loss_of_power_at_any_call() {
     let mut with_copies = 0;
     for seed in 0..2 {

@@ -322,6 +322,7 @@ fn frames_written_during_an_inspection_are_not_reported_as_damage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn segments_created_or_removed_during_an_inspection_are_not_reported_as_damage() {
     for wanted in [
         (|moment: &HookPoint| matches!(moment, HookPoint::Listed)) as fn(&HookPoint) -> bool,

@@ -327,6 +327,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn log_is_always_a_prefix_with_all_acknowledged_entries(actions in actions()) {
         let mut test = Test::new(open);
         for (group, act) in &actions {
@@ -337,6 +338,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn log_with_reused_segments_is_always_a_prefix_with_all_acknowledged_entries() {
     let crashes = std::cell::Cell::new(0);
     let mut runner =

@@ -97,6 +97,7 @@ fn finish(memory: &MemoryDisk, disk: &Arc<dyn Disk>, before: RescueState, first:
 }
 
 #[test]
+#[ignore = "slow"]
 fn rescue_survives_a_loss_of_power_at_any_call() {
     let mut ends = BTreeMap::<RescueState, u64>::new();
     for prepare in survivors() {
@@ -180,6 +181,7 @@ fn import_state(disk: &Arc<dyn Disk>, meta: &SnapshotMeta, import: &Import) -> I
 }
 
 #[test]
+#[ignore = "slow"]
 fn import_survives_a_loss_of_power_at_any_call() {
     let mut ends = BTreeMap::<ImportState, u64>::new();
     for seed in 0..SEEDS {

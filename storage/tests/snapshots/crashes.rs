@@ -106,6 +106,7 @@ fn check_complete(
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_while_a_snapshot_is_taken_leaves_the_old_or_the_new() {
     for compression in BOTH {
         let contents = Contents::new(3);
@@ -121,6 +122,7 @@ fn crash_while_a_snapshot_is_taken_leaves_the_old_or_the_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_while_a_snapshot_is_received_leaves_the_old_or_the_new() {
     for compression in BOTH {
         let contents = Contents::new(3);

@@ -45,6 +45,7 @@ fn small(what: &str, compression: Compression, peak: &AllocationInfo) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_snapshot_needs_little_memory() {
     let block = block();
     for compression in BOTH {

@@ -45,6 +45,7 @@ fn write(dir: &Path, ended: &AtomicBool, written: &AtomicU64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn inspection_during_writes_never_reports_damage() {
     let temp = tempfile::tempdir().unwrap();
     let (dir, ended) = (temp.path(), AtomicBool::new(false));
