@@ -6,7 +6,8 @@
 //!
 //! # Gaps in openraft that we close
 //!
-//! - We use the leader id from openraft's module `leader_id_std`. The default leader id allows two leaders in one term.
+//! - We use the leader id from openraft's module `leader_id_std`. The default leader id allows two leaders in one term. With it, a
+//!   delayed hand-over could also elect its successor during the lease of a newer leader, whose lease reads would then miss writes.
 //! - Pre-vote is on, and [`network`] implements it. Without our implementation, openraft would grant every pre-vote.
 //! - `enable_leader_restore` is off. A leader sends entries before it has synced them. Suppose that such a leader is killed, restarts, and
 //!   leads again in the *same* term. Then it could write two different entries with the same raft index.
@@ -16,6 +17,8 @@
 //! - openraft's tick costs CPU even in an idle group. So the further groups of a node run without it ([`on_demand`]).
 //! - Every call and stream has its own timeout ([`network`]).
 //! - openraft accepts every term. [`terms`] refuses impossible terms, both in messages and in replies.
+//! - A stream of appends may send the commit index of a later term with its own, earlier vote (openraft's issue 2245). The receiver could
+//!   then apply entries that the later leader has dropped. [`terms`] refuses each message that names an entry of a later term than its vote.
 //! - openraft panics on messages that contradict themselves. [`message_checks`] refuses such messages.
 //! - `save_committed` is implemented, and [`log`] ignores a saved commit index if the log lacks the entry at this index. Without
 //!   `save_committed`, a replica that restarts could answer reads from an older state than before the restart.
@@ -44,6 +47,16 @@
 //!   entry was never appended.
 //! - If the storage fails, openraft reports only a fatal error, or its task panics. So when consensus fails, [`crate::node`] first asks the
 //!   log and the replica for the real cause.
+//!
+//! # Before moving to openraft 0.10.2
+//!
+//! - There, `tick(false)` no longer stops elections, and the code still compiles. `Consensus::set_ticks` must switch `elect` instead, but
+//!   only after `Consensus::enable_elections`.
+//! - A vote request names the vote of the leader that hands over, in place of a flag. Our messages need no new field for that: a term has
+//!   one leader, and its successor stands in the next term. So the receiver passes its own vote if the request is for the term after it.
+//! - A restarted voter keeps its lease by itself, which replaces [`leadership::former_lease`]. A leader without a quorum also holds its
+//!   entries back, which replaces the `Hello` in [`network`] for groups that do not sleep.
+//! - `openraft-rt-sim` has no stable version. The simulated runtime needs a watch channel in place of its `SimWatch`.
 
 mod types;
 mod leadership;
