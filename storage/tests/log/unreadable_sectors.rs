@@ -4,7 +4,7 @@ use std::path::Path;
 
 use lovebird_storage::MemoryDisk;
 
-use super::support::*;
+use crate::support::*;
 
 const FIRST: &str = "0000000000000001.segment";
 
