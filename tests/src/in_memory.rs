@@ -1,4 +1,4 @@
-//! Nodes in the test's process, with network and disks in memory.
+//! Nodes in the test's process. Most have their network and their disks in memory.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! | module | what runs |
 //! |---|---|
-//! | [`in_memory`] | nodes in the test's process, with network and disks in memory |
+//! | [`in_memory`] | nodes in the test's process: `lovebird::testing::Cluster`, and services for it |
 //! | [`harness`] | real processes of the arithmetic example |
 //! | [`fake_node`] | nodes whose messages the test writes itself |
 //!
