@@ -8,6 +8,8 @@ const GROUPS: u32 = 64;
 pub enum Layout {
     /// One log holds all variables.
     OneGroup,
+    /// 4 groups, each on all nodes.
+    FewGroups,
     /// 64 groups, each on all nodes.
     ManyGroups,
     /// 64 groups, each on three of the nodes.
@@ -19,6 +21,7 @@ impl Layout {
     pub fn flags<'a>(self, flags: &[&'a str]) -> Vec<&'a str> {
         let own: &[&str] = match self {
             Layout::OneGroup => &[],
+            Layout::FewGroups => &["--groups", "4"],
             Layout::ManyGroups => &["--groups", "64"],
             Layout::ManyGroupsOnThreeNodes => &["--groups", "64", "--replicas", "3"],
         };
@@ -38,7 +41,11 @@ impl Layout {
 
     /// Number of logs that hold variables.
     pub fn groups(self) -> usize {
-        if self == Layout::OneGroup { 1 } else { GROUPS as usize }
+        match self {
+            Layout::OneGroup => 1,
+            Layout::FewGroups => 4,
+            Layout::ManyGroups | Layout::ManyGroupsOnThreeNodes => GROUPS as usize,
+        }
     }
 
     /// The number of the log that holds this variable, from 0.

@@ -1,6 +1,6 @@
 //! The arithmetic example gets a newer Lovebird. The older program knows version 1 of the library's rules, but no holds and no wakes.
 //!
-//! `.ci/upgrade` builds the older program from the history of this repository, and passes its path in `LOVEBIRD_OLDER_PROGRAM`.
+//! `.ci/upgrade` builds the older program from the history of this repository.
 
 use lovebird_tests::harness::node::LONG;
 use lovebird_tests::harness::{Load, program};
@@ -30,8 +30,8 @@ fn check_tool_in_mixed_cluster(deployment: &Deployment) {
 #[test]
 #[ignore = "needs a program from an older commit; `.ci/upgrade` runs it"]
 fn an_older_program_is_upgraded_rolled_back_and_upgraded_for_good() {
-    let older = std::env::var_os("LOVEBIRD_OLDER_PROGRAM").expect("LOVEBIRD_OLDER_PROGRAM must be set");
-    let [old, new] = [older.into(), program::arithmetic()].map(|program| Build { program, flags: "" });
+    let older = older_program("format-1", "arithmetic");
+    let [old, new] = [older, program::arithmetic()].map(|program| Build { program, flags: "" });
     let mut deployment = Deployment::start(&old);
     let in_force = |deployment: &Deployment| deployment.versions()["in_force"]["library"].as_u64().unwrap();
     assert_eq!(in_force(&deployment), 1, "the older program must know only version 1 of the library");

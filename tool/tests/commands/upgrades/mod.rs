@@ -1,18 +1,20 @@
 //! Rolling upgrades and rollbacks of three processes under load.
 //!
-//! The nodes take snapshots only when a test asks for one. So each test knows which build has written a snapshot, and at which version.
+//! The nodes take snapshots only when a test asks for one. So each test knows which build has written a snapshot, and at which version. With many
+//! groups, the steps follow one of them, `variables/0`. The load and the restarts reach all groups.
 
 mod service;
 mod library;
+mod releases;
 
 use std::path::PathBuf;
 
-use lovebird::Status;
-use lovebird_tests::harness::{Cluster, until};
+use lovebird::{GroupId, Role, Status};
+use lovebird_tests::harness::{Cluster, Layout, until};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::support::{address, at, json, run};
+use crate::support::{address, at, json, json_lines, run, standing};
 
 const NODES: [u64; 3] = [1, 2, 3];
 
@@ -20,6 +22,13 @@ const NODES: [u64; 3] = [1, 2, 3];
 struct Build {
     program: PathBuf,
     flags: &'static str,
+}
+
+/// A program that `.ci/upgrade` has built from an older commit.
+fn older_program(release: &str, name: &str) -> PathBuf {
+    let folder =
+        std::env::var_os("LOVEBIRD_OLDER_PROGRAMS").expect("`.ci/upgrade` sets LOVEBIRD_OLDER_PROGRAMS");
+    PathBuf::from(folder).join(release).join(name)
 }
 
 /// A cluster of three nodes, and the steps of an operator who upgrades it.
@@ -30,7 +39,13 @@ struct Deployment {
 
 impl Deployment {
     fn start(build: &Build) -> Self {
-        let cluster = Cluster::stopped_shared(3, &[]);
+        Deployment::start_with(build, Layout::OneGroup, true)
+    }
+
+    /// Release 0.1 writes no version entries.
+    fn start_with(build: &Build, layout: Layout, has_versions: bool) -> Self {
+        let mut cluster = Cluster::stopped_shared(3, &[]);
+        cluster.layout = layout;
         let mut deployment = Deployment { runtime: Runtime::new().unwrap(), cluster };
         for id in NODES {
             deployment.install(id, build);
@@ -38,7 +53,9 @@ impl Deployment {
         deployment.cluster.start_all();
         // Before its first version entry, a cluster has version 0 of the library.
         for id in NODES {
-            deployment.wait_for(id, "has formed the cluster", |status| status.versions.library > 0);
+            deployment.wait_for(id, "has formed the cluster", |status| {
+                status.leader.is_some() && (status.versions.library > 0 || !has_versions)
+            });
         }
         deployment
     }
@@ -46,15 +63,26 @@ impl Deployment {
     /// Makes the node run this build from its next start on.
     fn install(&mut self, id: u64, build: &Build) {
         let flags = format!("--keep-records 5 --election-ms 1000 {}", build.flags);
+        let flags = self.cluster.layout.flags(&flags.split_whitespace().collect::<Vec<_>>());
         let node = self.cluster.node(id);
         node.program = build.program.clone();
-        node.flags = flags.split_whitespace().map(str::to_owned).collect();
+        node.flags = flags.into_iter().map(str::to_owned).collect();
+    }
+
+    /// The id of the group that the steps follow.
+    fn group(&self) -> GroupId {
+        if self.cluster.layout == Layout::OneGroup { 0 } else { 2 }
+    }
+
+    /// The tool's option for that group.
+    fn group_option(&self) -> &str {
+        if self.group() == 0 { "" } else { "--group variables/0" }
     }
 
     #[track_caller]
     fn wait_for(&self, id: u64, what: &str, condition: impl Fn(&Status) -> bool) -> Status {
         let _entered = self.runtime.enter();
-        let operator = lovebird::operate([address(&self.cluster, id)]);
+        let operator = lovebird::operate([address(&self.cluster, id)]).for_group(self.group());
         until(&format!("node {id} {what}"), || {
             self.runtime.block_on(operator.statuses()).pop()?.1.ok().filter(&condition)
         })
@@ -117,7 +145,9 @@ impl Deployment {
     /// Takes a snapshot on one node, and returns its log index.
     #[track_caller]
     fn snapshot(&self, id: u64) -> u64 {
-        json(&format!("snapshot {}", at(&self.cluster, &[id])))["index"].as_u64().unwrap()
+        json(&format!("snapshot {} {}", self.group_option(), at(&self.cluster, &[id])))["index"]
+            .as_u64()
+            .unwrap()
     }
 
     /// Makes this node the leader, and waits until it has committed a record.
@@ -131,9 +161,28 @@ impl Deployment {
         self.wait_for(id, "commits a record", |status| status.applied > last);
     }
 
+    /// Makes `winner` the leader by an election, in which it needs the vote of `voter`.
+    #[track_caller]
+    fn elect(&mut self, winner: u64, voter: u64) {
+        let third = NODES.into_iter().find(|id| ![winner, voter].contains(id)).unwrap();
+        self.lead(third);
+        // The voter misses a committed record, so it cannot win. The leader is killed, so it hands nothing over.
+        self.stop(voter);
+        let held = self.last_index_without(voter);
+        let term = self.wait_for(winner, "is ahead", |status| status.applied > held).term;
+        self.cluster.node(third).kill();
+        self.cluster.node(voter).start();
+        let last = self
+            .wait_for(winner, "is elected", |status| status.role == Role::Leader && status.term > term)
+            .last;
+        self.wait_for(voter, "follows", |status| status.applied > last);
+        self.cluster.node(third).start();
+        self.wait_for(third, "has caught up", |status| status.applied > last);
+    }
+
     /// The arguments of the tool for this command, with the addresses of all nodes.
     fn tool(&self, command: &str) -> String {
-        format!("{command} {}", at(&self.cluster, &NODES))
+        format!("{command} {} {}", self.group_option(), at(&self.cluster, &NODES))
     }
 
     #[track_caller]
