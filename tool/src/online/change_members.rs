@@ -35,18 +35,7 @@ pub(super) fn requested_change(command: Online) -> (Change, Option<MembershipVer
             (Change::Move { node: member.node, address: member.address }, expect)
         }
         Online::Voters { voters, expect } => (Change::Voters { nodes: voters.into_iter().collect() }, expect),
-        other @ (Online::Status(_)
-        | Online::Dashboard { .. }
-        | Online::Top { .. }
-        | Online::Members(_)
-        | Online::Groups { .. }
-        | Online::Rebalance { .. }
-        | Online::Transfer { .. }
-        | Online::Versions { .. }
-        | Online::History { .. }
-        | Online::Audit(_)
-        | Online::Snapshot(_)
-        | Online::Export { .. }) => unreachable!("{other:?} changes no members"),
+        other => unreachable!("{other:?} changes no members"),
     };
     (change, expect.version)
 }

@@ -212,7 +212,13 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
                 if force { partial_file::IfExists::Replace } else { partial_file::IfExists::Refuse };
             export::run(cluster, &file, group.as_deref(), if_exists, output).await
         }
-        change => {
+        Online::Export { .. } => unreachable!("the arguments require a file or a folder"),
+        change @ (Online::Add { .. }
+        | Online::Promote { .. }
+        | Online::Remove { .. }
+        | Online::Replace { .. }
+        | Online::Move { .. }
+        | Online::Voters { .. }) => {
             let (change, expected) = change_members::requested_change(change);
             change_members::run(cluster, change, expected, output).await
         }
