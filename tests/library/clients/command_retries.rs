@@ -373,3 +373,26 @@ async fn a_refusal_for_lack_of_memory_is_retryable() {
     stream.answer(message, Outcome::NotCommitted { reason: reason.to_owned(), retry: false });
     assert!(attempt.outcome().await.unwrap_err().is_retryable());
 }
+
+#[tokio::test]
+async fn the_code_of_a_refusal_decides_whether_its_cause_is_temporary() {
+    use lovebird::Cause;
+    use refusal::Code;
+
+    let limit = "seats has reached its limit of 5 commands a second";
+    for (reason, expected) in [
+        (Code::SessionsFull.mark("a text of a later version"), Cause::Temporary),
+        (Code::LimitReached.mark("a text of a later version"), Cause::Temporary),
+        (Code::Other.mark(limit), Cause::Refused),
+        // An older node sends no code.
+        (limit.to_owned(), Cause::Temporary),
+    ] {
+        let (client, mut streams) = client();
+        let mut attempt = enqueue(&client, 10);
+        let mut stream = streams.recv().await.unwrap();
+        let (message, _) = stream.next().await;
+        stream.answer(message, Outcome::NotCommitted { reason, retry: false });
+        let error = attempt.outcome().await.unwrap_err();
+        assert!(matches!(error, ProposeError::NotCommitted { cause, .. } if cause == expected), "{error:?}");
+    }
+}

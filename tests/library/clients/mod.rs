@@ -5,6 +5,7 @@ mod command_retries;
 mod discovery;
 mod error_statuses;
 mod failover_and_limits;
+mod named_calls;
 mod permissions;
 mod propose_all;
 mod query_retries;
@@ -13,3 +14,15 @@ mod reads;
 mod sessions;
 mod refusals;
 mod read_rounds;
+
+/// A program can run an operator's calls in a task.
+const _: fn(&lovebird::Operator, lovebird::Arrangement) = |operator, arrangement| {
+    fn is_send(_: impl Send) {}
+    is_send((operator.statuses(), operator.reports(), operator.groups(), operator.directory()));
+    is_send((
+        operator.hand_over(None),
+        operator.arrange(arrangement),
+        operator.take_snapshot(),
+        operator.export(),
+    ));
+};

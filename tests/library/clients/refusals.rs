@@ -94,3 +94,42 @@ async fn a_caller_that_retries_a_refused_command_lets_other_tasks_run() {
     }
     assert!(other.is_finished());
 }
+
+/// A command that no node can decode.
+#[derive(Debug, serde::Serialize)]
+struct Overdrawn;
+
+impl<'de> serde::Deserialize<'de> for Overdrawn {
+    fn deserialize<D: serde::Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
+        Err(serde::de::Error::custom("the card has reached its limit of 100"))
+    }
+}
+
+struct Bank;
+
+impl lovebird::StateMachine for Bank {
+    type Command = Overdrawn;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = ();
+
+    fn apply(&mut self, _: &lovebird::Context, _: Overdrawn) {}
+
+    fn query(&self, _: &lovebird::Context, (): ()) {}
+
+    fn snapshot(&self, _version: u32) {}
+
+    fn restore(&mut self, _version: u32, (): ()) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_words_of_a_service_do_not_make_a_refusal_temporary() {
+    let cluster = lovebird::testing::Cluster::start(1, || Bank).await;
+    let error = cluster.client().with_timeout(LONG).propose(Overdrawn).await.unwrap_err();
+    assert!(error.to_string().contains("the card has reached its limit"), "{error}");
+    assert!(
+        matches!(error, lovebird::ProposeError::NotCommitted { cause: lovebird::Cause::Refused, .. }),
+        "{error:?}"
+    );
+}
