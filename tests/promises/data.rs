@@ -197,6 +197,7 @@ macro_rules! fixtures {
 }
 
 fixtures! {
+    format_1: "format-1/one-group",
     release_0_2_0_with_one_group: "0.2.0/one-group",
     release_0_2_0_with_many_groups: "0.2.0/many-groups",
 }
