@@ -11,7 +11,9 @@ use super::*;
 
 /// Upgrades the nodes one by one, but takes a step back on the way. `meanwhile` runs in the mixed cluster, when a new node leads.
 fn upgrade_from(release: &str, layout: Layout, meanwhile: impl Fn(&Deployment)) -> Deployment {
-    let old = Build { program: older_program(release, "arithmetic"), flags: "" };
+    // Release 0.1 purges its log only after the snapshots that it takes by itself.
+    let flags = if release == "0.1" { "--snapshot-records 5" } else { "" };
+    let old = Build { program: older_program(release, "arithmetic"), flags };
     let new = Build { program: program::arithmetic(), flags: "" };
     let mut deployment = Deployment::start_with(&old, layout, release != "0.1");
     let load = Load::with_timeout(&deployment.cluster, 3, LONG);
