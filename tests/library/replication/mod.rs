@@ -4,6 +4,7 @@ mod crash_during_install;
 mod damaged_snapshot;
 mod durability;
 mod fetched_snapshots;
+mod former_leaders;
 mod log_purge;
 mod lost_stream_end;
 mod snapshot_catch_up;
