@@ -204,8 +204,7 @@ impl Facts {
             0 => Request::append(route, input.few_or(100, |input| self.append(input, from))),
             1 => Request::vote(route, self.vote_request(input, from)),
             2 if input.rarely() => {
-                let arguments = (route, self.vote_request(input, from), self.leader_vote(input, from));
-                Request::call("vote_after_transfer".to_owned(), Bincode::encode(&arguments).unwrap().into())
+                Request::call("release".to_owned(), Bincode::encode(&(route,)).unwrap().into())
             }
             2 => Request::pre_vote(route, self.vote_request(input, from)),
             3 => {

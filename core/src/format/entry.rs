@@ -52,9 +52,7 @@ pub const ENTRY_VERSION: u8 = 1;
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// Raft's log id: the term and the raft index of an entry. Only consensus and the log engine use it.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct EntryId {
     /// The term in which the entry was appended.
     pub term: u64,

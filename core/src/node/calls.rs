@@ -8,21 +8,12 @@ use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::identity::GroupId;
 use crate::ports::access::Action;
-use crate::ports::log_store::Vote;
 use crate::ports::transport::calls::{encode, unknown_call};
-use crate::ports::transport::{
-    Endpoint, Replies, Route, TransportError, TransportResult, VoteReply, VoteRequest,
-};
+use crate::ports::transport::{Replies, Route, TransportError, TransportResult};
 
 impl Handler {
-    async fn vote_after_transfer(
-        &self,
-        route: Route,
-        request: VoteRequest,
-        from: Vote,
-    ) -> TransportResult<VoteReply> {
-        self.instance.consensus.check_terms(from, None)?;
-        self.vote(route, VoteRequest { leadership_transfer: true, ..request }).await
+    async fn release(&self, _: Route) -> TransportResult<String> {
+        Ok(env!("CARGO_PKG_VERSION").to_owned())
     }
 }
 

@@ -33,7 +33,7 @@ use crate::format::fence::FenceState;
 use crate::format::identity::RaftId;
 
 /// A vote, as raft stores it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
     /// The term.
     pub term: u64,

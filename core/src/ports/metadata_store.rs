@@ -22,7 +22,7 @@ use crate::format::identity::{GroupId, RaftId};
 const RUNS_KEPT: usize = 256;
 
 /// One start of a node from its data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     /// Counts the runs of the directory, from 1.
     pub number: u64,

@@ -30,10 +30,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 
 use super::refusal::Code;
-use super::{Endpoint, Route, TransportError, TransportResult, VoteReply, VoteRequest};
+use super::{Endpoint, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::ports::access::Action;
-use crate::ports::log_store::Vote;
 
 /// Passes the table to the macro `$expand`. The types in the rows must be in scope there.
 ///
@@ -103,9 +102,9 @@ macro_rules! table_of_calls {
                     "Operators/Arrange", ChangeMembers, REPEATABLE, "arrange";
             }
             named {
-                /// Asks for a vote in an election that the leader with the vote `from` has asked for.
-                vote_after_transfer(route: Route, request: VoteRequest, from: Vote) -> Reply<VoteReply>,
-                    Replicate, REPEATABLE, "vote";
+                /// The release of Lovebird that a member runs, such as `0.2.1`. Older releases refuse the call.
+                release(route: Route) -> Reply<String>,
+                    Replicate, REPEATABLE, "release";
             }
         }
     };

@@ -109,7 +109,7 @@ pub enum AppendReply {
 }
 
 /// Asks for a vote. A pre-vote only asks whether the receiver would grant its vote.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
     /// The candidate's vote.
     pub vote: Vote,
@@ -123,7 +123,7 @@ pub struct VoteRequest {
 }
 
 /// The reply to a [`VoteRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteReply {
     /// The vote of the replying node.
     pub vote: Vote,
