@@ -1,6 +1,7 @@
 //! The simulator must find the template's mistakes. For the correct service, it must report no violation.
 #![cfg(madsim)]
 
+#[allow(clippy::module_inception)]
 #[path = "../examples/template/mistakes.rs"]
 mod mistakes;
 #[path = "../examples/template/stock.rs"]
