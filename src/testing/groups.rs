@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
 
-use super::{CLIENT, Cluster, POLL_INTERVAL, TIMEOUT, common_state, until};
+use super::{CLIENT, Cluster, POLL_INTERVAL, TIMEOUT, common_state};
 use crate::{ClientOptions, Group, GroupClient, ReplicaStatus, Role};
+
+/// Compares the replicas of each group of a name.
+pub(super) type Compare<S> = for<'a> fn(&'a Cluster<S>, &'a str) -> BoxFuture<'a, ()>;
 
 impl<S: Service> Cluster<S> {
     /// Adds a service that is split into `count` groups, as [`NodeBuilder::groups`](crate::NodeBuilder::groups) does. Call this once for
@@ -44,7 +48,7 @@ impl<S: Service> Cluster<S> {
     ///     assert_eq!(visits.group(1).propose(1).await.unwrap().reply, 6);
     ///
     ///     cluster.restart(leader).await;
-    ///     cluster.assert_equal_group_states::<Counter>("visits").await;
+    ///     cluster.assert_equal_states().await;
     /// }
     /// ```
     #[must_use]
@@ -55,6 +59,8 @@ impl<S: Service> Cluster<S> {
         make: impl Fn(&Group) -> G + Send + Sync + 'static,
     ) -> Self {
         assert!(self.nodes.is_empty(), "the nodes run already: call `with_groups` before `started`");
+        let name = name.into();
+        self.names.push((name.clone(), |cluster, name| Box::pin(cluster.compare_groups::<G>(name))));
         let added = GroupDefinition::new(name, count, make);
         let earlier = std::mem::replace(&mut self.define, Box::new(|_| Vec::new()));
         self.define = Box::new(move |id| [earlier(id), vec![added.clone()]].concat());
@@ -69,7 +75,7 @@ impl<S: Service> Cluster<S> {
         self
     }
 
-    /// Creates a client for the groups of `name`, whose service is `G`. Waits until the groups exist. The client's timeout is one minute.
+    /// Creates a client for the groups of `name`, whose service is `G`. The client's timeout is one minute.
     pub async fn groups<G: Service>(&self, name: &str) -> GroupClient<G> {
         // One address is enough, because the client learns the others from the directory.
         let known = self.nodes.keys().next().map(|id| self.address(*id));
@@ -81,7 +87,7 @@ impl<S: Service> Cluster<S> {
 
     /// Waits until all running replicas of the group `number` of `name` follow the same leader. Returns its id.
     pub async fn group_leader(&self, name: &str, number: u32) -> NodeId {
-        until("all replicas of the group follow one leader", || {
+        self.until("all replicas of the group follow one leader", || {
             let replicas = self.replicas_of(name, number)?;
             let (leader, _) = replicas.iter().find(|(_, replica)| replica.role == Role::Leader)?;
             replicas.iter().all(|(_, replica)| replica.leader == Some(*leader)).then_some(*leader)
@@ -89,23 +95,27 @@ impl<S: Service> Cluster<S> {
         .await
     }
 
-    /// For each group of `name`, waits until all running replicas have applied the same commands, and compares their states, byte by byte.
-    /// Unlike [`Cluster::assert_equal_states`], this does not check `restore`.
-    ///
-    /// # Panics
-    /// If two states differ. The cause is an `apply` that is not deterministic.
-    pub async fn assert_equal_group_states<G: Service>(&self, name: &str) {
+    /// Waits until each node knows the groups of each name.
+    pub(super) async fn wait_for_groups(&self) {
+        for (name, _) in &self.names {
+            self.until("the nodes have created the groups", || self.replicas_of(name, 0)).await;
+        }
+    }
+
+    /// For each group of `name`, waits until all running replicas have applied the same commands, and compares their states.
+    async fn compare_groups<G: Service>(&self, name: &str) {
         let client = self.groups::<G>(name).await;
         for number in 0..client.count() {
             let holders = runtime::timeout(TIMEOUT, self.equally_far(name, number)).await;
-            let holders = holders
-                .unwrap_or_else(|_| panic!("the replicas of {name}/{number} do not apply their whole log"));
+            let holders = holders.unwrap_or_else(|_| {
+                self.time_out(&format!("the replicas of {name}/{number} have applied their whole log"))
+            });
             let mut clients = Vec::new();
             for (id, _) in holders {
                 let own = self.node(id).groups::<G>(name).await;
                 clients.push((id, own.unwrap_or_else(|error| panic!("node {id}: {error}")).group(number)));
             }
-            common_state(clients).await;
+            common_state(&format!("{name}/{number}: "), clients).await;
         }
     }
 

@@ -59,9 +59,9 @@
 //! service and messages take no time. There are four rules:
 //!
 //! - Read the time from `tokio::time::Instant` or from the `Context`. The clocks of `std::time` still show real time.
-//! - A loop that waits for something must sleep. Time stands still while a task only yields or only queries.
+//! - A loop that waits for something must sleep, propose or query. Time stands still while a task only yields.
 //! - The service must not wait for the test, because the test does not run during a call of the service. The node panics after two minutes.
-//! - The nodes still send each heartbeat. To skip hours, call [`Cluster::advance_time`].
+//! - The nodes still send each heartbeat, which takes processor time. To skip minutes or hours, call [`Cluster::advance_time`].
 //!
 //! In both modes, two runs of a test may differ, because election timeouts are random. To search thousands of schedules and to replay a
 //! failure, use the simulator (`lovebird-simulation`).
@@ -77,13 +77,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lovebird_core::client::subscription::Event;
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::node::{Node, Options};
 use lovebird_core::ports::runtime;
-use lovebird_core::ports::transport::Role;
+use lovebird_core::ports::transport::{ReplicaActivity, Role};
 use lovebird_core::service::Service;
 use lovebird_core::service::state_machine::Snapshot;
 use lovebird_transport::MemoryNetwork;
@@ -119,6 +120,8 @@ pub struct Cluster<S> {
     pub define: Box<dyn Fn(NodeId) -> Vec<GroupDefinition> + Send + Sync>,
     #[doc(hidden)]
     pub rebalances: bool,
+    /// The names from [`Cluster::with_groups`], each with the function that compares the states of its groups.
+    names: Vec<(String, groups::Compare<S>)>,
     /// The number of replicas for all names, if the test has chosen one.
     replicas: Option<u32>,
     hosts: BTreeMap<NodeId, Host>,
@@ -170,6 +173,7 @@ impl<S: Service> Cluster<S> {
     }
 
     /// Prepares `size` nodes with [`quick`] options. [`Cluster::started`] starts them. `make` creates the service of the node with this id.
+    #[must_use = "no node runs before `started`"]
     pub fn new(size: u64, make: impl Fn(NodeId) -> S + Send + Sync + 'static) -> Cluster<S> {
         Cluster {
             network: MemoryNetwork::new(),
@@ -179,6 +183,7 @@ impl<S: Service> Cluster<S> {
             make: Arc::new(make),
             define: Box::new(|_| Vec::new()),
             rebalances: false,
+            names: Vec::new(),
             replicas: None,
             hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
             machine: None,
@@ -196,7 +201,7 @@ impl<S: Service> Cluster<S> {
         self
     }
 
-    /// Starts the nodes of a [new](Cluster::new) cluster.
+    /// Starts the nodes of a [new](Cluster::new) cluster, and waits until they have created its groups.
     pub async fn started(mut self) -> Self {
         // A new network holds no former cluster, so the founder need not listen for one.
         let listens = std::mem::replace(&mut self.options.listens_before_founding, false);
@@ -204,6 +209,7 @@ impl<S: Service> Cluster<S> {
             self.restart(id).await;
         }
         self.options.listens_before_founding = listens;
+        self.wait_for_groups().await;
         self
     }
 
@@ -251,7 +257,7 @@ impl<S: Service> Cluster<S> {
     /// Waits until all running nodes follow the same leader. Returns its id.
     pub async fn leader(&self) -> NodeId {
         self.check_clock();
-        until("all nodes follow one leader", || {
+        self.until("all nodes follow one leader", || {
             let mut leaders = self.nodes.values().map(|node| node.status().leader);
             let first = leaders.next()??;
             (self.nodes.contains_key(&first) && leaders.all(|leader| leader == Some(first))).then_some(first)
@@ -262,8 +268,10 @@ impl<S: Service> Cluster<S> {
     /// Waits until one of these nodes leads.
     #[doc(hidden)]
     pub async fn leader_among(&self, ids: &[NodeId]) -> NodeId {
-        until("a node leads", || ids.iter().copied().find(|id| self.node(*id).status().role == Role::Leader))
-            .await
+        self.until("a node leads", || {
+            ids.iter().copied().find(|id| self.node(*id).status().role == Role::Leader)
+        })
+        .await
     }
 
     /// Makes a node the leader.
@@ -284,26 +292,29 @@ impl<S: Service> Cluster<S> {
         done.unwrap_or_else(|_| panic!("node {id} does not become the leader"));
     }
 
-    /// Moves log time forward by the duration `by`. Later commands see the new time in [`Context::time`](crate::Context::time).
+    /// Moves the log time of all groups forward by `by`. Later commands see the new time in [`Context::time`](crate::Context::time).
     ///
     /// If timers are due by then, waits until a node has applied their wakes. For that, a majority of the nodes must be available.
-    /// The timers of [further groups](Cluster::with_groups) are not covered; in virtual time, sleep until they are due.
     pub async fn advance_time(&self, by: Duration) {
         let nodes = || self.nodes.values();
         let latest = || nodes().filter_map(|node| node.status().clock?.log_time_ns).max();
-        let before = until("a node knows log time", latest).await;
+        let before = self.until("a node knows log time", latest).await;
         let after = before.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
         self.advanced_time_ns.store(after, Ordering::Relaxed);
         nodes().for_each(|node| node.advance_log_time(after));
-        until("the timers that are due have been handled", || {
-            let newest = nodes().max_by_key(|node| node.status().applied)?;
-            newest.next_wake_ns().is_none_or(|wake| wake > after).then_some(())
+        self.until("the timers that are due have been handled", || {
+            // For each group, the replica that has applied the most comes last, and so stays in the map.
+            let mut wakes: Vec<_> = nodes().flat_map(Node::next_wakes_ns).collect();
+            wakes.sort_unstable();
+            let newest: BTreeMap<_, _> = wakes.into_iter().map(|(group, _, wake)| (group, wake)).collect();
+            newest.values().flatten().all(|wake| *wake > after).then_some(())
         })
         .await;
     }
 
     /// Waits until all running nodes have applied the same commands, and compares their states, byte by byte. Also restores each
-    /// state into a new service, and compares the result.
+    /// state into a new service, and compares the result. Then compares the replicas of each [further group](Cluster::with_groups), but
+    /// does not check their `restore`.
     ///
     /// Do not use a `HashMap` in the state, because it writes its items in a random order. Equal states would then seem to differ. Use a
     /// `BTreeMap` instead.
@@ -312,26 +323,62 @@ impl<S: Service> Cluster<S> {
     /// If two states differ. The cause is an `apply` that is not deterministic, or a `restore` that does not restore everything.
     pub async fn assert_equal_states(&self) {
         // A new leader does not know the commit index yet. But it will commit its whole log.
-        until("all nodes have applied their whole log", || {
+        self.until("all nodes have applied their whole log", || {
             let statuses = self.nodes.values().map(Node::status);
             let indexes: BTreeSet<u64> = statuses.flat_map(|status| [status.applied, status.last]).collect();
             (indexes.len() == 1).then_some(())
         })
         .await;
         let clients = self.nodes.iter().map(|(id, node)| (*id, node.client())).collect();
-        let (id, index, version, bytes) = common_state(clients).await;
+        let (id, index, version, bytes) = common_state("", clients).await;
         let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
         let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
         assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
+        for (name, compare) in &self.names {
+            compare(self, name).await;
+        }
     }
 
     /// Waits until `index` is the last applied log index on all running nodes.
     #[doc(hidden)]
     pub async fn applied(&self, index: u64) {
-        until("all nodes have applied the same", || {
+        self.until("all nodes have applied the same", || {
             self.nodes.values().all(|node| node.status().applied == index).then_some(())
         })
         .await;
+    }
+
+    /// Waits until `condition` returns `Some`, and returns the value.
+    async fn until<T>(&self, what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+        let waiting = async {
+            loop {
+                if let Some(found) = condition() {
+                    return found;
+                }
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        };
+        runtime::timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| self.time_out(what))
+    }
+
+    /// Panics after a timeout, and names its likely causes.
+    fn time_out(&self, what: &str) -> ! {
+        let mut message = format!("timed out, waiting until {what}");
+        if self.starts == 0 {
+            message += "; no node was started: call `started`";
+        }
+        for (id, node) in &self.nodes {
+            if let Some(reason) = node.stopped().now_or_never() {
+                message += &format!("; node {id} has stopped: {reason}");
+                continue;
+            }
+            for replica in node.groups_report().replicas {
+                if let ReplicaActivity::Stopped(reason) = replica.activity {
+                    message += &format!("; group {} has stopped on node {id}: {reason}", replica.group);
+                }
+            }
+        }
+        panic!("{message}")
     }
 }
 
@@ -349,33 +396,23 @@ impl<S> fmt::Debug for Cluster<S> {
 }
 
 /// Reads the state through each node's own client, and panics if two states differ. Returns one of the nodes, and the log index, version
-/// and bytes of the state.
-async fn common_state<S: Service>(clients: Vec<(NodeId, Client<S>)>) -> (NodeId, u64, u32, Vec<u8>) {
+/// and bytes of the state. Each message of a panic begins with `prefix`.
+async fn common_state<S: Service>(
+    prefix: &str,
+    clients: Vec<(NodeId, Client<S>)>,
+) -> (NodeId, u64, u32, Vec<u8>) {
     let mut common = None;
     for (id, client) in clients {
         let first = runtime::timeout(TIMEOUT, client.subscribe_with_state().next()).await;
         let Ok(Ok(Event::State { index, version, snapshot })) = first else {
-            panic!("node {id} does not give its state: {first:?}");
+            panic!("{prefix}node {id} does not give its state: {first:?}");
         };
         let mut bytes = Vec::new();
-        snapshot.write(&mut bytes).unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
+        snapshot.write(&mut bytes).unwrap_or_else(|error| panic!("{prefix}the state of node {id}: {error}"));
         let (other, other_index, _, expected) =
             common.get_or_insert_with(|| (id, index, version, bytes.clone()));
-        assert!(index == *other_index, "commands were proposed while the states were compared");
-        assert!(bytes == *expected, "nodes {other} and {id} differ at log index {index}");
+        assert!(index == *other_index, "{prefix}commands were proposed while the states were compared");
+        assert!(bytes == *expected, "{prefix}nodes {other} and {id} differ at log index {index}");
     }
     common.expect("no replica runs, so there is no state to compare")
-}
-
-/// Waits until `condition` returns `Some`, and returns the value.
-async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let waiting = async {
-        loop {
-            if let Some(found) = condition() {
-                return found;
-            }
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-    };
-    runtime::timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("timed out, waiting until {what}"))
 }

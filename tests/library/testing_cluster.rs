@@ -190,17 +190,95 @@ async fn groups_of_both_models_survive_the_loss_of_their_leader() {
         assert_ne!(cluster.group_leader("primary", 1).await, leader);
         cluster.restart(leader).await;
     }
-    cluster.assert_equal_group_states::<Sum>("plain").await;
-    cluster.assert_equal_group_states::<Primary<HookedSum>>("primary").await;
+    cluster.assert_equal_states().await;
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-#[should_panic(expected = "differ at log index 1")]
+#[should_panic(expected = "sums/0: nodes 1 and 2 differ at log index 1")]
 async fn replicas_of_a_group_that_differ_are_found() {
     let next = AtomicU64::new(0);
     let different = move |_: &_| Sum(next.fetch_add(1, Ordering::Relaxed));
     let cluster = Cluster::new(2, |_| Sum::default()).with_groups("sums", 1, different).started().await;
     cluster.groups::<Sum>("sums").await.group(0).propose(1).await.unwrap();
-    cluster.assert_equal_group_states::<Sum>("sums").await;
+    cluster.assert_equal_states().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn virtual_time_passes_while_a_test_only_queries() {
+    let cluster = Cluster::start(1, Sum::default).await;
+    let (client, writer) = (cluster.client(), cluster.client());
+    client.propose(1).await.unwrap();
+    tokio::spawn(async move { writer.propose(1).await });
+    for _ in 0..1000 {
+        if client.query((), Read::Linearizable).await.unwrap().answer == 2 {
+            return;
+        }
+    }
+    panic!("the write never ends");
+}
+
+/// A command sets a timer of one minute. The answer says whether it is still set.
+#[derive(Default)]
+struct Alarm(Option<SystemTime>);
+
+impl StateMachine for Alarm {
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = bool;
+    type Snapshot = Option<SystemTime>;
+
+    fn apply(&mut self, context: &Context, (): ()) {
+        self.0 = Some(context.time() + Duration::from_secs(60));
+    }
+
+    fn query(&self, _: &Context, (): ()) -> bool {
+        self.0.is_some()
+    }
+
+    fn next_wake(&self) -> Option<SystemTime> {
+        self.0
+    }
+
+    fn wake(&mut self, _: &Context) {
+        self.0 = None;
+    }
+
+    fn snapshot(&self, _version: u32) -> Option<SystemTime> {
+        self.0
+    }
+
+    fn restore(&mut self, _version: u32, snapshot: Option<SystemTime>) {
+        self.0 = snapshot;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn advanced_time_fires_the_timers_of_a_sleeping_group_while_a_node_is_cut_off() {
+    let cluster = Cluster::new(3, |_| Sum::default()).with_groups("alarms", 1, |_| Alarm::default());
+    let cluster = cluster.started().await;
+    cluster.isolate(3);
+    let alarm = cluster.groups::<Alarm>("alarms").await.group(0);
+    alarm.propose(()).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert!(alarm.query((), Read::Linearizable).await.unwrap().answer);
+    let begun = tokio::time::Instant::now();
+    cluster.advance_time(Duration::from_secs(3600)).await;
+    assert!(!alarm.query((), Read::Linearizable).await.unwrap().answer);
+    assert!(begun.elapsed() < Duration::from_secs(30), "the timer has fired by itself");
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "no node was started: call `started`")]
+async fn a_timeout_says_that_the_cluster_was_not_started() {
+    Cluster::new(1, |_| Sum::default()).leader().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "node 1 has stopped")]
+async fn a_timeout_says_why_a_node_has_stopped() {
+    let cluster = Cluster::start(1, Sum::default).await;
+    cluster.node(1).fail("its socket broke");
+    cluster.applied(1).await;
 }

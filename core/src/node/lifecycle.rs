@@ -60,6 +60,12 @@ pub(super) struct UntypedNode {
 }
 
 impl UntypedNode {
+    /// The instances of all groups that have started on this node.
+    pub(super) fn instances(&self) -> Vec<Arc<Instance>> {
+        let further = self.groups.iter().flat_map(|groups| groups.replicas.servers());
+        [self.first.clone()].into_iter().chain(further.map(|servers| servers.instance.clone())).collect()
+    }
+
     pub(super) fn open(
         service: Erased,
         parts: Parts,

@@ -213,17 +213,20 @@ impl<S: Service> Node<S> {
         self.inner.first.stop.set(Stopped::Internal(reason.into()));
     }
 
-    /// Moves this node's log time forward to `time_ns`. Only for tests of services that depend on time.
+    /// Moves the log time of all groups on this node forward to `time_ns`. Only for tests of services that depend on time.
     #[doc(hidden)]
     pub fn advance_log_time(&self, time_ns: u64) {
-        self.inner.first.consensus.clock().skip_to(time_ns);
-        self.inner.first.replica.check_next_wake();
+        for instance in self.inner.instances() {
+            instance.consensus.clock().skip_to(time_ns);
+            instance.replica.check_next_wake();
+        }
     }
 
-    /// The log time of the service's next wake, in nanoseconds since the Unix epoch. Only for tests.
+    /// For each group on this node: its last applied log index, and the log time of its service's next wake. Only for tests.
     #[doc(hidden)]
-    pub fn next_wake_ns(&self) -> Option<u64> {
-        self.inner.first.replica.next_wake()
+    pub fn next_wakes_ns(&self) -> Vec<(GroupId, u64, Option<u64>)> {
+        let instances = self.inner.instances().into_iter();
+        instances.map(|of| (of.group, of.replica.applied_index(), of.replica.next_wake())).collect()
     }
 
     /// Returns the node's view of itself and its cluster. This method asks no other node, so its result may be out of date. For example, a

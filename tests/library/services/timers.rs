@@ -309,7 +309,7 @@ async fn timers_survive_a_restart_from_snapshots<S: AlarmService>() {
     cluster.kill_all().await;
     cluster.restart(1).await;
     until("node 1 has restored its snapshot", || (cluster.node(1).status().applied == 1).then_some(())).await;
-    assert!(cluster.node(1).next_wake_ns().is_some(), "`advance_time` would not wait for the wake");
+    assert!(cluster.node(1).next_wakes_ns()[0].2.is_some(), "`advance_time` would not wait for the wake");
     cluster.restart(2).await;
     cluster.restart(3).await;
     assert_eq!(rung(&client).await, [None]);
@@ -328,12 +328,12 @@ async fn a_restored_follower_knows_its_next_wake<S: AlarmService>() {
     cluster.applied(1).await;
     let follower = cluster.others(cluster.leader().await)[0];
     cluster.node(follower).endpoint().take_snapshot(0).await.unwrap();
-    let wake = cluster.node(follower).next_wake_ns();
+    let wake = cluster.node(follower).next_wakes_ns()[0].2;
     cluster.kill(follower).await;
     cluster.restart(follower).await;
     cluster.applied(1).await;
     assert!(wake.is_some());
-    assert_eq!(cluster.node(follower).next_wake_ns(), wake);
+    assert_eq!(cluster.node(follower).next_wakes_ns()[0].2, wake);
 }
 
 async fn a_wake_that_changes_nothing_does_not_block_commands<S: AlarmService>() {

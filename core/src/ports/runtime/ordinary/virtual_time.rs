@@ -23,6 +23,10 @@ use super::{Job, Threads, Worker};
 /// A job that takes more real time than this waits for something that the blocked runtime would have to do.
 const JOB_MAX: Duration = Duration::from_secs(120);
 
+/// After this many jobs at one instant, a worker pauses. Otherwise a test that queries in a loop would keep the clock from moving, and
+/// would wait for ever.
+const JOBS_AT_ONE_INSTANT_MAX: u32 = 50;
+
 /// Both clocks of the system, at the moment when this process first met a paused clock.
 static ORIGIN: OnceLock<(Instant, SystemTime)> = OnceLock::new();
 
@@ -71,7 +75,13 @@ pub(super) fn follow(worker: Worker) -> Worker {
     }
     let (jobs, mut queue) = unbounded_channel::<Job>();
     super::spawn(async move {
+        let (mut instant, mut jobs_then) = (tokio::time::Instant::now(), 0);
         while let Some(job) = queue.recv().await {
+            let now = tokio::time::Instant::now();
+            (instant, jobs_then) = (now, if now == instant { jobs_then + 1 } else { 0 });
+            if jobs_then == JOBS_AT_ONE_INSTANT_MAX {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
             run(&worker, job).await;
             tokio::task::yield_now().await;
         }
