@@ -72,7 +72,7 @@ use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
-use crate::ports::transport::refusal::Code;
+use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
 use crate::session::Opened;
@@ -325,7 +325,7 @@ impl<S: Service> Client<S> {
                 decode_reply::<S>(first_index, &replies)
             }
             Outcome::NotCommitted { ref reason, .. } => Err(ProposeError::NotCommitted {
-                reason: reason.clone(),
+                reason: refusal::text(reason),
                 cause: self.cause(&outcome, ticket),
             }),
             Outcome::Unknown { ref reason } => Err(unknown(reason, self.cause(&outcome, ticket))),

@@ -230,6 +230,8 @@ impl Replicas {
         }
         let slot = lock(&self.named).slots.remove(&group);
         if let Some(Ok(hosted)) = slot.and_then(|slot| slot.opened) {
+            // The tasks end at once, so that a busy service does not hold up the next group.
+            hosted.life.halt();
             hosted.life.end().await;
         }
         self.parts.not_running.remove(group);

@@ -128,6 +128,7 @@ async fn the_words_of_a_service_do_not_make_a_refusal_temporary() {
     let cluster = lovebird::testing::Cluster::start(1, || Bank).await;
     let error = cluster.client().with_timeout(LONG).propose(Overdrawn).await.unwrap_err();
     assert!(error.to_string().contains("the card has reached its limit"), "{error}");
+    assert!(!error.to_string().contains("[refusal:"), "{error}");
     assert!(
         matches!(error, lovebird::ProposeError::NotCommitted { cause: lovebird::Cause::Refused, .. }),
         "{error:?}"

@@ -8,7 +8,7 @@ use lovebird_core::ports::log_store::Vote;
 use lovebird_core::ports::transport::{AppendRequest, Route, TransferRequest, VoteRequest};
 
 use lovebird_tests::fake_node::empty_append;
-use lovebird_tests::in_memory::{Cluster, Sum, increment, three_nodes, until, without_timers};
+use lovebird_tests::in_memory::{Cluster, Sum, increment, steady, three_nodes, until};
 
 /// In this cluster, the number of a node's first incarnation equals the node's id.
 fn id(node: u64) -> RaftId {
@@ -20,9 +20,10 @@ fn route(cluster: &Cluster<Sum>, from: u64, to: u64) -> Route {
     Route { cluster: own.id, cluster_key: own.key, group: 0, from: id(from), to: id(to) }
 }
 
-/// Three nodes that have applied one command. Node 1 leads, and no lease ends during a test.
+/// Three nodes that have applied one command. Node 1 leads.
 async fn led_by_node_1() -> (Cluster<Sum>, Vote) {
-    let cluster = three_nodes::<Sum>(without_timers()).await;
+    let cluster = three_nodes::<Sum>(steady()).await;
+    cluster.make_leader(1).await;
     increment(&cluster, &[1], 1).await;
     cluster.applied(1).await;
     let term = cluster.node(1).status().term;

@@ -58,6 +58,8 @@ impl StreamingService<Bytes> for Handler {
                 let request = requests.message().await?;
                 let request = request.ok_or_else(|| Status::cancelled("the call has no request"))?;
                 requests.trailers().await?;
+                // Nothing counts tonic's buffer, so it must not live as long as the call.
+                drop(requests);
                 once(Ok(request))
             };
             let replies = serve(node, method, requests).await.map_err(to_status)?;

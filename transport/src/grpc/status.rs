@@ -7,6 +7,8 @@
 //! | `INVALID_ARGUMENT` | malformed; the node did nothing |
 //! | any other | broken; the node may have handled the request |
 //!
+//! A status that ends a stream of requests is about the last request. The node may have handled the earlier ones.
+//!
 //! A refusal also has a [code of its own](refusal), in the metadata `lovebird-refusal`.
 //!
 //! Only Lovebird's own handlers send these three codes. All other codes may also come from tonic or from HTTP/2,

@@ -28,7 +28,7 @@ use thiserror::Error;
 use crate::error::Codes;
 use crate::format::identity::{GroupId, NodeId};
 use crate::ports::runtime::{self, Instant};
-use crate::ports::transport::refusal::Code;
+use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, MembershipVersion, Replies, Report, Role, Status, Transport, TransportError,
@@ -382,9 +382,10 @@ impl DenialCount {
             TransportError::Refused(reason) => Code::of(reason) == Code::UnknownCall,
             other => matches!(other, TransportError::Denied(_)),
         });
+        let text = refusal::text(&error.to_string());
         match 2 * self.denials > self.nodes {
-            true => Err(OperatorError::Refused(error.to_string())),
-            false => Ok(error.to_string()),
+            true => Err(OperatorError::Refused(text)),
+            false => Ok(text),
         }
     }
 }

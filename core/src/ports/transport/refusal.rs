@@ -83,6 +83,11 @@ pub fn split(reason: &str) -> (&str, &str) {
     tagged.filter(|(_, name)| is_name(name)).unwrap_or_else(|| (reason, implied(reason).name()))
 }
 
+/// A reason as people see it: without its code.
+pub(crate) fn text(reason: &str) -> String {
+    split(reason).0.to_owned()
+}
+
 /// Joins a text and the name of a code from the wire. An older node sends no name. An unknown name is kept, so that a node can pass it on.
 pub fn join(text: String, name: &str) -> String {
     if !is_name(name) || split(&text).1 == name { text } else { format!("{text}{TAG}{name}]") }
