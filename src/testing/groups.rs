@@ -95,10 +95,29 @@ impl<S: Service> Cluster<S> {
         .await
     }
 
-    /// Waits until each node knows the groups of each name.
+    /// Waits until each group exists, and has enabled timers. Both need an answer from each node, so a test must not cut one off before.
     pub(super) async fn wait_for_groups(&self) {
         for (name, _) in &self.names {
-            self.until("the nodes have created the groups", || self.replicas_of(name, 0)).await;
+            let count =
+                || Some(self.nodes.values().next()?.groups_report().directory?.names.get(name)?.count);
+            for number in 0..self.until("the nodes have created the groups", count).await {
+                for (id, replica) in
+                    self.until("the groups have started", || self.replicas_of(name, number)).await
+                {
+                    let node = self.node(id).endpoint();
+                    let enabled = async {
+                        while !node
+                            .status(replica.group)
+                            .await
+                            .is_ok_and(|status| status.versions.allow_wakes())
+                        {
+                            runtime::sleep(POLL_INTERVAL).await;
+                        }
+                    };
+                    let enabled = runtime::timeout(TIMEOUT, enabled).await;
+                    enabled.unwrap_or_else(|_| self.time_out("the groups have agreed on their versions"));
+                }
+            }
         }
     }
 

@@ -62,7 +62,7 @@ fn inspection_during_writes_never_reports_damage() {
             // Run for some seconds. On a slow disk, run longer, so that the node takes several snapshots and purges its log several times.
             let begun = Instant::now();
             let few = || written.load(Ordering::Relaxed) < 3000 && begun.elapsed() < Duration::from_secs(60);
-            while begun.elapsed() < Duration::from_secs(6) || few() {
+            while begun.elapsed() < Duration::from_secs(6) || few() || looks <= 20 {
                 inspect_with_tool(dir);
                 for _ in 0..20 {
                     torn += inspect_in_process(dir);

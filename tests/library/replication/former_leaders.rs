@@ -1,5 +1,7 @@
 //! A message of a former leader arrives after a newer leader has been elected. It must change nothing.
 
+use std::time::Duration;
+
 use futures_util::{StreamExt, stream};
 use lovebird::{Read, Role};
 use lovebird_core::format::entry::EntryId;
@@ -35,11 +37,14 @@ async fn led_by_node_1() -> (Cluster<Sum>, Vote) {
 #[tokio::test(start_paused = true)]
 async fn follower_applies_nothing_by_a_commit_index_from_a_later_term_than_the_vote() {
     let (mut cluster, vote) = led_by_node_1().await;
+    // The client opens its session first, so that its next entry holds a command.
+    let client = cluster.client_at("writer", &[1]);
+    client.propose(1).await.unwrap();
+    cluster.applied(2).await;
     // Node 2 gets an entry that is not committed: node 3 and the leader's ears are cut off.
     cluster.isolate(3);
     cluster.cut(2, 1);
     let before = cluster.last_entry(2);
-    let client = cluster.client_at("writer", &[1]);
     let writing = tokio::spawn(async move { client.propose(10).await });
     let last =
         until("node 2 holds the entry", || cluster.last_entry(2).filter(|last| Some(*last) > before)).await;
@@ -56,11 +61,12 @@ async fn follower_applies_nothing_by_a_commit_index_from_a_later_term_than_the_v
         0,
         "the request was accepted"
     );
-    assert_eq!(cluster.node(2).status().applied, 1);
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    assert_eq!(cluster.node(2).status().applied, 2);
 
     // The same request with a commit index of the vote's own term does commit the entry.
     assert_eq!(send(last).await.len(), 1);
-    until("node 2 applies the entry", || (cluster.node(2).status().applied == 2).then_some(())).await;
+    until("node 2 applies the entry", || (cluster.node(2).status().applied == 3).then_some(())).await;
     writing.abort();
     cluster.kill_all().await;
 }
