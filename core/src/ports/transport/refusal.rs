@@ -4,7 +4,7 @@
 //! carry it are public and closed. So there the code is a tag at the end of the reason: `too many seats [refusal: limit-reached]`.
 //!
 //! Release 0.2.0 and older ones have no codes. Their clients recognize three sentences, so nodes must keep sending exactly these, even over
-//! a program's own transport. A reason therefore gets no tag if its sentence already implies the right code. [`implied`] knows the
+//! a program's own transport. A reason therefore gets no tag if its sentence already implies the right code. `implied` knows the
 //! sentences, and is the only function that reads English.
 //!
 //! | from the wire | the reason in this process | code |
