@@ -3,8 +3,8 @@
 //! [`lovebird_core::ports::transport`] defines the contract. A node implements the trait `Endpoint`. A `Transport` returns a proxy for each
 //! remote node. The proxy implements `Endpoint`, too. This crate has two transports, which pass the same test suite:
 //!
-//! - gRPC: [`GrpcTransport`] for callers, [`serve`] for nodes. One HTTP/2 connection to a node carries all calls and streams of
-//!   all groups. With [`Tls`], both sides prove who they are.
+//! - gRPC: [`GrpcTransport`] for callers, [`serve`] for nodes. One HTTP/2 connection to a node carries the calls of all groups.
+//!   Subscriptions and snapshots get further connections as needed (`lanes`). With [`Tls`], both sides prove who they are.
 //! - [`MemoryNetwork`]: a network inside the process, for tests. It can cut a link in one direction, and [`Conditions`] can delay, lose or
 //!   repeat messages. A build with `--cfg madsim` has only this transport.
 //! - `conformance` (feature `testing`): the test suite, which can also test other transports.
@@ -51,7 +51,8 @@
 //!   [`limits::KEEPALIVE_TIMEOUT`]. So a connection that works in only one direction breaks on both sides after about three seconds. The
 //!   next call opens a new connection;
 //! - unread data: if a handler does not read its stream, the sender stops after [`limits::STREAM_WINDOW_BYTES`]. Calls and other streams
-//!   continue, until the connection has [`limits::CONNECTION_WINDOW_BYTES`] of unread data;
+//!   continue, until the connection has [`limits::CONNECTION_WINDOW_BYTES`] of unread data. Unread subscriptions never get that far. A
+//!   client's call whose replies stay unread ends after [`limits::UNREAD_TIMEOUT`];
 //! - shutdown: open calls get [`limits::SHUTDOWN_GRACE`] to finish, then their connections are closed.
 //!
 //! If a caller drops a call, or the replies of a stream, the handler on the node is cancelled. There is one exception: if unread requests
@@ -76,6 +77,7 @@ mod tls;
 #[cfg(not(madsim))]
 mod connection;
 mod calls;
+mod lanes;
 pub mod limits;
 mod memory;
 mod proto;

@@ -68,6 +68,18 @@ pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// slow handlers do not block heartbeats and votes.
 pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
+/// Maximum number of subscriptions, snapshots and exports on a client's main connection. Together they can fill half of its window.
+pub const MAIN_BULK_STREAMS_MAX: usize = 4;
+
+/// Maximum number of such streams on each further connection.
+pub const BULK_STREAMS_MAX: usize = 1_000;
+
+/// Maximum number of unread bytes on one stream of a further connection.
+pub const BULK_STREAM_WINDOW_BYTES: u32 = 1 << 20;
+
+/// If a client reads nothing of its replies for this time, the node ends the call, and frees its memory. A subscription continues by itself.
+pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Maximum number of open calls and streams on one connection. Further calls wait.
 pub const STREAMS_MAX: u32 = 1 << 16;
 

@@ -34,7 +34,7 @@ impl Numbering {
     }
 }
 
-/// One command, one request to open a session, or a batch of commands without sequence numbers.
+/// One command, one request to open a session, or a batch of commands without a session.
 ///
 /// Each command must end with [`Command::finish`] or [`Command::into_delivery`]. Only the end of the sending task may drop commands.
 #[derive(Debug)]

@@ -50,6 +50,7 @@ mod options;
 mod outcomes;
 mod query;
 mod groups;
+mod feeds;
 pub(crate) mod history;
 pub mod subscription;
 pub mod operator;
@@ -65,9 +66,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::client::operator::OperatorError;
+use crate::client::subscription::reader::Reader;
 use crate::client::subscription::{Outputs, Subscription};
 use crate::error::{Cause, ProposeError};
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::position::Position;
 use crate::format::reply::{Reply, replies};
 use crate::planted::{self, Bug};
 use crate::ports::queue::Queue;
@@ -82,7 +85,8 @@ use command::{Command, Content, Numbering};
 pub(crate) use groups::NameClients;
 pub use groups::{GroupClient, Keyed};
 pub use key::{KEYS_KEPT, Key};
-use nodes::{Denials, Nodes};
+use nodes::Denials;
+pub(crate) use nodes::Nodes;
 pub use options::ClientOptions;
 use outcomes::decode_reply;
 pub use outcomes::{Answered, Committed};
@@ -349,7 +353,15 @@ impl<S: Service> Client<S> {
     /// Returns at once. If no node holds the record at log index `from` any more, [`Subscription::next`] returns an error. To get the state
     /// instead of this error, call [`Subscription::or_state`] first.
     pub fn subscribe(&self, from: u64) -> Subscription<S> {
-        Subscription::new(self.core.nodes().clone(), from.max(1))
+        Subscription::new(Reader::new(self.core.nodes().clone(), from.max(1)))
+    }
+
+    /// Like [`Client::subscribe`], but begins after a stored [`Subscription::position`].
+    ///
+    /// If the log was restored from a backup, rescued or created again, the subscription continues only if the new log has the position's
+    /// own record. Otherwise [`Subscription::next`] returns [`SubscribeError::OtherCluster`](crate::error::SubscribeError::OtherCluster).
+    pub fn subscribe_after(&self, position: Position) -> Subscription<S> {
+        Subscription::new(self.reader().after(position))
     }
 
     /// Follows the log from now on. The first event is the current state of a replica. All later events are the records after that state.
@@ -357,7 +369,7 @@ impl<S: Service> Client<S> {
     /// To send the state, the node takes a new snapshot, unless nothing has changed since its last snapshot. The subscriber needs enough
     /// memory for the whole encoded state.
     pub fn subscribe_with_state(&self) -> Subscription<S> {
-        Subscription::new(self.core.nodes().clone(), 0).or_state()
+        Subscription::new(self.reader().with_state())
     }
 
     /// Like [`Client::subscribe`], but each record comes with its reply, and with the events that the service has
@@ -365,7 +377,12 @@ impl<S: Service> Client<S> {
     ///
     /// A node computes older outputs with a replay. So it needs the [history](crate::history) from the state before `from` on.
     pub fn outputs<E: Data>(&self, from: u64) -> Outputs<S, E> {
-        Outputs::new(Subscription::new(self.core.nodes().clone(), from.max(1)))
+        Outputs::new(Reader::new(self.core.nodes().clone(), from.max(1)))
+    }
+
+    /// Like [`Client::outputs`], but begins after a stored position, as [`Client::subscribe_after`] does.
+    pub fn outputs_after<E: Data>(&self, position: Position) -> Outputs<S, E> {
+        Outputs::new(self.reader().after(position))
     }
 
     /// Removes a subscriber that [`Subscription::register`] has registered. Succeeds if there is none with this name.

@@ -23,6 +23,10 @@ use crate::format::versions::Versions;
 /// The group that holds the directory.
 pub const DIRECTORY_GROUP: GroupId = 1;
 
+/// The name of the library's own group for feeds.
+#[doc(hidden)]
+pub const FEEDS_NAME: &str = "lovebird.feeds";
+
 /// Maximum number of groups of all names together.
 pub const GROUPS_MAX: u32 = 4096;
 

@@ -13,3 +13,6 @@ pub mod directory;
 pub mod reply;
 pub mod output;
 pub mod query_batch;
+pub mod position;
+#[doc(hidden)]
+pub mod link;

@@ -11,13 +11,25 @@
 //! | 4 + … | length and bytes of the command |
 //! | 4 + … | length and bytes of the reply, as a [batch of replies](super::reply) with one reply. Empty for a wake |
 //! | 4 + … | length and bytes of the events, as a batch of replies |
+//!
+//! A record's events may not fit into one message. The record then travels as several *pieces*: outputs with the same log index, each with
+//! some of the events. The events of all pieces but the last end with a mark, which release 0.2.0 takes for an error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::reply::{MESSAGE_REPLY_BYTES_MAX, push_reply};
+use super::reply::{MESSAGE_REPLY_BYTES_MAX, end_of_reply, first_reply, push_reply};
 
-/// Maximum size of the encoded events of one record: 8 MiB.
+/// Maximum size of an encoded event: 8 MiB.
 pub const EVENT_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum size of all encoded events of one record.
+pub(crate) const RECORD_EVENT_BYTES_MAX: usize = 1 << 30;
+
+/// The text of the error that marks a piece. Subscribers compare it, so never change it.
+const MORE_EVENTS: &str = "the events of this record come in several messages: upgrade this subscriber";
+
+/// A piece is complete when its events have this size.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// A record with its reply and its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +64,67 @@ impl RawOutput<&[u8]> {
     }
 }
 
+impl RawOutput<Bytes> {
+    /// Whether more pieces of this record follow. If so, removes the mark from the events.
+    pub(crate) fn take_mark(&mut self) -> bool {
+        // The bytes of an event may look like the mark, so only a walk from the first event can tell.
+        if !self.events.ends_with(MORE_EVENTS.as_bytes()) {
+            return false;
+        }
+        let mut start = 0;
+        while let Some(end) = end_of_reply(&self.events, start).filter(|end| *end < self.events.len()) {
+            start = end;
+        }
+        let is_marked = matches!(first_reply(&self.events[start..]), Some(Err(text)) if text == MORE_EVENTS);
+        if is_marked {
+            self.events.truncate(start);
+        }
+        is_marked
+    }
+
+    /// Splits this output into batches of one piece each. Only the last piece has the command and the reply.
+    fn pieces(self) -> impl Iterator<Item = Bytes> {
+        // A piece that another node has sent has the right size already.
+        let is_piece = self.clone().take_mark();
+        let mut rest = Some(self);
+        std::iter::from_fn(move || {
+            let RawOutput { index, term, time, command, reply, events } = rest.as_mut()?;
+            let (mut end, mut batch) = (0, BytesMut::new());
+            while let Some(next) = end_of_reply(events, end).filter(|_| end < PIECE_BYTES) {
+                end = next;
+            }
+            let whole =
+                RawOutput::<&[u8]> { index: *index, term: *term, time: *time, command, reply, events };
+            if is_piece || end >= events.len() || end == 0 {
+                whole.push(&mut batch);
+                rest = None;
+            } else {
+                let mut some = BytesMut::from(&events[..end]);
+                push_reply(&mut some, Err(MORE_EVENTS));
+                RawOutput::<&[u8]> { command: &[], reply: &[], events: &some, ..whole }.push(&mut batch);
+                events.advance(end);
+            }
+            Some(batch.freeze())
+        })
+    }
+}
+
+/// Splits a batch into batches that fit into messages. Most batches stay as they are.
+pub(crate) fn messages(batch: Bytes) -> Box<dyn Iterator<Item = Bytes> + Send> {
+    // Release 0.2.0 can read every record whose events have at most this size.
+    let is_large = |output: &RawOutput<Bytes>| output.events.len() > EVENT_BYTES_MAX + (1 << 10);
+    let mut rest = batch.clone();
+    while batch.len() > EVENT_BYTES_MAX
+        && let (start, Some(output)) = (batch.len() - rest.len(), take_output(&mut rest))
+    {
+        if is_large(&output) {
+            let parts = [batch.slice(..start)].into_iter().chain(output.pieces()).chain(messages(rest));
+            return Box::new(parts.filter(|part| !part.is_empty()));
+        }
+    }
+    Box::new([batch].into_iter())
+}
+
 /// Takes the first output of a batch. Returns `None` if the bytes are damaged.
 pub fn take_output(batch: &mut Bytes) -> Option<RawOutput<Bytes>> {
     let mut number = || batch.try_get_u64_le().ok();
@@ -66,6 +139,24 @@ pub fn take_output(batch: &mut Bytes) -> Option<RawOutput<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_that_looks_like_the_mark_is_none() {
+        let (mut mark, mut events) = (BytesMut::new(), BytesMut::new());
+        push_reply(&mut mark, Err(MORE_EVENTS));
+        push_reply(&mut events, Ok(&mark));
+        let output = |events| RawOutput {
+            index: 1,
+            term: 1,
+            time: 1,
+            command: Bytes::new(),
+            reply: Bytes::new(),
+            events,
+        };
+        assert!(!output(events.clone().freeze()).take_mark());
+        let mut piece = output([&events[..], &mark].concat().into());
+        assert!(piece.take_mark() && piece.events == events);
+    }
 
     #[test]
     fn an_output_keeps_its_bytes_and_no_part_of_it_is_taken_for_one() {

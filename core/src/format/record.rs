@@ -11,9 +11,13 @@
 //! | 14 | 2 | window: number of earlier commands whose replies the client may still ask for; 0 without a session |
 //! | 16 | 4 | length of the payload |
 //! | 20 | … | payload, in the entry's codec |
+//!
+//! From version 3 of the library on, the first 16 bytes may instead number the command of a link (`format/link.rs`).
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
+
+use super::link::LinkId;
 
 /// Length of the header before a record's payload, in bytes.
 pub const RECORD_HEADER_BYTES: usize = 20;
@@ -49,12 +53,14 @@ impl Number {
     pub(crate) fn continues(&self, earlier: Number) -> bool {
         self.session == earlier.session
             && self.sequence == earlier.sequence + 1
+            && LinkId::of(*self).is_none()
             && self.lowest() == earlier.lowest()
     }
 
     fn is_valid(&self) -> bool {
         match self.session {
             0 => *self == Number::NONE,
+            _ if LinkId::of(*self).is_some() => (1..=SEQUENCE_MAX).contains(&self.sequence),
             _ => u64::from(self.window) < self.sequence && self.sequence <= SEQUENCE_MAX,
         }
     }

@@ -20,6 +20,7 @@
 //! | 0 | the rules of release 0.1, which wrote no version entries |
 //! | 1 | a replica that cannot decode a committed command stops (in version 0, it skips the command); the cluster never removes a session before the session expires; each new leader uses new session ids ([`crate::session`]); a membership entry lists the members that were replaced |
 //! | 2 | the log may contain wakes; version entries and snapshots may contain a [`VersionEntry::hold`] |
+//! | 3 | records may belong to links, and snapshots have the cursors of the links. Only a cluster whose programs use links switches to it |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -29,8 +30,12 @@ use serde::{Deserialize, Serialize};
 use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::planted::{self, Bug};
 
-/// The newest version of the library's own rules.
+/// The version of the library's own rules to which every cluster switches.
 pub const LIBRARY_VERSION: u32 = 2;
+
+/// The version that links need. Every node can apply it, but only a node whose program uses links offers it. So all other clusters can still
+/// go back to release 0.2.0.
+pub(crate) const LINKS_VERSION: u32 = 3;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,6 +78,11 @@ impl Versions {
     /// Whether these versions allow a [`VersionEntry::hold`].
     pub fn allow_hold(self) -> bool {
         self.library >= 2
+    }
+
+    /// Whether these versions allow the commands of links.
+    pub(crate) fn allow_links(self) -> bool {
+        self.library >= LINKS_VERSION
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.
@@ -148,8 +158,13 @@ pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which
 /// the log.
 pub(crate) fn unsupported_reason(supported: Versions, needed: Versions) -> Option<String> {
     if needed.library > supported.library {
+        let advice = if needed.library == LINKS_VERSION {
+            " (its program must call `NodeBuilder::allow_feeds`)"
+        } else {
+            ""
+        };
         return Some(format!(
-            "the log needs version {} of Lovebird's rules, and this build supports {}",
+            "the log needs version {} of Lovebird's rules, and this build supports {}{advice}",
             needed.library, supported.library
         ));
     }

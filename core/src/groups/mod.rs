@@ -153,9 +153,13 @@ pub struct Hosting {
     pub rebalances: bool,
 }
 
+const NEEDS_GROUPS: &str =
+    "this node belongs to a cluster with many groups: start it with `NodeBuilder::groups`";
+
 /// Checks the definitions. A node that has had groups must not start without them.
 pub(crate) fn check(
     hosting: Option<&Hosting>,
+    has_spare: bool,
     first: GroupId,
     metadata: &NodeMetadata,
 ) -> Result<(), StartError> {
@@ -163,13 +167,11 @@ pub(crate) fn check(
     let Some(Hosting { definitions, .. }) = hosting else {
         let metadata = metadata.get();
         if metadata.directory_index > 0 || !metadata.replicas.is_empty() {
-            return refuse(
-                "this node belongs to a cluster with many groups: start it with `NodeBuilder::groups`",
-            );
+            return refuse(NEEDS_GROUPS);
         }
         return Ok(());
     };
-    if first != 0 || definitions.is_empty() {
+    if first != 0 || (definitions.is_empty() && !has_spare) {
         return refuse(
             "a node with further groups needs group 0 as its first group, and at least one definition",
         );
@@ -215,18 +217,21 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Opens the directory's replica. No further group takes part before [`Groups::start`].
-    /// `connect` creates a client that uses the directory's servers without the network.
+    /// `spare` counts only if the directory has its name. `connect` creates a client that uses the directory's servers without the network.
     pub(crate) async fn open(
         parts: SharedParts,
-        Hosting { definitions, rebalances, .. }: Hosting,
+        Hosting { mut definitions, rebalances, .. }: Hosting,
+        spare: Option<GroupDefinition>,
         transport: Arc<dyn Transport>,
         are_ready: Arc<AtomicBool>,
         connect: impl FnOnce(Arc<Servers>) -> Core,
     ) -> Result<Arc<Self>, StartError> {
+        let local = Arc::new(LocalDirectory::default());
+        let directory = Replicas::open_directory(&parts, &local).await?;
+        definitions.extend(spare.filter(|spare| local.get().names.contains_key(&spare.name)));
         let definitions = definitions.into_iter().map(|definition| (definition.name.clone(), definition));
-        let (definitions, local) =
-            (Arc::new(BTreeMap::from_iter(definitions)), Arc::new(LocalDirectory::default()));
-        let replicas = Arc::new(Replicas::open(parts.clone(), definitions.clone(), local.clone()).await?);
+        let definitions = Arc::new(BTreeMap::from_iter(definitions));
+        let replicas = Arc::new(Replicas::new(parts.clone(), definitions.clone(), local.clone(), directory));
         let client = connect(replicas.directory.life.servers.clone());
         let groups = Arc::new(Groups {
             parts,
@@ -244,7 +249,8 @@ impl Groups {
             are_ready,
             tasks: Tasks::default(),
         });
-        if let Some(contradiction) = groups.contradiction(&groups.local.get()) {
+        let lacks_groups = groups.definitions.is_empty().then(|| NEEDS_GROUPS.to_owned());
+        if let Some(contradiction) = lacks_groups.or_else(|| groups.contradiction(&groups.local.get())) {
             groups.close();
             groups.replicas.end().await;
             return Err(StartError::Config(contradiction));
@@ -282,6 +288,11 @@ impl Groups {
     /// The id of this node's data directory.
     fn disk(&self) -> RaftId {
         self.first().identity.id
+    }
+
+    /// The latest state of this node's replica of the directory, of whichever cluster.
+    pub(crate) fn local_directory(&self) -> Arc<Directory> {
+        self.local.get()
     }
 
     fn directory(&self) -> Option<Arc<Directory>> {

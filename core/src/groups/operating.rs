@@ -24,7 +24,7 @@ use super::Groups;
 use super::directory::{CANCELLED, Command, changed};
 use super::leading::wanted;
 use super::planner::{Planner, groups};
-use crate::format::directory::{DIRECTORY_GROUP, Directory, Intent, Placement};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, FEEDS_NAME, Intent, Placement};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant, lock};
@@ -237,6 +237,9 @@ impl Groups {
             .map(|name| &name.machine)
             .chain(self.definitions.keys().filter(|_| machines.is_empty()));
         match needed.find(|machine| !machines.contains(machine)) {
+            Some(machine) if machine == FEEDS_NAME => Err(Refusal::permanent(format!(
+                "the cluster has had feeds, but the program of node {node} has none: give it a feed, or call `NodeBuilder::allow_feeds`"
+            ))),
             Some(machine) => Err(Refusal::permanent(format!(
                 "the program of node {node} does not define the groups of {machine:?}: start it with `NodeBuilder::groups`"
             ))),

@@ -69,15 +69,22 @@ struct Slot {
 
 impl Replicas {
     /// Opens the replica of the directory. [`Replicas::follow_directory`] opens the others.
-    pub(super) async fn open(
+    pub(super) async fn open_directory(
+        parts: &SharedParts,
+        local: &Arc<LocalDirectory>,
+    ) -> Result<Arc<Hosted>, StartError> {
+        erase_leftovers(parts).await.map_err(StartError::Storage)?;
+        parts.open_directory(DirectoryMachine::new(local.clone())).await
+    }
+
+    pub(super) fn new(
         parts: SharedParts,
         definitions: Arc<BTreeMap<String, GroupDefinition>>,
         local: Arc<LocalDirectory>,
-    ) -> Result<Self, StartError> {
-        erase_leftovers(&parts).await.map_err(StartError::Storage)?;
-        let directory = parts.open_directory(DirectoryMachine::new(local.clone())).await?;
+        directory: Arc<Hosted>,
+    ) -> Self {
         let (named, is_leaving) = Default::default();
-        Ok(Replicas { parts, definitions, local, directory, named, is_leaving })
+        Replicas { parts, definitions, local, directory, named, is_leaving }
     }
 
     /// The replica of a group, or the reason why there is none.

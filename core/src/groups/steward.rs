@@ -15,12 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Groups;
 use super::directory::Command;
 use super::leading::wanted;
 use super::planner::{Availability, Planner};
+use super::{GroupDefinition, Groups};
 use crate::error::ProposeError;
-use crate::format::directory::{ClusterNode, DIRECTORY_GROUP, Directory, GroupLimits, MOVES_AT_ONCE};
+use crate::format::directory::{
+    ClusterNode, DIRECTORY_GROUP, Directory, FEEDS_NAME, GroupLimits, MOVES_AT_ONCE,
+};
 use crate::format::identity::{ClusterId, NodeId, RaftId};
 use crate::members::replace_lost_disk::is_replacing;
 use crate::ports::runtime;
@@ -149,9 +151,11 @@ impl Groups {
         if let Some(contradiction) = self.contradiction(&directory) {
             crate::throttled!(warn, "{contradiction}");
         }
-        for definition in
-            self.definitions.values().filter(|one| one.count > 0 && !directory.names.contains_key(&one.name))
-        {
+        let is_missing = |one: &&GroupDefinition| one.count > 0 && !directory.names.contains_key(&one.name);
+        let mut missing: Vec<_> = self.definitions.values().filter(is_missing).collect();
+        // The program's names get the same group ids with feeds as without.
+        missing.sort_by_key(|definition| definition.name == FEEDS_NAME);
+        for definition in missing {
             let (name, count) = (&definition.name, definition.count);
             match self.create(&directory, name, name, count, definition.replicas, definition.limits).await {
                 Ok(_) => return Ok(()),

@@ -9,6 +9,7 @@ use super::replay::ReplayError;
 use crate::format::reply::first_reply;
 use crate::ports::transport::{HistoryReply, Question, RecordText};
 use crate::replica::digests::Hasher;
+use crate::service::events::audited;
 use crate::service::machine::Capture;
 use crate::service::text::state_text;
 
@@ -50,7 +51,7 @@ fn look_at(
 /// Returns a batch with the answer. `None` if the service panics.
 fn answer(explorer: &Explorer, query: &[u8]) -> Option<Bytes> {
     let (replay, mut answers) = (explorer.replay(), BytesMut::new());
-    let answered = replay.machine.query(&replay.context(&explorer.source), query, &mut answers);
+    let answered = replay.machine.query(&replay.context_of_record(&explorer.source), query, &mut answers);
     let log = |panic| crate::throttled!(error, index = replay.index(), %panic, "the state machine panicked on a query of a past state");
     answered.map_err(log).ok().map(|()| answers.freeze())
 }
@@ -92,7 +93,7 @@ fn digest(mut at: u64, last: u64) -> Job<HistoryReply> {
         }
         while at < last && !explorer.must_pause() {
             explorer.step(|output| {
-                [&output.index.to_le_bytes(), output.reply, output.events]
+                [&output.index.to_le_bytes(), output.reply, &audited(output.events)]
                     .into_iter()
                     .for_each(|part| hasher.add(part))
             })?;

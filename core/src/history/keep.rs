@@ -1,7 +1,10 @@
 //! Decides which snapshots and entries a node keeps, and warns before it deletes what a registered subscriber needs.
 //!
 //! The history consists of *stretches*: a snapshot, or the initial state, and the entries up to the next snapshot. The node deletes whole
-//! stretches, the oldest first. It never deletes the newest one.
+//! stretches, the oldest first. It never deletes the newest one, or one that a feed [holds](super::holds).
+//!
+//! A subscriber or a backup can ask for a snapshot at any time. Such files could fill the limit, and push the records out. So the node
+//! joins two stretches if the snapshot between them came early and is larger than the log before it.
 //!
 //! # The age of a snapshot
 //!
@@ -10,16 +13,20 @@
 //! the lower one. So one wrong clock or timestamp cannot hasten a deletion. It cannot block one either, because every age grows from there.
 //!
 //! Both estimates are wrong if a whole cluster has started with a wrong clock, because log time then comes from that clock. So the node
-//! deletes nothing by age for a [short time](GRACE_MAX) after its start.
+//! deletes nothing by age for a [short time](GRACE_MAX) after its start. There is one exception, for nodes that restart more often than
+//! that: a snapshot was already too old when a later one was taken, and the later one has outlived that short time, too. One leap of the
+//! clocks cannot fake both.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::bookmarks::Estimate;
+use super::holds::oldest_held;
 use super::{LivePast, NodeHistory};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
+use crate::ports::extension::Hold;
 use crate::ports::metadata_store::Need;
 use crate::ports::past::{Base, Past};
 use crate::ports::runtime::{self, Instant, lock};
@@ -32,6 +39,9 @@ const WARNING_TIME: Duration = Duration::from_secs(10);
 
 /// A snapshot from the leader adds a file at any time. So the node looks at its files at least this often.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// While feeds delay a purge, the node looks at their cursors at this interval.
+const HOLD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a start, no snapshot is too old for this time, or for a quarter of the limit if that is less.
 const GRACE_MAX: Duration = Duration::from_secs(3600);
@@ -87,16 +97,27 @@ fn age_at_start(taken: u64, wall_clock: u64, last_log_time: u64) -> Duration {
     Duration::from_nanos(wall_clock.checked_sub(taken).map_or(by_log, |by_clock| by_clock.min(by_log)))
 }
 
+/// The ages that the snapshots with these log times get at a start, if the limit is `time`. `estimate` returns an [`age_at_start`].
+fn ages_at_start(taken: &[u64], time: Duration, estimate: impl Fn(u64) -> Duration) -> Vec<Duration> {
+    let grace = GRACE_MAX.min(time / 4);
+    let witness = taken.iter().rfind(|taken| estimate(**taken) >= grace).copied().unwrap_or(0);
+    let proven = |taken: u64| Duration::from_nanos(witness.saturating_sub(taken));
+    taken.iter().map(|taken| estimate(*taken).min(proven(*taken).max(time - grace))).collect()
+}
+
 /// The settings for one group.
-#[derive(Clone, Copy)]
 pub(crate) struct KeepSettings {
     pub(crate) group: GroupId,
+    /// The text by which people and feeds know the group.
+    pub(crate) label: String,
     /// `None` if the node keeps no history on purpose.
     pub(crate) keep: Option<Keep>,
     /// A further limit, for the log alone.
     pub(crate) log_bytes: u64,
     /// Number of records that the log keeps in any case.
     pub(crate) keep_records: u64,
+    /// Number of records after which a regular snapshot is due at the latest.
+    pub(crate) snapshot_records: u64,
     pub(crate) wall_clock: fn() -> u64,
 }
 
@@ -114,6 +135,8 @@ struct State {
     ages: BTreeMap<EntryId, (Instant, Duration)>,
     /// The raft index of the first entry of the oldest stretch that stays.
     first_entry: u64,
+    /// Whether the store keeps more than its newest two snapshots for the sake of feeds alone.
+    is_holding: bool,
 }
 
 impl Retention {
@@ -121,18 +144,50 @@ impl Retention {
     pub(super) fn new(past: Arc<LivePast>, node: Arc<NodeHistory>, settings: KeepSettings) -> Self {
         let mut state = State::default();
         if let Some(Keep { time, .. }) = settings.keep {
-            let age_max = time - GRACE_MAX.min(time / 4);
-            past.snapshots.keep_from(0);
             let (files, last) = (past.snapshots.list(), past.log.state().last);
             let in_log =
                 last.and_then(|last| past.log.numbering_at(last.raft_index)).map(|numbering| numbering.time);
             let last_time = in_log.max(files.last().map(|file| file.time)).unwrap_or(0);
-            let age = |file: &Base| {
-                (Instant::now(), age_at_start(file.time, (settings.wall_clock)(), last_time).min(age_max))
-            };
-            state.ages = files.iter().filter_map(|file| Some((file.last?, age(file)))).collect();
+            let taken: Vec<u64> = files.iter().map(|file| file.time).collect();
+            let ages =
+                ages_at_start(&taken, time, |taken| age_at_start(taken, (settings.wall_clock)(), last_time));
+            let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
+            state.ages = files.iter().zip(ages).filter_map(known).collect();
         }
-        Retention { past, node, settings, state: Mutex::new(state) }
+        let retention = Retention { past, node, settings, state: Mutex::new(state) };
+        if retention.keeps_old_snapshots() {
+            lock(&retention.state).is_holding = !retention.is_on();
+            retention.past.snapshots.keep_from(0);
+        }
+        retention
+    }
+
+    /// Whether the node keeps history now, for its own limits or for feeds.
+    pub(crate) fn keeps_old_snapshots(&self) -> bool {
+        self.is_on() || !self.holds().is_empty()
+    }
+
+    fn holds(&self) -> Vec<Hold> {
+        self.node.extension.as_ref().map(|feeds| feeds.holds(&self.settings.label)).unwrap_or_default()
+    }
+
+    /// The oldest state that a feed needs. `None` if no feed follows this group.
+    pub(crate) fn held(&self) -> Option<Base> {
+        let holds = Some(self.holds()).filter(|holds| !holds.is_empty())?;
+        let bases: Vec<Base> = self.stretches().iter().map(|stretch| stretch.base).collect();
+        let place = |hold: Hold| {
+            let hold = Hold { bytes: hold.bytes.min(self.settings.log_bytes), ..hold };
+            oldest_held(hold, &bases, |base| self.past.log.bytes_from(base.next_entry()))
+        };
+        // Without any base, a snapshot is just replacing the log. The initial state then stands for "purge nothing".
+        Some(
+            holds
+                .into_iter()
+                .map(place)
+                .min()
+                .and_then(|place| bases.get(place).copied())
+                .unwrap_or_default(),
+        )
     }
 
     pub(crate) fn is_on(&self) -> bool {
@@ -141,7 +196,7 @@ impl Retention {
 
     fn stretches(&self) -> Vec<Stretch> {
         let (bases, now) = (self.past.bases(), Instant::now());
-        let State { ages, first_entry } = &mut *lock(&self.state);
+        let State { ages, first_entry, .. } = &mut *lock(&self.state);
         ages.retain(|last, _| last.raft_index + 1 >= *first_entry);
         let stretch = |base: Base| {
             let known = base.last.map(|last| *ages.entry(last).or_insert((now, Duration::ZERO)));
@@ -158,27 +213,69 @@ impl Retention {
         stretches.get(place).map(|stretch| stretch.base)
     }
 
-    /// Deletes the snapshots that the limits no longer need. Returns the last entry that the log may purge, if any.
+    /// The state with which the history should begin. `None` if the node keeps no history now.
+    fn wanted(&self) -> Option<Base> {
+        let kept = |keep| self.oldest(keep, self.settings.log_bytes, &self.stretches()).unwrap_or_default();
+        self.settings.keep.map(kept).into_iter().chain(self.held()).min_by_key(Base::next_entry)
+    }
+
+    /// Deletes the snapshots that the limits and the feeds no longer need. Returns the last entry that the log may purge, if any.
     pub(crate) async fn trim(&self) -> Option<u64> {
         self.warn_of_subscribers();
-        let Some(keep) = self.settings.keep else { return Some(u64::MAX) };
-        let oldest = self.oldest(keep, self.settings.log_bytes, &self.stretches())?;
-        let last = oldest.last?.raft_index;
-        if std::mem::replace(&mut lock(&self.state).first_entry, last + 1) <= last {
+        if self.keeps_old_snapshots() {
+            self.discard_early_snapshots().await;
+        }
+        let wanted = self.wanted();
+        let is_holding = wanted.is_some() && !self.is_on();
+        let last = wanted.map_or(Some(u64::MAX), |oldest| Some(oldest.last?.raft_index));
+        let has_moved = {
+            let (mut state, first_entry) =
+                (lock(&self.state), wanted.map_or(0, |oldest| oldest.next_entry()));
+            let has_moved = first_entry > state.first_entry || is_holding != state.is_holding;
+            (state.first_entry, state.is_holding) = (first_entry.max(state.first_entry), is_holding);
+            has_moved
+        };
+        if has_moved {
             crate::sometimes!("a node deletes its oldest history");
             let snapshots = self.past.snapshots.clone();
-            runtime::blocking(move || snapshots.keep_from(last)).await;
+            runtime::blocking(move || snapshots.keep_from(last.unwrap_or(0))).await;
         }
-        Some(last)
+        last
+    }
+
+    /// Joins stretches; see the module.
+    async fn discard_early_snapshots(&self) {
+        let (stretches, mut early) = (self.stretches(), Vec::new());
+        let [first, between @ .., _, _] = &stretches[..] else { return };
+        let bytes_after = |base: Base| self.past.log.bytes_from(base.next_entry());
+        // Feeds alone need no regular snapshots either, because nobody waits for a past state.
+        let regular_records = if self.is_on() { self.settings.snapshot_records / 3 * 2 } else { u64::MAX };
+        let mut before = first.base;
+        for Stretch { base, .. } in between {
+            let log_bytes = bytes_after(before).saturating_sub(bytes_after(*base));
+            match log_bytes < base.file_bytes && base.index - before.index < regular_records {
+                true => early.extend(base.last),
+                false => before = *base,
+            }
+        }
+        if !early.is_empty() {
+            crate::sometimes!("a node discards a snapshot that is larger than the log before it");
+            let snapshots = self.past.snapshots.clone();
+            runtime::blocking(move || early.into_iter().for_each(|last| snapshots.discard(last))).await;
+        }
     }
 
     /// The time after which [`Retention::trim`] has work, even without a new snapshot.
     pub(crate) fn next_trim(&self) -> Option<Duration> {
-        let (keep, stretches) = (self.settings.keep?, self.stretches());
-        let left = stretches.get(1).map_or(Duration::MAX, |next| keep.time.saturating_sub(next.age));
-        let is_due = self.oldest(keep, self.settings.log_bytes, &stretches)
-            != stretches.first().map(|first| first.base);
-        Some(if is_due { CHECK_INTERVAL_MIN } else { left.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX) })
+        let is_holding = lock(&self.state).is_holding;
+        let stretches = (self.is_on() || is_holding).then(|| self.stretches())?;
+        let (first, next) = (stretches.first().map(|first| first.base), stretches.get(1));
+        let Some(keep) = self.settings.keep else { return next.map(|_| HOLD_INTERVAL) };
+        if self.oldest(keep, self.settings.log_bytes, &stretches) != first {
+            return Some(if self.held() == first { HOLD_INTERVAL } else { CHECK_INTERVAL_MIN });
+        }
+        let left = next.map_or(Duration::MAX, |next| keep.time.saturating_sub(next.age));
+        Some(left.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX))
     }
 
     /// The log index of the last record that the node will soon delete: at its next snapshot, or when the last quarter of a limit is used.
@@ -255,6 +352,19 @@ mod tests {
         assert_eq!([280, 279].map(|bytes| oldest(Keep { bytes, ..ALL })), [200, 300]);
         assert_eq!(oldest(Keep { time: HOUR * 3, bytes: 280, records: 150 }), 300);
         assert_eq!(oldest(Keep { time: Duration::ZERO, bytes: 0, records: 0 }), 400);
+    }
+
+    #[test]
+    fn old_snapshots_are_too_old_right_after_a_start_unless_one_leap_explains_their_age() {
+        let hours = |hours: u64| hours * HOUR.as_nanos() as u64;
+        let too_old = |taken: &[u64], now: u64| {
+            let taken: Vec<u64> = taken.iter().copied().map(hours).collect();
+            let ages = ages_at_start(&taken, 24 * HOUR, |taken| age_at_start(taken, hours(now), hours(now)));
+            ages.iter().filter(|age| **age >= 24 * HOUR).count()
+        };
+        assert_eq!(too_old(&[0, 10, 20, 30, 40, 50], 50), 2);
+        assert_eq!(too_old(&[0, 10, 20], 9000), 0, "the clocks have leapt after the last snapshot");
+        assert_eq!(too_old(&[0, 10, 9000], 9000), 0, "the clocks have leapt before the last snapshot");
     }
 
     #[test]

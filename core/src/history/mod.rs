@@ -11,6 +11,7 @@
 //! | `jobs` | answers the questions: a query, a state, a record, a digest, the last change, outputs |
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
 //! | `keep` | decides which snapshots and entries a node keeps |
+//! | `holds` | finds the history that feeds still need |
 //! | `bookmarks` | stores the registered subscribers |
 //!
 //! [`Archive`] answers the same questions without a node, from a data directory or from an exported file.
@@ -21,13 +22,14 @@
 //! 2. A record gets the same context in a replay as on the live replica.
 //! 3. A replay never stops its node, whatever the service does. Only its caller gets an error.
 //! 4. A node purges no entry after the oldest snapshot that it keeps on purpose. A snapshot from the leader is the one exception: it
-//!    replaces the whole history of its receiver.
+//!    replaces the whole history of its receiver. While feeds hold the log, the leader sends the oldest snapshot that they need.
 
 mod replay;
 mod explorer;
 pub(crate) mod jobs;
 mod pool;
 mod keep;
+mod holds;
 pub(crate) mod bookmarks;
 
 use std::io;
@@ -39,6 +41,7 @@ use crate::format::directory::mix;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{ClusterId, GroupId};
 use crate::ports::budget::Account;
+use crate::ports::extension::Extension;
 use crate::ports::log_store::LogStore;
 use crate::ports::past::{Base, Past};
 use crate::ports::runtime::lock;
@@ -71,6 +74,8 @@ pub(crate) struct NodeHistory {
     pub(crate) replays: Arc<ReplayPool>,
     pub(crate) bookmarks: Bookmarks,
     pub(crate) taps: Arc<Taps>,
+    /// The node's feeds.
+    pub(crate) extension: Option<Arc<dyn Extension>>,
 }
 
 /// The history of one replica.
@@ -147,6 +152,18 @@ pub(crate) struct LivePast {
 }
 
 impl LivePast {
+    /// The log time of an applied record, from the log or from a snapshot that ends there. A snapshot may show a later time, because it
+    /// may include entries without records.
+    pub(crate) fn time_of(&self, index: u64) -> Option<u64> {
+        if index == 0 || index > self.replica.applied_index() {
+            return (index == 0).then_some(0);
+        }
+        let in_log = self.log.find(index).and_then(|raft_index| self.log.numbering_at(raft_index));
+        let in_snapshot =
+            || self.snapshots.list().iter().find(|base| base.index == index).map(|base| base.time);
+        in_log.map(|numbering| numbering.time).or_else(in_snapshot)
+    }
+
     fn first(&self) -> u64 {
         self.bases().first().map_or_else(|| self.replica.snapshot_index(), |base| base.index)
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use thiserror::Error;
@@ -141,9 +142,35 @@ impl Replay {
         self.place.interpreter.index
     }
 
-    /// The context of the last applied record. Queries get it, too.
+    /// The context after the last entry that was begun, or after the snapshot.
     pub(super) fn context(&self, source: &Source) -> Context {
         self.place.interpreter.context(source.origin)
+    }
+
+    /// The context of the last applied record, for a query. A snapshot may end with entries that have no records but a later time. So a
+    /// replay that has applied nothing yet looks the record up. If the log has purged it, the snapshot's time is all that is known.
+    pub(super) fn context_of_record(&self, source: &Source) -> Context {
+        let context = self.context(source);
+        let look_up = || {
+            for raft_index in (0..self.place.next_entry).rev() {
+                let header = source.past.entries(raft_index, 0).ok()?.first()?.header;
+                if header.raft_index != raft_index {
+                    return None;
+                }
+                if header.kind.holds_records() && header.first_index > 0 {
+                    return Some((header.term, header.time));
+                }
+            }
+            None
+        };
+        let stamp = match self.index() {
+            0 => Some((0, 0)),
+            _ if self.place.current.is_none() => look_up(),
+            _ => None,
+        };
+        let Some((term, time)) = stamp else { return context };
+        Context::new(source.origin, self.index(), term, Duration::from_nanos(time))
+            .with_version(context.version())
     }
 
     /// Applies the next record, and passes its output to `look`.

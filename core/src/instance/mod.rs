@@ -19,11 +19,13 @@ use std::time::Duration;
 
 use crate::audit::Audited;
 use crate::format::identity::{GroupId, Identity};
+use crate::format::position::{Position, log_identity};
 use crate::format::versions::VersionEntry;
 use crate::formation::Formation;
 use crate::history::History;
 use crate::members::changer::Changer;
 use crate::peers::Peers;
+use crate::ports::extension::Backlog;
 use crate::ports::log_store::LogStore;
 use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
@@ -123,6 +125,22 @@ impl Instance {
         let key =
             if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
         ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
+    }
+
+    /// Describes the log after the record `after`. Asks no other node.
+    pub(crate) fn backlog(&self, after: u64) -> Backlog {
+        let (ClusterInfo { id, key, .. }, last) = (self.cluster_info(), self.replica.applied_index());
+        let (past, next) = (&self.history.past, after.saturating_add(1));
+        let is_purged = next < self.log.state().first_index;
+        let first_entry = if is_purged { Some(0) } else { self.log.find(next) };
+        let now = self.consensus.clock().reading().log_time_ns;
+        Backlog {
+            end: Position::new(log_identity(id, key, self.group), last, past.time_of(last).unwrap_or(0)),
+            time_ns: past.time_of(after),
+            age_ns: past.time_of(next).zip(now).map(|(time, now)| now.saturating_sub(time)),
+            bytes: first_entry.map_or(0, |raft_index| self.log.bytes_from(raft_index)),
+            is_purged,
+        }
     }
 
     /// Whether this instance runs, and leads its group.

@@ -79,6 +79,11 @@ impl Foundation {
         let Options { heartbeat, election, wall_clock, keep, keep_records, .. } = options;
         let is_further = matches!(kind, GroupKind::Further { .. });
 
+        let label = match &kind {
+            GroupKind::First { .. } => "0".to_owned(),
+            GroupKind::Further { label, .. } => label.clone(),
+        };
+
         // The replica and the peers come first, because consensus needs them.
         let (stop, surroundings) = match &kind {
             GroupKind::First { .. } => (Stop::default(), Surroundings::of_first_group(&identity)),
@@ -90,8 +95,10 @@ impl Foundation {
         };
         let (stop, policy) = (Arc::new(stop), snapshot_policy(&options));
         let digests = (options.audit != Audit::Off).then(|| Digests::new(options.audit_states_every));
-        let replica =
-            Arc::new(Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings));
+        let mut replica =
+            Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings);
+        replica.offers_links = shared_history.extension.as_ref().is_some_and(|feeds| feeds.uses_links());
+        let replica = Arc::new(replica);
         if options.applies_in_place {
             replica.allow_in_place();
         }
@@ -120,8 +127,8 @@ impl Foundation {
 
         // Consensus restores the newest snapshot, and applies the committed entries after it.
         let past = LivePast { log: log.clone(), snapshots: snapshots.clone(), replica: replica.clone() };
-        let keep =
-            KeepSettings { group, keep, log_bytes: options.history_log_bytes, keep_records, wall_clock };
+        let (log_bytes, snapshot_records) = (options.history_log_bytes, options.snapshot_records);
+        let keep = KeepSettings { group, label, keep, log_bytes, keep_records, snapshot_records, wall_clock };
         let history = Arc::new(History::new(shared_history, past, keep));
         let (name, config) = (
             identity.cluster_name.clone(),
@@ -139,6 +146,7 @@ impl Foundation {
         let consensus = starting.await.map_err(|error| stop.get().map_or(error, StartError::Stopped))?;
 
         // Nothing fails or waits from here on. So no task is left behind without an owner.
+        consensus.send_held_snapshots(history.clone());
         let (cluster, versions) = (peers.cluster().clone(), replica.supported());
         let listen_time = listen_time(&identity, election, options.listens_before_founding);
         let formation =
@@ -265,7 +273,7 @@ fn start_servers(
         log: instance.log.clone(),
         snapshots: instance.snapshots.clone(),
         history: instance.history.clone(),
-        others: OtherLogs { group: *group, consensus: consensus.clone(), peers: peers.clone() },
+        others: OtherLogs::new(*group, consensus.clone(), peers.clone()),
         reads: lease_reads.clone(),
         trusts_leader,
     });

@@ -1,5 +1,8 @@
 //! Answers the [named calls](crate::ports::transport::calls). Each has a method here, with the name and the arguments of its row.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
@@ -7,13 +10,47 @@ use super::handler::Handler;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::identity::GroupId;
+use crate::format::link::{LinkCursor, LinkId};
 use crate::ports::access::Action;
+use crate::ports::extension::{Backlog, Extension};
 use crate::ports::transport::calls::{encode, unknown_call};
 use crate::ports::transport::{Replies, Route, TransportError, TransportResult};
+
+/// Time in which a replica must catch up for a call.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Handler {
     async fn release(&self, _: Route) -> TransportResult<String> {
         Ok(env!("CARGO_PKG_VERSION").to_owned())
+    }
+
+    async fn backlog(&self, _: GroupId, after: u64, is_fresh: bool) -> TransportResult<Backlog> {
+        self.running()?;
+        if is_fresh {
+            self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        }
+        Ok(self.instance.backlog(after))
+    }
+
+    async fn link_cursor(&self, _: GroupId, link: LinkId) -> TransportResult<LinkCursor> {
+        self.running()?;
+        self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
+        let cursor = self.instance.replica.link_cursor(link);
+        // A replica that has ended meanwhile has forgotten its cursors.
+        self.running().map(|()| cursor)
+    }
+
+    async fn ask_feeds(&self, _: GroupId, question: Bytes) -> TransportResult<Bytes> {
+        self.feeds()?.ask(question).await.map_err(TransportError::Refused)
+    }
+
+    async fn change_feeds(&self, _: GroupId, change: Bytes) -> TransportResult<Bytes> {
+        self.feeds()?.change(change).await.map_err(TransportError::Refused)
+    }
+
+    fn feeds(&self) -> TransportResult<Arc<dyn Extension>> {
+        self.running()?;
+        self.instance.history.node.extension.clone().ok_or_else(unknown_call)
     }
 }
 

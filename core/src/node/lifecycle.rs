@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use super::access::Extras;
 use super::clients::{OwnClients, local_client};
 use super::handler::Handler;
 use super::history::watch_subscribers;
@@ -71,8 +72,9 @@ impl UntypedNode {
         parts: Parts,
         options: Options,
         hosting: Option<Hosting>,
+        extras: Extras,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(open(service, parts, options, hosting))
+        Box::pin(open(service, parts, options, hosting, extras))
     }
 
     /// The endpoint of all groups. `first` answers for the first group.
@@ -226,6 +228,7 @@ async fn open(
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
+    Extras { extension, spare }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
@@ -243,11 +246,11 @@ async fn open(
     // From here on, each error drops `storage`, and so closes the files.
     check(&identity, model, &members)?;
     begin_run(&metadata, &identity).await?;
-    groups::check(hosting.as_ref(), group, &metadata)?;
+    groups::check(hosting.as_ref(), spare.is_some(), group, &metadata)?;
     // Open the first group.
     let (replays, bookmarks) =
         (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
-    let shared_history = Arc::new(NodeHistory { replays, bookmarks, taps: Arc::default() });
+    let shared_history = Arc::new(NodeHistory { replays, bookmarks, taps: Arc::default(), extension });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {
         identity,
@@ -277,7 +280,7 @@ async fn open(
         let parts = SharedParts::new(node.first.clone(), options, stores, metadata.clone());
         let connect =
             |servers| local_client(Handler::new(servers, options.limits, states), ClientOptions::default());
-        match Groups::open(parts, hosting, transport, are_ready, connect).await {
+        match Groups::open(parts, hosting, spare, transport, are_ready, connect).await {
             Ok(groups) => node.groups = Some(groups),
             Err(error) => {
                 node.abort().await;

@@ -13,6 +13,8 @@ mod calls;
 mod appends;
 mod history;
 mod permissions;
+#[doc(hidden)]
+pub mod access;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
 use crate::service::Service;
 pub use crate::{formation, groups};
+use access::{Extras, NodeAccess};
 use lifecycle::UntypedNode;
 
 /// The parts from which [`Node::open`] builds a node. Programs use `lovebird::NodeBuilder` instead. Tests and simulators create these parts
@@ -128,8 +131,26 @@ impl<S: Service> Node<S> {
         options: Options,
         hosting: Option<Hosting>,
     ) -> Result<Self, StartError> {
-        let inner = UntypedNode::open(service.erase(), parts, options, hosting).await?;
+        Node::open_with_extras(service, parts, options, hosting, Extras::default()).await
+    }
+
+    /// Like [`Node::open_with`], for a node with feeds.
+    #[doc(hidden)]
+    pub async fn open_with_extras(
+        service: S,
+        parts: Parts,
+        options: Options,
+        hosting: Option<Hosting>,
+        extras: Extras,
+    ) -> Result<Self, StartError> {
+        let inner = UntypedNode::open(service.erase(), parts, options, hosting, extras).await?;
         Ok(Node { inner: Arc::new(inner), types: PhantomData })
+    }
+
+    /// The node as its feeds see it.
+    #[doc(hidden)]
+    pub fn access(&self) -> NodeAccess {
+        NodeAccess::of(&self.inner)
     }
 
     /// Lets the node compute past states. `make` creates the service in its initial state, once for each replay. Without this call, the

@@ -55,6 +55,7 @@ impl Permissions {
     pub(super) fn check_origin(&self, action: Action, origin: Origin) -> TransportResult<()> {
         let is_for_clients = matches!(action, Action::Propose | Action::Query | Action::Subscribe);
         match (self.caller.role, origin) {
+            (_, Origin::Caller) if action == Action::Status => Ok(()),
             (CallerRole::Node, Origin::Caller) if self.serves_nodes && is_for_clients => Ok(()),
             (CallerRole::Node, Origin::Caller) => {
                 Err(self.deny(format!("{} may not {action}: nodes only pass on such requests", self.caller)))

@@ -4,7 +4,8 @@
 //! has an [`Account`]. An account may use up to a quarter of the free bytes. Every account may use [`EACH_BYTES`], even if fewer bytes are
 //! free. So a few callers may use much memory, and the node still serves callers that need little.
 //!
-//! Subscribers wait until memory is free. If any other request does not fit, the node refuses it with the error [`BUSY`].
+//! Subscribers get large messages only from the first half of the budget, so those that never read leave room for commands. They wait
+//! until memory is free. If any other request does not fit, the node refuses it with the error [`BUSY`].
 //!
 //! Operators with a certificate share a second budget.
 
@@ -94,6 +95,12 @@ impl Account {
     pub fn hold(&self, bytes: usize) -> Option<Reservation> {
         let mut held = Reservation { holder: self.0.clone(), bytes: 0 };
         held.grow(bytes).then_some(held)
+    }
+
+    /// Like [`Account::hold`], but only while half of the budget stays free. Use this for a reader that can do with less.
+    pub(crate) fn hold_spare(&self, bytes: usize) -> Option<Reservation> {
+        let is_spare = self.0.free() >= self.0.total.bytes_max / 2 + bytes || self.is_trusted();
+        is_spare.then(|| self.hold(bytes))?
     }
 
     /// Waits until no other replay runs or waits for this connection. So one connection cannot keep the others from their replays.

@@ -16,3 +16,5 @@ pub mod budget;
 pub(crate) mod queue;
 #[doc(hidden)]
 pub mod throttle;
+#[doc(hidden)]
+pub mod extension;

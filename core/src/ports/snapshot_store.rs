@@ -118,9 +118,11 @@ impl SnapshotMeta {
 }
 
 /// Encodes the sessions in the layout of a snapshot.
-pub(crate) fn encode_sessions(table: &SessionTable) -> io::Result<Vec<u8>> {
+pub(crate) fn encode_sessions(meta: &SnapshotMeta, table: &SessionTable) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if !table.is_untouched() {
+    if meta.version_entry.versions.allow_links() {
+        codec::write_to(&(table, &table.sessions().links), &mut bytes)?;
+    } else if !table.is_untouched() {
         codec::write_to(table, &mut bytes)?;
     }
     Ok(bytes)
@@ -132,7 +134,13 @@ pub(crate) fn read_sessions(meta: &SnapshotMeta, input: &mut dyn Read) -> io::Re
         return Ok(SessionTable::default());
     }
     let mut input = input.take(meta.sessions_bytes);
-    let table = codec::read_from(&mut input)?;
+    let table = if meta.version_entry.versions.allow_links() {
+        let (mut table, links): (SessionTable, _) = codec::read_from(&mut input)?;
+        *table.links_mut() = links;
+        table
+    } else {
+        codec::read_from(&mut input)?
+    };
     match input.limit() {
         0 if planted::is(Bug::DropSessionsAtRestore) => Ok(SessionTable::default()),
         0 => Ok(table),
@@ -174,6 +182,10 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Keeps all snapshots whose last entry has at least this raft index, beside the newest two. Deletes the others. A store that was just
     /// opened keeps only the newest two, but deletes nothing before this call or its next snapshot.
     fn keep_from(&self, raft_index: u64);
+
+    /// Deletes the snapshot that ends with the entry `last`, unless it is one of the newest two. The node calls this for a snapshot that
+    /// is not worth its space. A store may ignore the call, and does so by default.
+    fn discard(&self, _last: EntryId) {}
 
     /// Closes the store. After this call nothing changes on the disk. If a snapshot is being written or received, its next step fails, and
     /// the store removes the unfinished file. This call waits for a step in progress, but never for the user's code. Open files stay

@@ -34,6 +34,7 @@ use super::{OnDemand, terms};
 use crate::error::StartError;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, RaftId};
+use crate::history::History;
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::{LogStore, Vote};
@@ -182,6 +183,11 @@ impl Consensus {
             .await
             .map_err(|e| StartError::Storage(io::Error::other(e.to_string())))?;
         Ok(Consensus { raft, machine, former_lease, clock, followers, lease, on_demand })
+    }
+
+    /// From now on, a follower that needs a snapshot gets the oldest one that feeds hold.
+    pub(crate) fn send_held_snapshots(&self, history: Arc<History>) {
+        self.machine.history.get_or_init(|| history);
     }
 
     /// The clock for log time.

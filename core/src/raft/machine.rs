@@ -1,7 +1,7 @@
 //! Implements openraft's state machine with a [`Replica`] and a [`SnapshotStore`].
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use futures_util::{Stream, StreamExt};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
@@ -9,6 +9,8 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 
 use super::types::{Types, to_log_id, to_raft_meta, to_stored_membership};
+use crate::format::entry::EntryId;
+use crate::history::History;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
 use crate::ports::runtime;
@@ -34,6 +36,10 @@ pub(crate) struct MachineAdapter {
     checking: Arc<tokio::sync::Mutex<()>>,
     /// A snapshot that this node has written or fetched, but has not reported to openraft yet.
     written: Arc<Mutex<Option<SnapshotHandle>>>,
+    /// Set after the start. Until then, openraft asks for the snapshot that it will restore. Afterwards, it asks for one to send.
+    pub(super) history: Arc<OnceLock<Arc<History>>>,
+    /// A held snapshot that has turned out to be damaged.
+    damaged: Arc<Mutex<Option<EntryId>>>,
 }
 
 impl MachineAdapter {
@@ -42,13 +48,29 @@ impl MachineAdapter {
         snapshots: Arc<dyn SnapshotStore>,
         log: Arc<dyn LogStore>,
     ) -> Self {
-        MachineAdapter { replica, snapshots, log, checking: Arc::default(), written: Arc::default() }
+        let (checking, written, history, damaged) = Default::default();
+        MachineAdapter { replica, snapshots, log, checking, written, history, damaged }
+    }
+
+    /// The last entry of the oldest snapshot that feeds need. A follower gets this one and the log after it. Otherwise the feeds would be
+    /// lost once all disks had been replaced, or all replicas had moved.
+    fn held(&self) -> Option<EntryId> {
+        self.history.get()?.retention.held()?.last.filter(|last| *lock(&self.damaged) != Some(*last))
     }
 
     /// Checks the newest snapshot, and replaces it with a new one if the file is damaged. Called when a reader or a follower could not use
     /// the snapshot.
     pub(super) async fn replace_damaged_snapshot(&self) {
         let _checking = self.checking.lock().await;
+        let newest = self.snapshots.list().last().and_then(|newest| newest.last);
+        if let Some(last) = self.held().filter(|last| Some(*last) != newest) {
+            let snapshots = self.snapshots.clone();
+            let check = move || io::copy(&mut snapshots.open(last)?.open()?, &mut io::sink());
+            if let Err(error) = runtime::blocking(check).await {
+                crate::throttled!(error, %error, "a snapshot that feeds need cannot be read: check this disk. Followers get the newest one");
+                *lock(&self.damaged) = Some(last);
+            }
+        }
         let snapshots = self.snapshots.clone();
         let check = move || match snapshots.latest()? {
             Some(newest) => io::copy(&mut newest.open()?, &mut io::sink()).map(drop),
@@ -170,9 +192,12 @@ impl RaftStateMachine<Types> for MachineAdapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotHandle>>, io::Error> {
-        let snapshots = self.snapshots.clone();
-        let latest = runtime::blocking(move || snapshots.latest()).await?;
-        Ok(latest.map(to_raft_snapshot))
+        let (snapshots, held) = (self.snapshots.clone(), self.held());
+        let open = move || match held.and_then(|last| snapshots.open(last).ok()) {
+            Some(held) => Ok(Some(held)),
+            None => snapshots.latest(),
+        };
+        Ok(runtime::blocking(open).await?.map(to_raft_snapshot))
     }
 }
 

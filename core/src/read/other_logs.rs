@@ -1,16 +1,20 @@
 //! Reads from the logs of other nodes. Each node purges its own log, so another node may still have a record that this node has purged.
+//!
+//! Silence is not an answer. A record counts as purged only if a majority of the voters has said so, and each other member has either said
+//! so, too, or has been silent for [`PATIENCE`]. Without that limit, one dead node would keep a subscriber from its new start for good.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::client::history::ask_node;
-use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
+use crate::format::identity::{ClusterName, GroupId, Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Need;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
     Endpoint, HistoryReply, HistoryRequest, IfPurged, Question, Replies, Status, SubscribeReply,
     SubscribeRequest,
@@ -20,11 +24,19 @@ use crate::raft::Consensus;
 /// Timeout for an answer from another node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A silent member of a minority counts as lost after it was asked for this long.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// If a member was not asked for this long, its earlier silence no longer counts.
+const MEMORY: Duration = Duration::from_secs(60);
+
 /// Finds records in the logs of other nodes.
 pub(crate) struct OtherLogs {
-    pub(crate) group: GroupId,
-    pub(crate) consensus: Consensus,
-    pub(crate) peers: Arc<Peers>,
+    group: GroupId,
+    consensus: Consensus,
+    peers: Arc<Peers>,
+    /// For each silent member, the times of the first and of the last question without an answer.
+    silent: Mutex<BTreeMap<RaftId, (Instant, Instant)>>,
 }
 
 /// What a subscriber gets for each record.
@@ -41,6 +53,8 @@ pub(super) struct RecordHolders {
     /// Some of the other nodes may have purged the record, too. This field is the lowest log index that any of these nodes still has.
     /// `None` if no other node has purged the record.
     pub(super) first: Option<u64>,
+    /// Whether enough members have answered to say that no other one has the record.
+    pub(super) is_complete: bool,
 }
 
 /// A node that has the record.
@@ -50,6 +64,24 @@ pub(super) struct Holder {
 }
 
 impl OtherLogs {
+    pub(crate) fn new(group: GroupId, consensus: Consensus, peers: Arc<Peers>) -> Self {
+        OtherLogs { group, consensus, peers, silent: Mutex::default() }
+    }
+
+    /// Notes which members are silent. Returns whether the answers are enough; see the module.
+    fn are_enough(&self, membership: &Membership, answers: &[(Status, Holder)]) -> bool {
+        let has_answered =
+            |id: RaftId| id == self.peers.local() || answers.iter().any(|(_, node)| node.id == id);
+        let (mut silent, now) = (lock(&self.silent), Instant::now());
+        let earlier = std::mem::take(&mut *silent);
+        for id in membership.members.keys().copied().filter(|id| !has_answered(*id)) {
+            let since =
+                earlier.get(&id).filter(|(_, last)| last.until(now) < MEMORY).map(|(since, _)| *since);
+            silent.insert(id, (since.unwrap_or(now), now));
+        }
+        membership.is_majority(has_answered) && silent.values().all(|(since, _)| since.until(now) >= PATIENCE)
+    }
+
     /// The status of each other member that answers.
     async fn statuses(&self) -> Vec<(Status, Holder)> {
         let membership = self.consensus.membership();
@@ -92,6 +124,8 @@ impl OtherLogs {
             Content::Outputs => Some(status.history?.first + 1),
         };
         let answers = self.statuses().await;
+        let is_complete =
+            self.are_enough(&self.consensus.membership(), &answers) || planted::is(Bug::AskNoOtherLog);
         // Only a log that begins after `index` has purged the record. A log that begins earlier either has the record, or has not received
         // it yet.
         let first =
@@ -99,7 +133,7 @@ impl OtherLogs {
         let holds =
             |status: &Status| first_of(status).is_some_and(|first| (first..=status.applied).contains(&index));
         let holders = answers.into_iter().filter(|(status, _)| holds(status)).map(|(_, node)| node).collect();
-        RecordHolders { holders, first }
+        RecordHolders { holders, first, is_complete }
     }
 
     /// Subscribes to the log of another node, from the record `from` on.

@@ -3,6 +3,7 @@
 //! The replica applies entries in short jobs of about [`JOB_TIME`]. Queries can run between two jobs, so they do not wait long. A
 //! job may end in the middle of an entry. Queries then see the state after the last applied record.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -21,6 +22,7 @@ use crate::format::reply::push_reply;
 use crate::format::versions::VersionEntry;
 use crate::monitoring::spans;
 use crate::ports::runtime::TimeLimit;
+use crate::service::events::audited;
 use crate::service::machine::Machine;
 use crate::session::{Opening, SessionTable, WhenFull};
 
@@ -207,7 +209,10 @@ impl Step {
             // The audit and the subscribers get the record's output.
             let (index, events) = (interpreter.index, applying.events.take());
             if let (Some(digest), Some(events)) = (&mut *digest, &events) {
-                digest.add_events(index, events);
+                match audited(events) {
+                    Cow::Borrowed(_) => digest.add_events(index, events),
+                    Cow::Owned(cut) => digest.add_events(index, &cut.into()),
+                }
             }
             if let Some(tap) = &mut tap {
                 let (command, reply, events) =

@@ -44,8 +44,9 @@ use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
+use crate::format::link::{LinkCursor, LinkId};
 use crate::format::record::Number;
-use crate::format::versions::{VersionEntry, Versions};
+use crate::format::versions::{LINKS_VERSION, VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
 use crate::planted::{self, Bug};
@@ -168,6 +169,8 @@ pub(crate) struct Replica {
     validator: Validator,
     state_check: StateCheck,
     pub(crate) describer: Describer,
+    /// Whether the node's program uses links.
+    pub(crate) offers_links: bool,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -199,6 +202,7 @@ impl Replica {
             validator,
             state_check: machine.state_check(),
             describer: machine.describer(),
+            offers_links: false,
             worker: Mutex::new(Some(worker)),
             applying: Arc::new(AppliedState {
                 origin,
@@ -261,9 +265,17 @@ impl Replica {
         self.validator
     }
 
-    /// The versions that this build supports.
+    /// The versions that this node offers to its group.
     pub(crate) fn supported(&self) -> Versions {
-        self.applying.supported
+        match self.offers_links || self.version_entry().versions.allow_links() {
+            true => Versions { library: LINKS_VERSION, ..self.applying.supported },
+            false => self.applying.supported,
+        }
+    }
+
+    /// The cursor of a link into this group.
+    pub(crate) fn link_cursor(&self, link: LinkId) -> LinkCursor {
+        lock(&self.applying.sessions).sessions().links.cursor(link)
     }
 
     /// The content of the latest applied version entry.

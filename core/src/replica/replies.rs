@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use bytes::{Bytes, BytesMut};
 
 use super::lock;
+use crate::format::link::LinkId;
 use crate::format::record::Number;
 use crate::format::reply::MESSAGE_REPLY_BYTES_MAX;
 use crate::planted::{self, Bug};
@@ -96,6 +97,14 @@ impl ReplyCollector {
         let (first, last) = (range[0].0, range[range.len() - 1].0);
         if first.session == 0 {
             return;
+        }
+        if let Some(link) = LinkId::of(first) {
+            let admitted = sessions.links_mut().admit(link, first);
+            assert!(
+                admitted.is_ok(),
+                "a leader wrongly admitted the command at log index {index}: {admitted:?}"
+            );
+            return sessions.links_mut().enter(link, first);
         }
         let admission = sessions.admit(first, self.when_full);
         assert!(

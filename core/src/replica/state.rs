@@ -38,7 +38,7 @@ impl CapturedState {
     ) -> io::Result<Arc<dyn SnapshotFile>> {
         let sessions = match planted::is(Bug::SnapshotWithoutSessions) {
             true => Vec::new(),
-            false => encode_sessions(&self.sessions)?,
+            false => encode_sessions(&self.meta, &self.sessions)?,
         };
         self.meta.sessions_bytes = sessions.len() as u64;
         let mut writer = snapshots.create(&self.meta)?;

@@ -130,8 +130,8 @@ impl Context {
     /// Events are not stored. A replay computes them again, so they must be deterministic, like the reply. They count only in `apply` and
     /// `wake`. In `query` and `execute`, this method does nothing.
     ///
-    /// The events of one record may take up to 8 MiB when encoded. If they take more, or cannot be encoded, subscribers get an error for
-    /// this record. The command still takes effect.
+    /// An event may take up to 8 MiB when encoded, and all events of one record 1 GiB. If they take more, or cannot be encoded, subscribers
+    /// get an error for this record. The command still takes effect.
     pub fn emit(&self, event: &impl Serialize) {
         if let Some(events) = &self.events {
             events.push(event);

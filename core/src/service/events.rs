@@ -1,5 +1,6 @@
 //! Collects the events that a service emits while it applies one record.
 
+use std::borrow::Cow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,8 +9,8 @@ use serde::Serialize;
 
 use super::text::describe;
 use crate::format::codec::{Bincode, Codec};
-use crate::format::output::EVENT_BYTES_MAX;
-use crate::format::reply::push_reply;
+use crate::format::output::{EVENT_BYTES_MAX, RECORD_EVENT_BYTES_MAX};
+use crate::format::reply::{end_of_reply, push_reply};
 use crate::ports::runtime::lock;
 
 /// The debugger shows this many events of a record.
@@ -32,7 +33,7 @@ struct Batch {
 }
 
 impl Events {
-    /// Adds an event. An error text replaces an event that cannot be encoded, and all events beyond the limit.
+    /// Adds an event. An error text replaces an event that cannot be encoded, and all events beyond a limit.
     pub(super) fn push(&self, event: &impl Serialize) {
         let encoded = Bincode::encode(event).map_err(|error| format!("an event cannot be encoded: {error}"));
         let described = lock(&self.texts).as_ref().map(Vec::len);
@@ -46,13 +47,13 @@ impl Events {
             return;
         }
         let encoded = encoded.as_deref().map_err(String::as_str);
-        batch.is_full = batch.bytes.len() + encoded.map_or_else(str::len, <[u8]>::len) > EVENT_BYTES_MAX;
-        match batch.is_full {
-            true => push_reply(
-                &mut batch.bytes,
-                Err(&format!("the events have more than {EVENT_BYTES_MAX} bytes")),
-            ),
-            false => push_reply(&mut batch.bytes, encoded),
+        let bytes = encoded.map_or_else(str::len, <[u8]>::len);
+        let passed = [(bytes, EVENT_BYTES_MAX), (batch.bytes.len() + bytes, RECORD_EVENT_BYTES_MAX)];
+        let passed = passed.into_iter().find(|(bytes, limit)| bytes > limit);
+        batch.is_full = passed.is_some();
+        match passed {
+            Some((_, limit)) => push_too_many(&mut batch.bytes, limit),
+            None => push_reply(&mut batch.bytes, encoded),
         }
         self.has_any.store(true, Ordering::Relaxed);
     }
@@ -74,10 +75,40 @@ impl Events {
     }
 }
 
+fn push_too_many(batch: &mut BytesMut, limit: usize) {
+    push_reply(batch, Err(&format!("the events have more than {limit} bytes")));
+}
+
+/// The events of a record as the audit compares them. Release 0.2.0 cuts them off after [`EVENT_BYTES_MAX`] bytes, and its nodes must come
+/// to the same digest.
+pub(crate) fn audited(events: &[u8]) -> Cow<'_, [u8]> {
+    let mut start = 0;
+    while let Some(end) = end_of_reply(events, start).filter(|_| events.len() > EVENT_BYTES_MAX) {
+        // That release does not count the header of the last event.
+        if end - 5 > EVENT_BYTES_MAX {
+            let mut cut = BytesMut::from(&events[..start]);
+            push_too_many(&mut cut, EVENT_BYTES_MAX);
+            return Cow::Owned(cut.into());
+        }
+        start = end;
+    }
+    Cow::Borrowed(events)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::format::reply::{Reply, replies};
+
+    #[test]
+    fn the_audit_sees_many_events_as_release_0_2_0_has_them() {
+        let (events, event) = (Events::default(), "x".repeat(1 << 20));
+        (0..10).for_each(|_| events.push(&event));
+        let all = events.take().unwrap();
+        assert_eq!(replies(all.clone()).filter(|reply| matches!(reply, Reply::Reply(_))).count(), 10);
+        let seen: Vec<Reply> = replies(audited(&all).into_owned().into()).collect();
+        assert_eq!(seen[7..], [Reply::Undecodable("the events have more than 8388608 bytes".to_owned())]);
+    }
 
     #[test]
     fn too_many_events_take_neither_memory_nor_texts() {

@@ -46,6 +46,7 @@
 //! from release 0.1: when the memory is full, a new session replaces the session that was idle for the longest time (`WhenFull`).
 
 mod rules;
+mod links;
 mod replies;
 mod table;
 #[cfg(all(test, not(madsim)))]
@@ -55,6 +56,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::record::Number;
 
+pub(crate) use links::Links;
 pub(crate) use rules::{Admission, Sessions, WhenFull};
 pub(crate) use table::{Kept, SessionTable};
 

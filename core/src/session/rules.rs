@@ -9,8 +9,8 @@ use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 
 use super::{
-    CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_BYTES_MAX, KEY_COMMAND_BYTES, Number, Opened,
-    Opening, Order, SESSIONS_MAX_0_1,
+    CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_BYTES_MAX, KEY_COMMAND_BYTES, Links, Number,
+    Opened, Opening, Order, SESSIONS_MAX_0_1,
 };
 
 /// Says what happens if there is no memory for a new session or command.
@@ -132,6 +132,9 @@ pub(crate) struct Sessions {
     /// snapshots.
     #[serde(skip)]
     unused: BTreeSet<(u64, u64)>,
+    /// A snapshot has these after the sessions, if its version allows links.
+    #[serde(skip)]
+    pub(crate) links: Links,
 }
 
 /// Total length of the names, and total number of remembered commands, in all sessions with a name. These totals are computed from the

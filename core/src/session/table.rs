@@ -10,7 +10,7 @@ use crate::format::versions::VersionEntry;
 
 use super::replies::{KeptReply, Replies, ReplyBytes};
 use super::rules::SessionUpdate;
-use super::{Admission, COMMANDS_MAX, Number, Opened, Opening, REPLY_BYTES_MAX, Sessions, WhenFull};
+use super::{Admission, COMMANDS_MAX, Links, Number, Opened, Opening, REPLY_BYTES_MAX, Sessions, WhenFull};
 
 /// The stored result for a duplicate command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +52,10 @@ impl SessionTable {
     /// The part that decides whether a command may enter the log. The leader copies this part to create its working copy.
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.sessions
+    }
+
+    pub(crate) fn links_mut(&mut self) -> &mut Links {
+        &mut self.sessions.links
     }
 
     /// Returns `true` if no session was opened yet, and no first session id was chosen. In this case, a snapshot needs no session table.

@@ -16,6 +16,7 @@ use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{Fence, Token};
 use crate::format::identity::{ClusterId, GroupId};
+use crate::format::link::LinkId;
 use crate::format::record::{
     Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record, records_in,
 };
@@ -45,6 +46,9 @@ const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HE
 /// Maximum time for which a primary executes requests for one entry. After this time, the primary proposes the entry, so that the callers
 /// get their replies. The remaining requests are refused, and their clients send them again.
 const EXECUTION_MAX: Duration = Duration::from_millis(100);
+
+const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node must run a program that has a link or calls \
+                            `NodeBuilder::allow_feeds`, and no hold may be set";
 
 /// The leader's working state; see the module documentation.
 pub(crate) struct LeaderState {
@@ -256,7 +260,9 @@ impl LeaderState {
                     if let Some(allowance) = &mut allowance {
                         allowance.spend(record.payload.len());
                     }
-                    if self.open_range.is_some()
+                    if let Some(link) = LinkId::of(number) {
+                        self.sessions.links.enter(link, number);
+                    } else if self.open_range.is_some()
                         || self.sessions.takes_ranges(number.session, self.when_full())
                     {
                         self.open_range = Some(number);
@@ -305,10 +311,17 @@ impl LeaderState {
         WhenFull::of(self.version_entry.versions.library)
     }
 
-    /// Checks whether the session accepts a record with this number.
+    /// Checks whether the session or the link accepts a record with this number.
     fn admit(&self, number: Number) -> Result<(), Decision> {
         if number.session == 0 || self.open_range.is_some_and(|last| number.continues(last)) {
             return Ok(());
+        }
+        if let Some(link) = LinkId::of(number) {
+            let admitted = match self.version_entry.versions.allow_links() {
+                true => self.sessions.links.admit(link, number),
+                false => Err(NO_LINKS_YET),
+            };
+            return admitted.map_err(|reason| Decision::Refused(final_refusal(reason)));
         }
         Err(match self.sessions.admit(number, self.when_full()) {
             Admission::New => return Ok(()),

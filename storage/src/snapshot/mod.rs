@@ -230,11 +230,15 @@ impl Files {
 
     /// Removes the snapshots that nobody needs, and closes the old ones that stay.
     fn prune(&self, finished: &mut Vec<Finished>) {
-        let (older, kept_from) =
-            (finished.len().saturating_sub(RETAINED_SNAPSHOTS), self.kept_from.load(Ordering::SeqCst));
+        let kept_from = self.kept_from.load(Ordering::SeqCst);
+        self.remove_older(finished, |last| last.raft_index < kept_from);
+    }
+
+    /// Like [`Files::prune`], for the snapshots that `is_outdated` names. The newest two always stay.
+    fn remove_older(&self, finished: &mut Vec<Finished>, is_outdated: impl Fn(EntryId) -> bool) {
+        let older = finished.len().saturating_sub(RETAINED_SNAPSHOTS);
         finished[..older].iter_mut().for_each(|file| file.open = None);
-        let outdated: Vec<Finished> =
-            finished.extract_if(..older, |file| file.last.raft_index < kept_from).collect();
+        let outdated: Vec<Finished> = finished.extract_if(..older, |file| is_outdated(file.last)).collect();
         *lock(&self.listed) = finished.iter().map(|file| file.base).collect();
         for file in outdated {
             lovebird_core::sometimes!("an old snapshot is removed");
@@ -281,6 +285,12 @@ impl SnapshotStore for SnapshotDirectory {
         // A closed store changes nothing any more.
         if let Ok(_permit) = self.0.gate.permit() {
             self.0.prune(&mut lock(&self.0.finished));
+        }
+    }
+
+    fn discard(&self, last: EntryId) {
+        if let Ok(_permit) = self.0.gate.permit() {
+            self.0.remove_older(&mut lock(&self.0.finished), |other| other == last);
         }
     }
 

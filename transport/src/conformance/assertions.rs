@@ -31,13 +31,11 @@ pub(super) async fn assert_back_pressure<T>(
     events: &mut Events,
     mut replies: Replies<T>,
 ) {
-    for _ in 0..3 {
-        assert_eq!(events.next().await, Event::ReplySent);
-    }
+    assert_eq!(events.next().await, Event::ReplySent);
     for _ in 0..10 {
         assert_calls_work(proxy).await;
     }
-    let mut sent = 3;
+    let mut sent = 1;
     while let Some(event) = events.next().now_or_never() {
         sent += usize::from(event == Event::ReplySent);
     }

@@ -1,8 +1,8 @@
-//! Proxies for remote nodes. A transport has one connection to each address.
+//! Proxies for remote nodes. A transport has one main connection to each address.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,9 +20,10 @@ use tonic::{Code, Request, Status, Streaming};
 use super::codec::{PACKAGE, Untyped};
 use super::status::from_status;
 use crate::calls::{Carrier, Proxy, once};
+use crate::lanes::{Lanes, Windows};
 use crate::limits::{
-    CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL,
-    KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES,
+    CONNECT_TIMEOUT, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
+    MESSAGE_BYTES_MAX,
 };
 use crate::sync::lock;
 use crate::tls::{Connector, Security};
@@ -37,8 +38,8 @@ const CANCELLED_CALLS: usize = 4096;
 
 /// Reaches nodes by gRPC at `host:port`.
 ///
-/// All calls to one address share a connection. The connection closes when the last proxy for this address is dropped. The first call to an
-/// address opens the connection, which then uses the tokio runtime of this call.
+/// All calls to one address share a connection, except for many subscriptions, and the snapshots between nodes. The connection closes when
+/// the last proxy for this address is dropped. The first call opens the connection, which then uses the tokio runtime of this call.
 #[derive(Debug)]
 pub struct GrpcTransport {
     connect_timeout: Duration,
@@ -79,7 +80,8 @@ impl GrpcTransport {
         let allows_plaintext = matches!(self.security, Security::Mixed(_));
         let connector =
             tls.map(|tls| Connector { tls, address: address.clone(), expected, allows_plaintext, timeout });
-        let carrier = GrpcCarrier { address, connect_timeout: timeout, connector, channel: OnceLock::new() };
+        let carrier =
+            GrpcCarrier { address, connect_timeout: timeout, connector, channels: Lanes::default() };
         let proxy = Arc::new(Proxy(Box::new(carrier)));
         proxies.insert(target, Arc::downgrade(&proxy));
         proxy
@@ -106,7 +108,7 @@ impl Transport for GrpcTransport {
     }
 }
 
-/// The connection to one node.
+/// The connections to one node.
 #[derive(Debug)]
 struct GrpcCarrier {
     address: String,
@@ -115,16 +117,7 @@ struct GrpcCarrier {
     connector: Option<Connector>,
     /// Creating the channel starts a task, which needs a runtime. So the first call creates the channel. The channel connects when needed,
     /// and reconnects after a failure.
-    channel: OnceLock<Result<Channel, String>>,
-}
-
-impl GrpcCarrier {
-    fn channel(&self) -> TransportResult<Channel> {
-        self.channel
-            .get_or_init(|| open_channel(&self.address, self.connect_timeout, self.connector.clone()))
-            .clone()
-            .map_err(|reason| TransportError::Unreachable { address: self.address.clone(), reason })
-    }
+    channels: Lanes<Result<Channel, String>>,
 }
 
 #[async_trait]
@@ -146,9 +139,14 @@ impl Carrier for GrpcCarrier {
             Code::Unimplemented if method.path == "Clients/Call" => unknown_call(),
             _ => from_status(&address, &status),
         };
-        let mut replies = start_call(self.channel()?, method.path, requests).await.map_err(&failed)?;
+        let ticket = self.channels.choose(&method, |windows| {
+            open_channel(&self.address, self.connect_timeout, self.connector.clone(), windows)
+        });
+        let channel = Result::clone(&ticket.connection)
+            .map_err(|reason| TransportError::Unreachable { address: self.address.clone(), reason })?;
+        let mut replies = start_call(channel, method.path, requests).await.map_err(&failed)?;
         if method.streams_replies {
-            return Ok(replies.map(move |reply| reply.map_err(&failed)).boxed());
+            return Ok(replies.map(move |reply| (&ticket, reply).1.map_err(&failed)).boxed());
         }
         let reply = replies.message().await.map_err(&failed)?;
         let reply = reply.ok_or_else(|| failed(Status::internal("the call has no reply")))?;
@@ -198,6 +196,7 @@ fn open_channel(
     address: &str,
     connect_timeout: Duration,
     connector: Option<Connector>,
+    windows: Windows,
 ) -> Result<Channel, String> {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
         .ok()
@@ -208,8 +207,8 @@ fn open_channel(
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .max_frame_size(FRAME_BYTES_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(windows.stream)
+        .initial_connection_window_size(windows.connection)
         .buffer_size(QUEUE_CALLS)
         .http2_max_concurrent_reset_streams(CANCELLED_CALLS)
         // By default, the HTTP/2 library treats late replies to cancelled calls as errors, and closes the connection after about 1,000 such

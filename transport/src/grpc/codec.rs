@@ -1,4 +1,4 @@
-//! Lets tonic carry the messages of any call. One codec serves all calls, so tonic's generic code is compiled only once.
+//! Lets tonic's client carry the messages of any call. One codec serves all calls, so tonic's generic code is compiled only once.
 
 use bytes::{Buf, Bytes};
 use tonic::Status;
@@ -8,6 +8,9 @@ use crate::wire::Message;
 
 /// What precedes a method's path in a request.
 pub(super) const PACKAGE: &str = "/lovebird.v1.";
+
+/// Length of the prefix of a message: one byte that says whether it is compressed, and four bytes for its length.
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Encodes a message directly into tonic's buffer. A received message is a slice of tonic's buffer, so neither direction adds a copy.
 pub(super) struct Untyped;

@@ -2,76 +2,54 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::stream::{BoxStream, StreamExt};
-use lovebird_core::ports::transport::Endpoint;
+use futures_util::stream::{StreamExt, TryStreamExt};
 use lovebird_core::ports::transport::calls::Method;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http;
-use tonic::server::{Grpc, StreamingService};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::codegen::http::header::{CONTENT_TYPE, HeaderValue};
+use tonic::codegen::http::{Request, Response};
 
-use super::codec::Untyped;
+use super::connection_limit::{Call, Remote};
+use super::replies::Replies;
+use super::requests::Requests;
 use super::status::{from_request_status, to_status};
-use super::unsent_body::SingleReply;
 use crate::calls::{check_reply, once, only, serve};
 use crate::limits::{MESSAGE_BYTES_MAX, OPERATOR_MESSAGE_BYTES_MAX};
-use crate::wire::Message;
 
-/// Answers a call. The response's headers are ready when the node has accepted the call. The caller waits for them.
+/// Answers a call. The response's headers are ready when the node has accepted the call. The caller waits for them. On the wire, a single
+/// message is a stream with one message.
 pub(super) async fn answer(
-    node: Arc<dyn Endpoint>,
+    remote: &Remote,
     method: Method,
-    request: http::Request<Body>,
-) -> http::Response<Body> {
-    let is_for_operators = method.path.starts_with("Operators/");
-    Grpc::new(Untyped)
-        .max_decoding_message_size(if is_for_operators {
-            OPERATOR_MESSAGE_BYTES_MAX
-        } else {
-            MESSAGE_BYTES_MAX
-        })
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-        .streaming(Handler { node, method }, request)
-        .await
-}
-
-/// Handles every shape of call as two streams. On the wire, a single message is a stream with one message.
-struct Handler {
-    node: Arc<dyn Endpoint>,
-    method: Method,
-}
-
-impl StreamingService<Bytes> for Handler {
-    type Future = BoxFuture<'static, Result<Response<Self::ResponseStream>, Status>>;
-    type Response = Message;
-    type ResponseStream = BoxStream<'static, Result<Message, Status>>;
-
-    fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        let (node, method, mut requests) = (self.node.clone(), self.method, request.into_inner());
-        Box::pin(async move {
-            let requests = if method.streams_requests {
-                requests.map(|request| request.map_err(|status| from_request_status(&status))).boxed()
-            } else {
-                // On a busy machine, honest callers give up before they have sent their request. So this request is not malformed.
-                let request = requests.message().await?;
-                let request = request.ok_or_else(|| Status::cancelled("the call has no request"))?;
-                requests.trailers().await?;
-                // Nothing counts tonic's buffer, so it must not live as long as the call.
-                drop(requests);
-                once(Ok(request))
-            };
-            let replies = serve(node, method, requests).await.map_err(to_status)?;
-            let mut replies = replies
-                .map(|reply| check_reply(reply.map_err(to_status)?).map_err(Status::unavailable))
-                .boxed();
-            if method.streams_replies {
-                return Ok(Response::new(replies));
-            }
-            let mut response = Response::new(once(Ok(only(&mut replies).await?)));
-            response.extensions_mut().insert(SingleReply);
-            Ok(response)
-        })
+    call: Arc<Call>,
+    request: Request<Body>,
+) -> Result<Response<Body>, Status> {
+    if request.headers().get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
+        return Err(Status::unimplemented("compression is not supported"));
     }
+    let bytes_max =
+        if method.path.starts_with("Operators/") { OPERATOR_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+    let mut requests = Requests::new(request.into_body(), bytes_max, &remote.account);
+    let requests = if method.streams_requests {
+        requests.map_err(|status| from_request_status(&status)).boxed()
+    } else {
+        // On a busy machine, honest callers give up before they have sent their request. So this request is not malformed.
+        let request =
+            requests.try_next().await?.ok_or_else(|| Status::cancelled("the call has no request"))?;
+        while requests.try_next().await?.is_some() {}
+        once(Ok(request))
+    };
+    let replies = serve(remote.endpoint.clone(), method, requests).await.map_err(to_status)?;
+    let mut replies =
+        replies.map(|reply| check_reply(reply.map_err(to_status)?).map_err(Status::unavailable)).boxed();
+    let mut body = match method.streams_replies {
+        true => Replies::stream(replies, remote.account.clone(), call),
+        false => Replies::single(&only(&mut replies).await?, remote.account.clone(), call),
+    };
+    if method.path.starts_with("Clients/") {
+        body.watch();
+    }
+    let mut response = Response::new(Body::new(body));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    Ok(response)
 }

@@ -1,7 +1,7 @@
-//! gRPC over HTTP/2, for production. Each peer has one connection.
+//! gRPC over HTTP/2, for production.
 
 mod codec;
-mod counted_body;
+mod requests;
 mod client;
 mod accept;
 #[cfg(feature = "testing")]
@@ -9,7 +9,7 @@ pub mod fuzzing;
 mod handler;
 mod router;
 mod connection_limit;
-mod unsent_body;
+mod replies;
 mod server;
 mod status;
 #[cfg(test)]

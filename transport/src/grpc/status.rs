@@ -68,7 +68,7 @@ pub(super) fn from_status(address: &str, status: &Status) -> TransportError {
 /// Converts an error that a node gets while it reads a stream of requests.
 pub(super) fn from_request_status(status: &Status) -> TransportError {
     match status.code() {
-        // tonic refuses a message over the size limit with the code `OUT_OF_RANGE`, and does not decode the message.
+        // The message is over the size limit, and was not decoded.
         Code::OutOfRange => TransportError::Refused(status.message().to_owned()),
         _ => TransportError::Broken { address: "the sender".to_owned(), reason: reason(status) },
     }

@@ -16,8 +16,10 @@ use tokio::sync::oneshot;
 
 use super::channel::{broken, channel, connection_closed, error_for_caller};
 use super::tasks::{CallTask, RequestSender, spawn_on};
+use super::window::{Credit, Window};
 use super::{Delivery, Link, MemoryNetwork, NodeHandle};
 use crate::calls::{Carrier, Proxy, check_reply, once, only, serve};
+use crate::lanes::Lanes;
 use crate::wire::Message;
 
 /// A node, with the links from the caller to the node and back.
@@ -26,6 +28,7 @@ pub(super) struct MemoryCarrier {
     inbound: Link,
     /// The node that the caller expects; `None` for any node.
     expected: Option<NodeId>,
+    lanes: Arc<Lanes<Window>>,
 }
 
 impl fmt::Debug for MemoryCarrier {
@@ -62,7 +65,7 @@ impl Carrier for MemoryCarrier {
             to_node.begin(at, first);
             let sender = RequestSender::spawn(node.removal.clone(), to_node.pump(requests.map(Ok).boxed()));
             let accept = Box::pin(serve(endpoint, method, at_node.messages()));
-            return self.replies(method.traffic, &node, (reset, registration), accept, Some(sender)).await;
+            return self.replies(method, &node, (reset, registration), accept, Some(sender)).await;
         }
 
         // A single request waits on the node until its arrival time.
@@ -76,9 +79,9 @@ impl Carrier for MemoryCarrier {
             serve(endpoint, method, once(Ok(first))).await
         });
         if method.streams_replies {
-            self.replies(method.traffic, &node, (reset, registration), accept, None).await
+            self.replies(method, &node, (reset, registration), accept, None).await
         } else {
-            Ok(once(Ok(self.reply(method.traffic, &node, accept).await?)))
+            Ok(once(Ok(self.reply(method, &node, accept).await?)))
         }
     }
 }
@@ -89,10 +92,15 @@ impl MemoryCarrier {
         own_address: Arc<str>,
         address: Arc<str>,
         expected: Option<NodeId>,
+        lanes: Arc<Lanes<Window>>,
     ) -> Proxy {
         let outbound = Link { network: network.clone(), from: own_address.clone(), to: address.clone() };
         let inbound = Link { network, from: address, to: own_address };
-        Proxy(Box::new(MemoryCarrier { outbound, inbound, expected }))
+        Proxy(Box::new(MemoryCarrier { outbound, inbound, expected, lanes }))
+    }
+
+    fn credit(&self, method: Method) -> Credit {
+        Credit::new(self.lanes.choose(&method, Window::new))
     }
 
     /// Sends the first message of a call. It does not have to wait for earlier messages. If it is lost, this function never returns.
@@ -140,15 +148,17 @@ impl MemoryCarrier {
     /// Runs the handler of a call with a single reply in a task of the node, and waits for the reply.
     async fn reply(
         &self,
-        traffic: &'static Traffic,
+        method: Method,
         node: &NodeHandle,
         accept: BoxFuture<'static, TransportResult<Replies<Message>>>,
     ) -> TransportResult<Bytes> {
         let (answer, answered) = oneshot::channel();
-        let inbound = self.inbound.clone();
+        let (inbound, traffic, credit) = (self.inbound.clone(), method.traffic, self.credit(method));
         let _task = CallTask::spawn_on(node, async move {
             let reply = async { only(&mut accept.await?).await }.await;
             let reply = for_caller(&inbound.from, reply).map(|reply| reply.to_bytes());
+            // The caller waits for this reply, so it is read at once.
+            drop(credit.take(1).await);
             reply_to(&inbound, traffic.reply, reply.as_ref().map_or(0, Bytes::len), |at| {
                 // Sending fails only if the caller has just given up.
                 let _ = answer.send((at, reply));
@@ -164,12 +174,13 @@ impl MemoryCarrier {
     /// Dropping them ends the handler and `sender`.
     async fn replies(
         &self,
-        traffic: &'static Traffic,
+        method: Method,
         node: &NodeHandle,
         reset: (AbortHandle, AbortRegistration),
         accept: BoxFuture<'static, TransportResult<Replies<Message>>>,
         sender: Option<RequestSender>,
     ) -> TransportResult<Replies<Bytes>> {
+        let (traffic, credit) = (method.traffic, self.credit(method));
         let (to_caller, at_caller) = channel(self.inbound.clone(), traffic.reply, reset.0.clone());
         let (answer, answered) = oneshot::channel();
         let (address, inbound) = (self.outbound.to.clone(), self.inbound.clone());
@@ -187,6 +198,7 @@ impl MemoryCarrier {
             if let (Some(replies), Some(last)) = (replies, last) {
                 to_caller
                     .after(last)
+                    .within(credit)
                     .pump(replies.map(move |reply| for_caller(&address, reply)).boxed())
                     .await;
             }

@@ -8,6 +8,7 @@ use futures_util::stream::{self, AbortHandle, StreamExt};
 use lovebird_core::ports::transport::{Replies, TransportError, refusal};
 use tokio::sync::mpsc;
 
+use super::window::{Credit, Used};
 use super::{Delivery, Link};
 use crate::limits::truncate_text;
 use crate::sync::lock;
@@ -33,13 +34,15 @@ enum Item {
 pub(super) struct Receiver {
     link: Link,
     /// Items with their arrival times.
-    items: mpsc::Receiver<(Duration, Item)>,
+    items: mpsc::Receiver<(Duration, Item, Option<Used>)>,
 }
 
 /// Sending end of the channel.
 pub(super) struct Sender {
     link: Link,
-    items: mpsc::Sender<(Duration, Item)>,
+    items: mpsc::Sender<(Duration, Item, Option<Used>)>,
+    /// `None` for requests.
+    credit: Option<Credit>,
     /// Kind of the messages.
     kind: &'static str,
     /// Ends the whole stream at once.
@@ -58,7 +61,7 @@ pub(super) struct StreamPrefix(Arc<Mutex<Vec<Bytes>>>);
 pub(super) fn channel(link: Link, kind: &'static str, reset: AbortHandle) -> (Sender, Receiver) {
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let receiver = Receiver { link: link.clone(), items: receiver };
-    (Sender { link, items: sender, kind, reset, last: Duration::ZERO, prefix: None }, receiver)
+    (Sender { link, items: sender, credit: None, kind, reset, last: Duration::ZERO, prefix: None }, receiver)
 }
 
 impl Sender {
@@ -67,13 +70,18 @@ impl Sender {
         Sender { last, ..self }
     }
 
+    /// Lets each message wait for this credit.
+    pub(super) fn within(self, credit: Credit) -> Self {
+        Sender { credit: Some(credit), ..self }
+    }
+
     /// Adds the opening of the stream. The network has already chosen the arrival time `at`.
     pub(super) fn begin(&mut self, at: Duration, opening: Bytes) {
         self.last = at;
         self.record(&opening);
         // The new channel has room for the opening, so sending fails only if the receiver is gone. In that case, sending the next message
         // fails, too.
-        let _ = self.items.try_send((at, Item::Message(opening)));
+        let _ = self.items.try_send((at, Item::Message(opening), None));
     }
 
     /// Starts to copy the first few messages.
@@ -104,16 +112,23 @@ impl Sender {
             Item::Failed(_) => ("failure", 0),
             Item::End => ("end", 0),
         };
+        let used = match &self.credit {
+            Some(credit) => Some(credit.take(bytes).await),
+            None => None,
+        };
         match self.link.delivery(kind, bytes, self.last, false) {
             Delivery::Arrives { at, .. } => {
                 self.last = self.last.max(at);
                 if let Item::Message(bytes) = &item {
                     self.record(bytes);
                 }
-                self.items.send((self.last, item)).await.is_ok()
+                self.items.send((self.last, item, used)).await.is_ok()
             }
             // After a lost message, a stream delivers nothing more.
-            Delivery::Lost => std::future::pending().await,
+            Delivery::Lost => {
+                drop(used);
+                std::future::pending().await
+            }
             Delivery::Reset => {
                 lovebird_core::sometimes!("a connection is reset under a stream");
                 self.reset.abort();
@@ -157,7 +172,7 @@ impl Receiver {
     }
 
     async fn next(&mut self) -> Option<Item> {
-        let (at, item) = self.items.recv().await?;
+        let (at, item, _used) = self.items.recv().await?;
         self.link.until(at).await;
         Some(item)
     }

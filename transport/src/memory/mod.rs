@@ -9,6 +9,8 @@
 //! loses no message while its connection works. Calls may overtake one another. A message on an abandoned connection may be handled much
 //! later.
 //!
+//! Replies have windows, as with gRPC: a stream that nobody reads stops, and holds its share of the connection.
+//!
 //! Streams never skip a message. So a stream that has lost a message does not continue, even after its link is healed. There is one
 //! difference from a real network: if a caller gives up, this network cancels the handler at once, even if the link is cut. On a real
 //! network, the server would notice only later that the caller has given up.
@@ -17,13 +19,15 @@ mod conditions;
 mod channel;
 mod tasks;
 mod carrier;
+mod window;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use crate::lanes::Lanes;
 use crate::sync::lock;
 use futures_util::FutureExt;
 use futures_util::future::{Map, Shared};
@@ -35,6 +39,7 @@ use tokio::sync::oneshot;
 use carrier::MemoryCarrier;
 use conditions::TaskSpawner;
 pub use conditions::{Conditions, Delivery, Envelope, Host};
+use window::Window;
 
 /// A network of nodes. Clones share the same network.
 #[derive(Clone, Default)]
@@ -129,7 +134,7 @@ impl MemoryNetwork {
 
     /// Creates the transport for the node or client at `own_address`. This address does not have to belong to a registered node.
     pub fn transport(&self, own_address: &str) -> MemoryTransport {
-        MemoryTransport { network: self.clone(), own_address: own_address.into() }
+        MemoryTransport { network: self.clone(), own_address: own_address.into(), lanes: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Topology> {
@@ -199,24 +204,38 @@ impl Link {
     }
 }
 
+/// The connections to each address that has a proxy.
+type Connections = BTreeMap<String, Weak<Lanes<Window>>>;
+
 /// Transport that reaches the nodes of a [`MemoryNetwork`] from one address.
 #[derive(Clone)]
 pub struct MemoryTransport {
     network: MemoryNetwork,
     own_address: Arc<str>,
+    lanes: Arc<Mutex<Connections>>,
 }
 
-impl Transport for MemoryTransport {
-    fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
-        Arc::new(MemoryCarrier::proxy(self.network.clone(), self.own_address.clone(), address.into(), None))
-    }
-
-    fn endpoint_of(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+impl MemoryTransport {
+    fn proxy(&self, address: &str, expected: Option<NodeId>) -> Arc<dyn Endpoint> {
+        let mut known = lock(&self.lanes);
+        let lanes = known.get(address).and_then(Weak::upgrade).unwrap_or_default();
+        known.insert(address.to_owned(), Arc::downgrade(&lanes));
         Arc::new(MemoryCarrier::proxy(
             self.network.clone(),
             self.own_address.clone(),
             address.into(),
-            Some(node),
+            expected,
+            lanes,
         ))
+    }
+}
+
+impl Transport for MemoryTransport {
+    fn endpoint(&self, address: &str) -> Arc<dyn Endpoint> {
+        self.proxy(address, None)
+    }
+
+    fn endpoint_of(&self, node: NodeId, address: &str) -> Arc<dyn Endpoint> {
+        self.proxy(address, Some(node))
     }
 }

@@ -62,6 +62,8 @@ trait Encode: Send + Sync {
     fn to_bytes(&self) -> Bytes;
     #[cfg(not(madsim))]
     fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>);
+    #[cfg(not(madsim))]
+    fn append_to(&self, buffer: &mut Vec<u8>);
 }
 
 impl<P: prost::Message> Encode for P {
@@ -76,6 +78,11 @@ impl<P: prost::Message> Encode for P {
     #[cfg(not(madsim))]
     fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>) {
         self.encode(buffer).expect("the buffer grows");
+    }
+
+    #[cfg(not(madsim))]
+    fn append_to(&self, buffer: &mut Vec<u8>) {
+        self.encode_raw(buffer);
     }
 }
 
@@ -95,6 +102,11 @@ impl Message {
     #[cfg(not(madsim))]
     pub(crate) fn write_to(&self, buffer: &mut tonic::codec::EncodeBuf<'_>) {
         self.0.write_to(buffer);
+    }
+
+    #[cfg(not(madsim))]
+    pub(crate) fn append_to(&self, buffer: &mut Vec<u8>) {
+        self.0.append_to(buffer);
     }
 }
 

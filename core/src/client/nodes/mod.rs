@@ -40,7 +40,7 @@ struct Ring {
 }
 
 impl Nodes {
-    pub(super) fn new(nodes: Vec<KnownNode>, options: &ClientOptions) -> Self {
+    pub(crate) fn new(nodes: Vec<KnownNode>, options: &ClientOptions) -> Self {
         assert!(!nodes.is_empty(), "a client needs the address of at least one node");
         let ring = Mutex::new(Ring { nodes: nodes.into(), turn: 0, members: Vec::new() });
         Nodes {

@@ -16,6 +16,7 @@
 
 mod groups;
 mod history;
+mod feeds;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -6,12 +6,15 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use super::{Item, ReceivedRecord, Subscription};
+#[allow(unused_imports, reason = "for the documentation")]
+use super::Subscription;
+use super::reader::{Item, RawRecord, Reader};
 use crate::client::operator::OperatorError;
 use crate::error::{Cause, SubscribeError};
 use crate::format::codec::{Bincode, Codec, CodecError, Data};
 use crate::format::entry::EntryKind;
 use crate::format::output::{RawOutput, take_output};
+use crate::format::position::Position;
 use crate::format::reply::replies;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::refusal::Code;
@@ -62,19 +65,19 @@ impl<S: Service, E> std::fmt::Debug for Output<S, E> {
 /// # }
 /// ```
 pub struct Outputs<S: Service, E> {
-    subscription: Subscription<S>,
-    types: PhantomData<fn() -> E>,
+    reader: Reader,
+    types: PhantomData<fn() -> (S, E)>,
 }
 
 impl<S: Service, E> std::fmt::Debug for Outputs<S, E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outputs").field("next", &self.subscription.next).finish_non_exhaustive()
+        f.debug_struct("Outputs").field("next", &self.reader.next).finish_non_exhaustive()
     }
 }
 
 impl<S: Service, E: Data> Outputs<S, E> {
-    pub(in crate::client) fn new(subscription: Subscription<S>) -> Self {
-        Outputs { subscription: Subscription { with_outputs: true, ..subscription }, types: PhantomData }
+    pub(in crate::client) fn new(reader: Reader) -> Self {
+        Outputs { reader: reader.with_outputs(), types: PhantomData }
     }
 
     /// Waits for the next record, without a timeout. You can drop the future and call this again without losing a record.
@@ -85,21 +88,27 @@ impl<S: Service, E: Data> Outputs<S, E> {
     /// If a node is unreachable, the subscription first retries for at least ten seconds. After this error, the next call tries all nodes.
     /// After [`SubscribeError::Codec`], the next call continues with the following record.
     pub async fn next(&mut self) -> Result<Output<S, E>, SubscribeError> {
-        let index = self.subscription.next;
+        let index = self.reader.next;
         let failed = |CodecError(reason)| SubscribeError::Codec { index, reason };
-        let Item::Record(ReceivedRecord { term, time, payload, reply, events, .. }) =
-            self.subscription.next_item().await?
+        let Item::Record(RawRecord { term, time_ns, payload, reply, events, .. }) =
+            self.reader.next().await?
         else {
             return Err(failed(CodecError("the node has sent a state instead".to_owned())));
         };
         let reply = replies(reply).next().map(decode_reply).transpose().map_err(failed)?;
         let command = reply.as_ref().map(|_| Bincode::decode(&payload)).transpose().map_err(failed)?;
+        let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(time_ns);
         Ok(Output { index, term, time, command, reply, events: decode_events(events).map_err(failed)? })
     }
 
     /// See [`Subscription::next_index`].
     pub fn next_index(&self) -> u64 {
-        self.subscription.next
+        self.reader.next
+    }
+
+    /// See [`Subscription::position`]. [`Client::outputs_after`](crate::client::Client::outputs_after) continues there.
+    pub fn position(&self) -> Option<Position> {
+        self.reader.position()
     }
 
     /// See [`Subscription::register`].
@@ -107,7 +116,7 @@ impl<S: Service, E: Data> Outputs<S, E> {
     /// # Errors
     /// As there.
     pub async fn register(&mut self, name: &str) -> Result<(), OperatorError> {
-        self.subscription.register(name).await
+        self.reader.register(name).await
     }
 }
 
@@ -133,7 +142,7 @@ impl Failures {
     }
 }
 
-impl<S: Service> Subscription<S> {
+impl Reader {
     /// Called when a node cannot compute the next output. Gives up when all nodes have failed.
     /// Also gives up when a node fails again, and no other node has been busy for [`FAILING_MAX`].
     pub(super) async fn count_failure(&mut self, reason: String) -> Result<(), SubscribeError> {
@@ -157,13 +166,31 @@ impl<S: Service> Subscription<S> {
     /// Stores the new outputs of a batch. Returns `false` if the batch is damaged, or if earlier records are missing.
     pub(super) fn take_outputs(&mut self, mut batch: Bytes) -> bool {
         while !batch.is_empty() {
-            let Some(RawOutput { index, term, time, command, reply, events }) = take_output(&mut batch)
-            else {
+            let Some(mut output) = take_output(&mut batch) else { return false };
+            let is_piece = output.take_mark();
+            let RawOutput { index, term, time: time_ns, command: payload, reply, mut events } = output;
+            // Join the pieces of a record. Another record between them means that a piece is missing.
+            let (begun, earlier) = &mut self.pieces;
+            if !earlier.is_empty() && *begun != index {
                 return false;
-            };
-            let (time, kind) = (SystemTime::UNIX_EPOCH + Duration::from_nanos(time), EntryKind::Commands);
-            if !self.take_record(ReceivedRecord { index, term, time, kind, payload: command, reply, events })
-            {
+            }
+            if is_piece || !earlier.is_empty() {
+                *begun = index;
+                earlier.extend_from_slice(&events);
+                if is_piece {
+                    continue;
+                }
+                events = std::mem::take(earlier).freeze();
+            }
+            if !self.take_record(RawRecord {
+                index,
+                term,
+                time_ns,
+                kind: EntryKind::Commands,
+                payload,
+                reply,
+                events,
+            }) {
                 return false;
             }
         }

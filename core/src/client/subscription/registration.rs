@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Subscription;
+use super::reader::Reader;
 use crate::client::operator::OperatorError;
 use crate::client::{Nodes, history};
 use crate::history::bookmarks::REPORT_INTERVAL;
 use crate::ports::metadata_store::Need;
 use crate::ports::runtime::{self, Instant, Task};
-use crate::service::Service;
 
 /// A subscriber that does not move repeats its report at this interval, for members that have missed it.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -46,21 +45,8 @@ impl Drop for Registration {
     }
 }
 
-impl<S: Service> Subscription<S> {
-    /// Registers this subscriber under a name. From now on, each node warns before it deletes a record that this subscriber still needs.
-    /// The node deletes the record all the same.
-    ///
-    /// The warning comes when three quarters of a limit of `NodeBuilder::keep` are used. Without `keep`, the next snapshot may delete the
-    /// record at any time, so the warning may come only afterwards.
-    ///
-    /// A call of `next` says that you have handled all earlier records. The subscription reports its place every five seconds. The
-    /// registration outlasts the subscription and restarts of the nodes, until [`Client::unregister`](crate::client::Client::unregister).
-    /// A member that is down, or that joins later, learns of it with the next report.
-    ///
-    /// # Errors
-    /// - [`OperatorError::Refused`]: the name does not consist of 1 to 64 letters, digits, `.`, `_` and `-`, or too many are registered.
-    /// - [`OperatorError::Unavailable`]: no node has answered within five seconds.
-    pub async fn register(&mut self, name: &str) -> Result<(), OperatorError> {
+impl Reader {
+    pub(super) async fn register(&mut self, name: &str) -> Result<(), OperatorError> {
         let need = Need { next: self.next.max(1), with_outputs: self.with_outputs };
         history::register(&self.nodes, name, Some(need), REPORT_INTERVAL).await?;
         self.registration =

@@ -32,7 +32,10 @@ use futures_util::StreamExt;
 use super::refusal::Code;
 use super::{Endpoint, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::identity::GroupId;
+use crate::format::link::{LinkCursor, LinkId};
 use crate::ports::access::Action;
+use crate::ports::extension::Backlog;
 
 /// Passes the table to the macro `$expand`. The types in the rows must be in scope there.
 ///
@@ -105,6 +108,18 @@ macro_rules! table_of_calls {
                 /// The release of Lovebird that a member runs, such as `0.2.1`. Older releases refuse the call.
                 release(route: Route) -> Reply<String>,
                     Replicate, REPEATABLE, "release";
+                /// Describes the log after the record `after`. With `is_fresh`, the replica first catches up, which wakes its group.
+                backlog(group: GroupId, after: u64, is_fresh: bool) -> Reply<Backlog>,
+                    Status, REPEATABLE, "backlog";
+                /// The cursor of a link, with the effect of all commands that were acknowledged before the call.
+                link_cursor(group: GroupId, link: LinkId) -> Reply<LinkCursor>,
+                    Propose, REPEATABLE, "link cursor";
+                /// Passes a question to the node's feeds.
+                ask_feeds(group: GroupId, question: Bytes) -> Reply<Bytes>,
+                    Monitor, REPEATABLE, "ask feeds";
+                /// Passes a change to the node's feeds. A late `pause` could undo a `resume`.
+                change_feeds(group: GroupId, change: Bytes) -> Reply<Bytes>,
+                    ChangeMembers, ONCE, "change feeds";
             }
         }
     };
@@ -204,6 +219,14 @@ impl Method {
     /// Finds the method with this [`path`](Method::path).
     pub fn at(path: &str) -> Option<Method> {
         METHODS.iter().find(|method| method.path == path).copied()
+    }
+
+    /// Whether the call moves any amount of data, at the pace of its receiver. Such a stream may stay unread.
+    pub fn is_bulk(&self) -> bool {
+        matches!(
+            self.path,
+            "Clients/Subscribe" | "Operators/Export" | "Peers/Snapshot" | "Peers/FetchSnapshot"
+        )
     }
 }
 

@@ -123,7 +123,9 @@ impl SnapshotManager {
     pub(crate) async fn run(mut self) {
         let due = self.replica.snapshot_due();
         let mut pause = None;
-        if let Some(last) = self.history.retention.is_on().then(|| self.stored_snapshot()).flatten() {
+        if let Some(last) =
+            self.history.retention.keeps_old_snapshots().then(|| self.stored_snapshot()).flatten()
+        {
             self.purge_allowed = self.purge_point(last.raft_index);
             // The limits may have changed, and a crash may have brought deleted snapshots back.
             if self.purge().await.is_err() {
@@ -182,7 +184,7 @@ impl SnapshotManager {
                         let _ = request.done.send(Err(TransportError::Refused(refusal)));
                     }
                     // Old history must still go. That may free the space for the next attempt.
-                    if self.history.retention.is_on() && self.purge().await.is_err() {
+                    if self.history.retention.keeps_old_snapshots() && self.purge().await.is_err() {
                         return;
                     }
                 }

@@ -8,7 +8,7 @@
 //! the last applied entry. For this entry, the log and the replica each store a log index, a log time and a fence. If these values are
 //! equal in both, the log and the replica also agree on all earlier entries.
 //!
-//! If this log has purged a record, the node gets the record from another node ([`super::other_logs`]). If no node has the record, the
+//! If this log has purged a record, the node gets the record from another node ([`relay`]). If no node has the record, the
 //! subscriber gets the state if its request asks for the state. Otherwise, the subscriber gets the reply `Purged`. The state comes from a
 //! snapshot file, which all subscribers share ([`super::state_reader`]).
 //!
@@ -19,6 +19,7 @@
 //! the node ends the subscription. The subscriber can then subscribe again, and continue after its last record.
 
 mod outputs;
+mod relay;
 
 use std::future::Future;
 use std::io;
@@ -29,7 +30,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
-use super::other_logs::{Content, Holder, OtherLogs};
+use super::other_logs::{Content, OtherLogs};
 use super::state_reader::StateReader;
 use crate::format::entry::Entry;
 use crate::history::History;
@@ -62,9 +63,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a subscriber that reads nothing is dropped.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Timeout for the next message from another node's log.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// If the log lacks an applied record, or if the account has no memory left, the node tries again after this pause.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
@@ -129,7 +127,8 @@ pub(crate) fn serve(
     let (replies, outgoing) = mpsc::channel(AHEAD_MAX);
     let subscriber = Subscriber { replies, account };
     let content = if request.with_outputs { Content::Outputs } else { Content::Entries };
-    let feed = Feed { source, content, next: request.from, entry: None, subscriber };
+    let is_pinned = request.incarnation != 0;
+    let feed = Feed { source, content, next: request.from, entry: None, is_pinned, subscriber };
     runtime::spawn(async move {
         let replies = feed.subscriber.replies.clone();
         let served = async {
@@ -183,12 +182,19 @@ impl Subscriber {
         self.send(SubscribeReply::Entries(entries), Some(held)).await
     }
 
-    /// Reserves `bytes` bytes on the account. If the account has too little memory for that, reserves enough for a small message. If the
-    /// account has too little memory even for a small message, waits.
+    /// Waits until the channel has room, and reserves `bytes` bytes on the account. If the node has too little spare memory for that,
+    /// reserves enough for a small message. If the account has too little memory even for a small message, waits.
     async fn reserve(&self, bytes: usize) -> Result<Reservation, End> {
+        if self.replies.capacity() == 0 {
+            runtime::timeout(STALL_TIMEOUT, self.replies.reserve())
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .ok_or(End::Done)?;
+        }
         let room = async {
             loop {
-                let held = self.account.hold(bytes).or_else(|| self.account.hold(MESSAGE_BYTES_MIN));
+                let held = self.account.hold_spare(bytes).or_else(|| self.account.hold(MESSAGE_BYTES_MIN));
                 match held {
                     Some(held) => return held,
                     None => runtime::sleep(RETRY_INTERVAL).await,
@@ -231,10 +237,21 @@ struct Feed {
     /// The raft index of the next entry to read. `None` if this raft index is not known. The node then searches the log for the record
     /// `next`.
     entry: Option<u64>,
+    /// Whether the subscriber has asked for this replica, and so would go to no other node. The node then need not check that it reaches
+    /// a leader, and a sleeping group sleeps on.
+    is_pinned: bool,
     subscriber: Subscriber,
 }
 
 impl Feed {
+    /// Waits until the replica has applied the next record.
+    async fn wait_for_record(&self) -> Result<(), End> {
+        if self.is_pinned {
+            return self.subscriber.wait(self.source.replica.wait_index(self.next)).await;
+        }
+        Ok(self.subscriber.wait(self.source.wait_for_record(self.next)).await??)
+    }
+
     async fn run(mut self, if_purged: IfPurged) -> Result<(), End> {
         if self.content == Content::Outputs {
             return self.run_outputs(if_purged).await;
@@ -245,7 +262,7 @@ impl Feed {
                 self.fill_gap(first, if_purged).await?;
                 continue;
             }
-            self.subscriber.wait(self.source.wait_for_record(self.next)).await??;
+            self.wait_for_record().await?;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?;
             let entries = self.read(room.bytes()).await?;
             drop(room);
@@ -265,71 +282,6 @@ impl Feed {
             Content::Entries => self.source.log.state().first_index,
             Content::Outputs => self.source.history.first() + 1,
         }
-    }
-
-    /// Called when this log has purged the next record to send. `first` is the first log index that this log still has. Sends the missing
-    /// records from the log of another node. If no other node has the missing records, `if_purged` decides what the subscriber gets.
-    async fn fill_gap(&mut self, first: u64, if_purged: IfPurged) -> Result<(), End> {
-        self.entry = None;
-        let mut first = first;
-        // Log indexes begin at 1. A subscriber that asks for 0 wants the state.
-        if self.next > 0 {
-            let held = self.subscriber.wait(self.source.others.holding(self.next, self.content)).await?;
-            let mut failure = None;
-            for holder in &held.holders {
-                let from = self.next;
-                failure = self.send_from(holder).await?.or(failure);
-                if self.next > from {
-                    crate::sometimes!("a subscriber is sent records that only another node still holds");
-                    return Ok(());
-                }
-            }
-            if let Some(reason) = failure {
-                self.subscriber.send_reply(SubscribeReply::Failed(reason)).await?;
-                return Err(End::Done);
-            }
-            if !held.holders.is_empty() && if_purged == IfPurged::Tell {
-                return Err(
-                    TransportError::Refused("cannot fetch the record from another node".to_owned()).into()
-                );
-            }
-            first = held.first.map_or(first, |other| first.min(other));
-        }
-        match if_purged {
-            IfPurged::Tell => {
-                crate::sometimes!("a subscriber asks for a purged record");
-                self.subscriber.send_reply(SubscribeReply::Purged { first }).await?;
-                Err(End::Done)
-            }
-            IfPurged::SendState => {
-                crate::sometimes!("a subscriber that is behind the log is sent the state");
-                self.send_state().await
-            }
-        }
-    }
-
-    /// Sends records from another node's log, until this node's own log has the next record.
-    /// If the other node's replay has failed, returns the reason.
-    async fn send_from(&mut self, holder: &Holder) -> Result<Option<String>, End> {
-        let following = self.source.others.follow(holder, self.next, self.content);
-        let Some(mut replies) = self.subscriber.wait(following).await? else { return Ok(None) };
-        while self.next < self.first() {
-            let reply = runtime::timeout(SILENCE_MAX, replies.next());
-            match self.subscriber.wait(reply).await? {
-                Ok(Some(Ok(SubscribeReply::Outputs(batch)))) if self.content == Content::Outputs => {
-                    self.pass_on(batch).await?
-                }
-                Ok(Some(Ok(SubscribeReply::Entries(entries)))) if self.content == Content::Entries => {
-                    self.advance(&entries);
-                    self.subscriber.send_entries(entries).await?;
-                }
-                Ok(Some(Ok(SubscribeReply::Idle))) => {}
-                Ok(Some(Ok(SubscribeReply::Failed(reason)))) => return Ok(Some(reason)),
-                // The other node has failed, or has also purged the next record.
-                _ => break,
-            }
-        }
-        Ok(None)
     }
 
     /// Reads the next entries, about `bytes` bytes at most, and moves the cursor to their end.

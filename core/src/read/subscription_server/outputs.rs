@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{End, Feed, MESSAGE_BYTES_MAX, RETRY_INTERVAL};
-use crate::format::output::take_output;
+use crate::format::output::{messages, take_output};
 use crate::history::{ReplayError, jobs};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{IfPurged, SubscribeReply, TransportError};
@@ -29,7 +29,7 @@ impl Feed {
         let source = self.source.clone();
         let tap = source.history.node.taps.open(source.replica.tap());
         loop {
-            self.subscriber.wait(source.wait_for_record(self.next)).await??;
+            self.wait_for_record().await?;
             let room = self.subscriber.reserve(MESSAGE_BYTES_MAX).await?.bytes();
             if let Some((batch, next)) = tap.read(self.next, room) {
                 self.next = next;
@@ -88,18 +88,24 @@ impl Feed {
         }
     }
 
-    /// Sends outputs that another node has sent.
-    pub(super) async fn pass_on(&mut self, batch: Bytes) -> Result<(), End> {
-        let mut rest = batch.clone();
-        while let Some(output) = take_output(&mut rest) {
-            self.next = self.next.max(output.index.saturating_add(1));
+    /// Moves the cursor past outputs that another node has sent. Returns whether they end within a record.
+    pub(super) fn advance_past_outputs(&mut self, mut batch: Bytes) -> bool {
+        let mut is_within_record = false;
+        while let Some(mut output) = take_output(&mut batch) {
+            is_within_record = output.take_mark();
+            self.next = self.next.max(output.index.saturating_add(u64::from(!is_within_record)));
         }
-        self.send_outputs(batch).await
+        is_within_record
     }
 
-    async fn send_outputs(&self, batch: Bytes) -> Result<(), End> {
+    pub(super) async fn send_outputs(&self, batch: Bytes) -> Result<(), End> {
         // A single large output may need more memory than was free.
-        let held = self.subscriber.account.hold_unchecked(batch.len());
-        self.subscriber.send(SubscribeReply::Outputs(batch), Some(held)).await
+        let mut held = self.subscriber.account.hold_unchecked(batch.len());
+        for message in messages(batch) {
+            held.shrink(message.len());
+            let own = self.subscriber.account.hold_unchecked(message.len());
+            self.subscriber.send(SubscribeReply::Outputs(message), Some(own)).await?;
+        }
+        Ok(())
     }
 }

@@ -1,0 +1,21 @@
+//! Carries an operator's messages to the feeds of a node. `lovebird-feeds` defines these messages.
+
+use bytes::Bytes;
+
+use super::{Operator, OperatorError};
+use crate::ports::transport::calls;
+
+#[doc(hidden)]
+impl Operator {
+    /// Returns the answer of the first node that has one.
+    pub async fn ask_feeds(&self, question: Bytes) -> Result<Bytes, OperatorError> {
+        let question = &question;
+        self.insist(|node| async move { calls::ask_feeds(node, 0, question.clone()).await.map(Ok) }).await
+    }
+
+    /// Like [`Operator::ask_feeds`]. The change must be safe to repeat.
+    pub async fn change_feeds(&self, change: Bytes) -> Result<Bytes, OperatorError> {
+        let change = &change;
+        self.insist(|node| async move { calls::change_feeds(node, 0, change.clone()).await.map(Ok) }).await
+    }
+}

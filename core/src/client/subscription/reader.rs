@@ -1,0 +1,471 @@
+//! Follows a log through any of its nodes, without knowing the service's types.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+
+use super::outputs::Failures;
+use super::registration::Registration;
+use crate::client::{Denials, Nodes};
+use crate::error::{Cause, SubscribeError};
+use crate::format::codec::{Bincode, Codec, CodecError, Data};
+use crate::format::entry::{Entry, EntryKind};
+use crate::format::identity::ClusterId;
+use crate::format::position::{Position, log_identity};
+use crate::format::record::{Record, records};
+use crate::format::reply::replies;
+use crate::planted::{self, Bug};
+use crate::ports::runtime::{self, Instant};
+use crate::ports::transport::refusal::Code;
+use crate::ports::transport::{
+    ClusterInfo, Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
+    TransportResult, calls,
+};
+use crate::service::context::decode_reply;
+use crate::service::machine::read_state;
+use crate::service::state_machine::Snapshot;
+
+/// Pause between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Maximum time without a message from the node. After this time, the subscription switches to another node. A node sends at least one
+/// message in this time, even if it has no new records.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+/// Longest timeout for one message on a slow link.
+const MESSAGE_TIMEOUT_MAX: Duration = Duration::from_secs(640);
+
+/// A record whose command, reply and events are still encoded.
+#[derive(Clone, Debug)]
+pub struct RawRecord {
+    /// The log index.
+    pub index: u64,
+    /// The term of the leader that proposed it.
+    pub term: u64,
+    /// Its log time, in nanoseconds since the Unix epoch.
+    pub time_ns: u64,
+    /// The kind of its entry. Always `Commands` if the reader follows the outputs.
+    pub kind: EntryKind,
+    /// The command.
+    pub payload: Bytes,
+    /// A [batch](crate::format::reply) with the reply. Empty unless the reader follows the outputs.
+    pub reply: Bytes,
+    /// A batch with the events. Empty unless the reader follows the outputs.
+    pub events: Bytes,
+}
+
+impl RawRecord {
+    /// Decodes the command.
+    pub fn command<C: Data>(&self) -> Result<C, CodecError> {
+        Bincode::decode(&self.payload)
+    }
+
+    /// Decodes the events.
+    pub fn events<E: Data>(self) -> impl Iterator<Item = Result<E, CodecError>> {
+        replies(self.events).map(decode_reply)
+    }
+}
+
+/// Decodes the bytes of an [`Item::State`].
+pub fn decode_state<T: Snapshot>(version: u32, mut bytes: &[u8]) -> std::io::Result<T> {
+    read_state(version, &mut bytes)
+}
+
+/// The next item of a [`Reader`].
+#[derive(Debug)]
+pub enum Item {
+    /// The next record.
+    Record(RawRecord),
+    /// The state that replaces all records up to a log index.
+    State {
+        /// The log index.
+        index: u64,
+        /// The version of the service that was in force there.
+        version: u32,
+        /// The state, as the service has written it.
+        bytes: Bytes,
+    },
+}
+
+/// Follows a log. The fields that are not private belong to the methods in `outputs` and `registration`.
+pub struct Reader {
+    pub(super) nodes: Arc<Nodes>,
+    denials: Denials,
+    pub(super) next: u64,
+    pub(super) if_purged: IfPurged,
+    pub(super) with_outputs: bool,
+    pub(super) registration: Option<Registration>,
+    /// `None` unless a node has failed to compute the next output.
+    pub(super) failures: Option<Failures>,
+    stream: Option<Replies<SubscribeReply>>,
+    /// The node that has opened the last stream.
+    pub(super) node: Option<Arc<dyn Endpoint>>,
+    /// The value of `turn` that [`Nodes::preferred`] returned together with the current node.
+    turn: usize,
+    /// Time of the node's last message. If the node has sent nothing yet, this is the time of the first attempt.
+    last_reply: Instant,
+    /// The current timeout for the next message. It doubles after each timeout, because the link may be too slow for a large message.
+    message_timeout: Duration,
+    /// Id and key of the followed cluster. `None` until a node has sent them.
+    cluster: Option<(ClusterId, u64)>,
+    /// Records that have arrived from the node, but were not returned to the subscriber yet.
+    arrived: VecDeque<RawRecord>,
+    /// The part of an encoded state that has arrived so far.
+    state: BytesMut,
+    /// The version in force when the stream was opened. An older node sends a state without its version, so this one is used instead.
+    node_version: u32,
+    /// The log time of the record before `next`, or 0 if it is not known.
+    time_ns: u64,
+    /// The stored position at which the reader begins, until a node has confirmed that its log continues it.
+    unconfirmed: Option<Position>,
+    /// The only replica that may answer, or 0.
+    incarnation: u64,
+    /// The stream that continues after the last state, until the caller has accepted that state.
+    after_state: Option<Replies<SubscribeReply>>,
+    /// The events of the pieces that have arrived of the record with this log index.
+    pub(super) pieces: (u64, BytesMut),
+    /// The first message, while the reader asks for the cluster's key again.
+    unread: Option<SubscribeReply>,
+    has_asked_for_key: bool,
+}
+
+impl std::fmt::Debug for Reader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reader").field("next", &self.next).finish_non_exhaustive()
+    }
+}
+
+impl Reader {
+    pub(crate) fn new(nodes: Arc<Nodes>, from: u64) -> Self {
+        Reader {
+            nodes,
+            denials: Denials::default(),
+            next: from,
+            if_purged: IfPurged::Tell,
+            with_outputs: false,
+            registration: None,
+            failures: None,
+            stream: None,
+            node: None,
+            turn: 0,
+            last_reply: Instant::now(),
+            message_timeout: SILENCE_MAX,
+            cluster: None,
+            arrived: VecDeque::new(),
+            state: BytesMut::new(),
+            node_version: 1,
+            time_ns: 0,
+            unconfirmed: None,
+            incarnation: 0,
+            after_state: None,
+            pieces: Default::default(),
+            unread: None,
+            has_asked_for_key: false,
+        }
+    }
+
+    /// Creates a reader that asks only this replica.
+    pub(crate) fn pinned(nodes: Arc<Nodes>, incarnation: u64) -> Self {
+        Reader { incarnation, ..Reader::new(nodes, 1) }
+    }
+
+    /// Makes a new reader begin after this position.
+    #[must_use]
+    pub fn after(self, position: Position) -> Self {
+        let next = position.index().saturating_add(1);
+        Reader { next, time_ns: position.time_ns(), unconfirmed: Some(position), ..self }
+    }
+
+    /// Makes a new reader begin with the present state.
+    #[must_use]
+    pub fn with_state(self) -> Self {
+        Reader { next: 0, if_purged: IfPurged::SendState, ..self }
+    }
+
+    /// Makes a new reader follow the replies and events.
+    #[must_use]
+    pub fn with_outputs(self) -> Self {
+        Reader { with_outputs: true, ..self }
+    }
+
+    /// See [`Subscription::position`](super::Subscription::position).
+    pub fn position(&self) -> Option<Position> {
+        self.unconfirmed.or_else(|| {
+            let (id, key) = self.cluster?;
+            Some(Position::new(
+                log_identity(id, key, self.nodes.group),
+                self.next.checked_sub(1)?,
+                self.time_ns,
+            ))
+        })
+    }
+
+    /// Returns the next record if it has arrived already.
+    #[inline]
+    pub fn next_arrived(&mut self) -> Option<RawRecord> {
+        let arrived = self.arrived.pop_front()?;
+        (self.next, self.time_ns, self.failures) = (arrived.index + 1, arrived.time_ns, None);
+        Some(arrived)
+    }
+
+    /// Continues after the state with this log index, which [`Reader::next`] has just returned.
+    pub fn accept_state(&mut self, index: u64) {
+        (self.stream, self.time_ns) = (self.after_state.take(), 0);
+        self.next = index + 1 + u64::from(planted::is(Bug::SkipBehindState));
+    }
+
+    /// Like [`Subscription::next`](super::Subscription::next), but decodes nothing. After a state, call [`Reader::accept_state`]. Otherwise
+    /// the next call fetches the state again.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn next(&mut self) -> Result<Item, SubscribeError> {
+        loop {
+            if let Some(registration) = &mut self.registration {
+                registration.report(&self.nodes, self.next);
+            }
+            if let Some(arrived) = self.next_arrived() {
+                return Ok(Item::Record(arrived));
+            }
+            if self.unread.is_some() {
+                self.ask_for_key().await;
+            }
+            let Some(stream) = &mut self.stream else {
+                if let Some(reason) = self.nodes.ended() {
+                    return Err(SubscribeError::Ended { reason: reason.to_owned(), cause: Cause::Closed });
+                }
+                self.open().await?;
+                continue;
+            };
+            let reply = match self.unread.take() {
+                Some(unread) => Ok(Some(Ok(unread))),
+                None => receive(stream, &mut self.last_reply, &mut self.message_timeout).await,
+            };
+            let lacks_key = !self.has_asked_for_key && self.cluster.is_some_and(|(_, key)| key == 0);
+            match reply {
+                Ok(Some(Ok(
+                    first @ (SubscribeReply::Entries(_)
+                    | SubscribeReply::Outputs(_)
+                    | SubscribeReply::State { .. }),
+                ))) if lacks_key => {
+                    self.unread = Some(first);
+                }
+                Ok(Some(Ok(records @ (SubscribeReply::Entries(_) | SubscribeReply::Outputs(_))))) => {
+                    if !self.take_all(records) {
+                        crate::throttled!(
+                            warn,
+                            next = self.next,
+                            "a node sent records with a gap, or is too old to send outputs; the subscription tries another node"
+                        );
+                        self.try_next_node().await;
+                    }
+                }
+                Ok(Some(Ok(SubscribeReply::State { index, version, bytes, last }))) => {
+                    self.state.extend_from_slice(&bytes);
+                    if last {
+                        self.after_state = self.stream.take();
+                        let version = if version == 0 { self.node_version } else { version };
+                        return Ok(Item::State {
+                            index,
+                            version,
+                            bytes: std::mem::take(&mut self.state).freeze(),
+                        });
+                    }
+                }
+                Ok(Some(Ok(SubscribeReply::Purged { first }))) => {
+                    self.stream = None;
+                    return Err(SubscribeError::Purged { next: self.next, first });
+                }
+                Ok(Some(Ok(SubscribeReply::Failed(reason)))) => self.count_failure(reason).await?,
+                Ok(Some(Ok(SubscribeReply::Idle))) => {}
+                Ok(Some(Err(error))) => {
+                    crate::sometimes!("a subscription breaks, and goes on at another node");
+                    tracing::debug!(%error, "a subscription goes on at another node");
+                    if let (Some(failures), Some(node)) = (&mut self.failures, &self.node) {
+                        failures.note_refusal(node, &error);
+                    }
+                    self.try_next_node().await;
+                }
+                Ok(None) | Err(_) => {
+                    crate::sometimes!(reply.is_err(), "a subscription times out and switches nodes");
+                    self.try_next_node().await;
+                }
+            }
+        }
+    }
+
+    async fn open(&mut self) -> Result<(), SubscribeError> {
+        let request = SubscribeRequest {
+            cluster: self.nodes.cluster,
+            group: self.nodes.group,
+            from: self.next,
+            if_purged: self.if_purged,
+            with_outputs: self.with_outputs,
+            incarnation: self.incarnation,
+        };
+        (self.state, self.pieces, self.after_state) = Default::default();
+        let (turn, endpoint) = self.nodes.preferred();
+        if turn != self.turn {
+            (self.turn, self.last_reply) = (turn, Instant::now());
+        }
+        let left = Instant::now().until(self.last_reply + SILENCE_MAX);
+        // `subscribe` and `status` reach the same node, unless the connection breaks between the two calls.
+        let opening = async {
+            Ok::<_, TransportError>((
+                endpoint.subscribe(request).await?,
+                endpoint.status(self.nodes.group).await?,
+            ))
+        };
+        match runtime::timeout(left, opening).await {
+            Ok(Ok((stream, status))) => {
+                self.denials.clear();
+                if !self.knows_cluster(&status.cluster)? || !self.confirm(&*endpoint, &status.cluster).await?
+                {
+                    self.try_next_node().await;
+                    return Ok(());
+                }
+                self.node_version = status.versions.service;
+                (self.stream, self.node, self.last_reply) = (Some(stream), Some(endpoint), Instant::now());
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "a subscription goes on at another node");
+                if self.denials.are_final(&self.nodes, &endpoint, &error) {
+                    self.leave_node();
+                    return Err(SubscribeError::Ended { reason: error.to_string(), cause: Cause::Denied });
+                }
+                self.try_next_node().await;
+            }
+            Err(_) => self.try_next_node().await,
+        }
+        Ok(())
+    }
+
+    /// Checks that the node belongs to the followed cluster. An operator can create a cluster again, for example from a backup or from the
+    /// disk of one node. In the new cluster, the log indexes refer to other records. Returns `false` if the node does not know its cluster
+    /// yet.
+    fn knows_cluster(&mut self, met: &ClusterInfo) -> Result<bool, SubscribeError> {
+        if let Some((id, key)) = self.cluster
+            && (id != met.id || (key != 0 && met.key != 0 && key != met.key))
+        {
+            return Err(SubscribeError::OtherCluster { next: self.next });
+        }
+        if met.key == 0 && self.cluster.is_some_and(|(_, key)| key != 0) {
+            return Ok(false);
+        }
+        self.cluster = Some((met.id, met.key));
+        Ok(true)
+    }
+
+    /// Checks that the node's log continues the stored position. Returns `false` if this node cannot tell now.
+    async fn confirm(&mut self, node: &dyn Endpoint, met: &ClusterInfo) -> Result<bool, SubscribeError> {
+        let Some(position) = self.unconfirmed else { return Ok(true) };
+        let mut continues = position.log() == log_identity(met.id, met.key, self.nodes.group);
+        if !continues {
+            // The node must catch up first. A replica that is behind may lack the key and the record.
+            match runtime::timeout(
+                SILENCE_MAX,
+                calls::backlog(node, self.nodes.group, position.index(), true),
+            )
+            .await
+            {
+                Ok(Ok(log)) => {
+                    continues = log.end.log() == position.log() || log.time_ns == Some(position.time_ns())
+                }
+                Ok(Err(TransportError::Refused(reason)))
+                    if Code::of(&reason) == Code::UnknownCall && met.key != 0 => {}
+                _ => return Ok(false),
+            }
+        }
+        if !continues {
+            return Err(SubscribeError::OtherCluster { next: self.next });
+        }
+        self.unconfirmed = None;
+        Ok(true)
+    }
+
+    /// A new log gets its key just before its first record. So a reader that came earlier asks again, or its positions would name no log.
+    async fn ask_for_key(&mut self) {
+        if let Some(node) = self.node.clone()
+            && let Ok(Ok(status)) = runtime::timeout(SILENCE_MAX, node.status(self.nodes.group)).await
+        {
+            self.cluster = self
+                .cluster
+                .map(|(id, key)| (id, if id == status.cluster.id { status.cluster.key } else { key }));
+        }
+        self.has_asked_for_key = true;
+    }
+
+    pub(super) fn leave_node(&mut self) {
+        self.stream = None;
+        self.nodes.try_next(self.turn);
+        self.last_reply = Instant::now();
+    }
+
+    pub(super) async fn try_next_node(&mut self) {
+        self.leave_node();
+        runtime::sleep(RETRY_INTERVAL).await;
+    }
+
+    /// Stores the new records of a message. Returns `false` if the subscription cannot use the message.
+    fn take_all(&mut self, records: SubscribeReply) -> bool {
+        match records {
+            SubscribeReply::Entries(entries) if !self.with_outputs => {
+                entries.into_iter().all(|entry| self.take(entry))
+            }
+            SubscribeReply::Outputs(batch) if self.with_outputs => self.take_outputs(batch),
+            _ => false,
+        }
+    }
+
+    /// Stores a record if it is the next one. Returns `false` if records before it are missing.
+    pub(super) fn take_record(&mut self, record: RawRecord) -> bool {
+        let (index, next) = (record.index, self.arrived.back().map_or(self.next, |last| last.index + 1));
+        if index == next {
+            self.arrived.push_back(record);
+        }
+        index <= next
+    }
+
+    /// Stores the new records of an entry in `arrived`. Returns `false` if the subscription cannot use the entry, for example because
+    /// earlier records are missing.
+    fn take(&mut self, entry: Entry) -> bool {
+        let kind = entry.header.kind;
+        if !kind.holds_records() {
+            return false;
+        }
+        let (term, time_ns) = (entry.header.term, entry.header.time);
+        (entry.header.first_index..).zip(records(entry.body)).all(|(index, record)| {
+            let (reply, events) = (Bytes::new(), Bytes::new());
+            record.is_ok_and(|Record { payload, .. }| {
+                self.take_record(RawRecord { index, term, time_ns, kind, payload, reply, events })
+            })
+        })
+    }
+}
+
+/// Waits for the node's next message, and adapts the timeout.
+async fn receive(
+    stream: &mut Replies<SubscribeReply>,
+    last_reply: &mut Instant,
+    timeout: &mut Duration,
+) -> Result<Option<TransportResult<SubscribeReply>>, runtime::Elapsed> {
+    // The timeout starts at the node's last message, not at this call. So the timeout does not start again if a caller drops the future
+    // and calls again.
+    let reply = runtime::timeout(Instant::now().until(*last_reply + *timeout), stream.next()).await;
+    let is_progress = matches!(
+        reply,
+        Ok(Some(Ok(SubscribeReply::Entries(_)
+            | SubscribeReply::Outputs(_)
+            | SubscribeReply::State { last: true, .. })))
+    );
+    if reply.is_err() {
+        *timeout = (*timeout * 2).min(MESSAGE_TIMEOUT_MAX);
+    } else if is_progress && last_reply.until(Instant::now()) < SILENCE_MAX / 2 {
+        *timeout = SILENCE_MAX;
+    }
+    *last_reply = Instant::now();
+    reply
+}

@@ -1,0 +1,176 @@
+//! The node as `lovebird-feeds` sees it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::clients::OwnClients;
+use super::handler::Handler;
+use super::lifecycle::UntypedNode;
+use super::router::Router;
+use crate::client::subscription::reader::Reader;
+use crate::client::{Client, ClientOptions, GroupClient, Nodes};
+use crate::format::directory::Directory;
+use crate::format::identity::{GroupId, NodeId};
+use crate::groups::{GroupDefinition, Groups};
+use crate::instance::Instance;
+use crate::monitoring::metrics;
+use crate::ports::extension::{Backlog, Extension};
+use crate::ports::runtime::Task;
+use crate::ports::transport::{Endpoint, Health};
+use crate::service::Service;
+
+/// A feed's trouble shows in the node's reports for this time after it was last published.
+const ALARM_TIME: Duration = Duration::from_secs(3);
+
+/// The further parts of a node.
+#[derive(Default)]
+pub struct Extras {
+    /// The node's feeds.
+    pub extension: Option<Arc<dyn Extension>>,
+    /// A definition that counts only if the node's directory has its name already. So a node starts after its last feed was taken out.
+    pub spare: Option<GroupDefinition>,
+}
+
+/// A running replica on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalReplica {
+    /// It changes if the group moves away and comes back.
+    pub incarnation: u64,
+    /// Whether it leads its group.
+    pub leads: bool,
+}
+
+/// The figures of one feed, over the groups for which this node answers.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FeedFigures {
+    /// Records that are not delivered yet.
+    pub lag_records: u64,
+    /// The age of the oldest one.
+    pub lag: Duration,
+    /// Their size in the log.
+    pub held_bytes: u64,
+    /// Number of groups in which the feed is failing or lost.
+    pub stopped: u64,
+    /// Describes one of them.
+    pub trouble: Option<String>,
+}
+
+/// A handle that does not keep its node running.
+#[derive(Clone)]
+pub struct NodeAccess {
+    handler: Handler,
+    clients: Arc<OwnClients>,
+    groups: Option<Weak<Groups>>,
+    node: Weak<UntypedNode>,
+}
+
+impl std::fmt::Debug for NodeAccess {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeAccess").field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+impl NodeAccess {
+    pub(super) fn of(node: &Arc<UntypedNode>) -> Self {
+        let (handler, clients, groups) =
+            (node.handler.clone(), node.clients.clone(), node.groups.as_ref().map(Arc::downgrade));
+        NodeAccess { handler, clients, groups, node: Arc::downgrade(node) }
+    }
+
+    /// See [`Node::attach`](super::Node::attach).
+    pub fn attach(&self, task: Task) {
+        match self.node.upgrade() {
+            Some(node) => node.life.tasks.add(task),
+            None => task.abort(),
+        }
+    }
+
+    /// The node's id.
+    pub fn id(&self) -> NodeId {
+        self.handler.instance.identity.id.node
+    }
+
+    /// Waits until the node has stopped.
+    pub async fn stopped(&self) {
+        self.handler.instance.stop.wait().await;
+    }
+
+    /// The term in which this node leads the first group, while a majority answers it.
+    pub fn leading_term(&self) -> Option<u64> {
+        let (first, leadership) = (&self.handler.instance, self.handler.instance.consensus.leadership());
+        let leads = leadership.leader == Some(first.identity.id) && first.leads();
+        (leads && matches!(self.handler.health(), Health::Ready | Health::CatchingUp))
+            .then_some(leadership.term)
+    }
+
+    /// This node's state of the directory. It may be outdated, or still be that of the cluster before a restore.
+    pub fn directory(&self) -> Option<Arc<Directory>> {
+        Some(self.further()?.local_directory())
+    }
+
+    /// This node's replica of a group, if it runs.
+    pub fn replica(&self, group: GroupId) -> Option<LocalReplica> {
+        let instance = self.instance(group)?;
+        Some(LocalReplica { incarnation: instance.identity.id.incarnation, leads: instance.leads() })
+    }
+
+    /// Describes this node's log of a group.
+    pub fn backlog(&self, group: GroupId, after: u64) -> Option<Backlog> {
+        Some(self.instance(group)?.backlog(after))
+    }
+
+    /// Creates a reader of this node's replica, which never wakes the group.
+    pub fn reader(&self, group: GroupId, incarnation: u64) -> Reader {
+        let options = ClientOptions { group, ..ClientOptions::default() };
+        Reader::pinned(Arc::new(Nodes::new(vec![(String::new(), self.endpoint())], &options)), incarnation)
+    }
+
+    /// See [`Node::client`](super::Node::client).
+    pub fn client<S: Service>(&self) -> Client<S> {
+        Client::of(self.clients.first.clone())
+    }
+
+    /// See [`Node::groups`](super::Node::groups). The error is a sentence.
+    pub fn groups<'a, S: Service>(&'a self, name: &'a str) -> BoxFuture<'a, Result<GroupClient<S>, String>> {
+        Box::pin(async move {
+            let clients = self.clients.of_name(name, &self.handler.instance, self.endpoint()).await;
+            clients.map(GroupClient::of).map_err(|error| error.to_string())
+        })
+    }
+
+    /// Shows the figures of a feed in the metrics, and its trouble in the reports.
+    pub fn publish(&self, feed: &str, figures: FeedFigures) {
+        let telemetry = self.handler.instance.replica.telemetry();
+        let labels = telemetry.labels.and("feed", feed);
+        labels.gauge(metrics::FEED_LAG_RECORDS).set(figures.lag_records as f64);
+        labels.gauge(metrics::FEED_LAG_SECONDS).set(figures.lag);
+        labels.gauge(metrics::FEED_HELD_BYTES).set(figures.held_bytes as f64);
+        labels.gauge(metrics::FEED_STOPPED).set(figures.stopped as f64);
+        let subject = format!("feed {feed}");
+        match figures.trouble {
+            Some(text) => telemetry.raise_alarm(&subject, text, ALARM_TIME),
+            None => telemetry.end_alarm(&subject),
+        }
+    }
+
+    fn further(&self) -> Option<Arc<Groups>> {
+        self.groups.as_ref()?.upgrade()
+    }
+
+    fn instance(&self, group: GroupId) -> Option<Arc<Instance>> {
+        let instance = match group {
+            0 => self.handler.instance.clone(),
+            _ => self.further()?.replicas.servers_of(group).ok()?.instance.clone(),
+        };
+        instance.stop.get().is_none().then_some(instance)
+    }
+
+    fn endpoint(&self) -> Arc<dyn Endpoint> {
+        match self.further() {
+            Some(groups) => Arc::new(Router { first: self.handler.clone(), groups }),
+            None => Arc::new(self.handler.clone()),
+        }
+    }
+}

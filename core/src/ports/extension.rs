@@ -1,0 +1,48 @@
+//! What a node needs from `lovebird-feeds`, and what it tells that crate about its logs.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::format::position::Position;
+
+/// The feeds of a node.
+#[async_trait]
+pub trait Extension: Send + Sync + 'static {
+    /// Whether the node offers the version of the library's rules that links need.
+    fn uses_links(&self) -> bool;
+
+    /// The holds on the log of a group. `label` is that of [`Directory::label`](crate::format::directory::Directory::label). The node asks
+    /// from its start on, before each purge. Must not block.
+    fn holds(&self, label: &str) -> Vec<Hold>;
+
+    /// Answers an operator's question. The error is a sentence.
+    async fn ask(&self, question: Bytes) -> Result<Bytes, String>;
+
+    /// Makes an operator's change. The error is a sentence.
+    async fn change(&self, change: Bytes) -> Result<Bytes, String>;
+}
+
+/// Asks a node to keep records, and a state from which it can replay them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// The reader needs all records after this log index.
+    pub after: u64,
+    /// The node keeps at least the newest of these records up to this size, and may delete older ones.
+    pub bytes: u64,
+}
+
+/// The part of one replica's log that follows a log index. Times are log times, in nanoseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backlog {
+    /// The place after the last applied record.
+    pub end: Position,
+    /// The time of the record at that log index, if the replica still knows it.
+    pub time_ns: Option<u64>,
+    /// The age of the next record. `None` if there is none, or if it is purged.
+    pub age_ns: Option<u64>,
+    /// Size of the later entries that the log has.
+    pub bytes: u64,
+    /// Whether the log has purged the next record.
+    pub is_purged: bool,
+}

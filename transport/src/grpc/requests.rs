@@ -1,0 +1,184 @@
+//! Cuts the body of a request into messages, and counts each message while it arrives.
+//!
+//! Each message has a buffer of its own, so an open stream keeps no memory between two messages. tonic's buffer would stay as large as the
+//! largest message.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use http_body::Body as HttpBody;
+use lovebird_core::ports::budget::{Account, Reservation};
+use lovebird_core::ports::transport::TransportError;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::codec::PREFIX_BYTES;
+use super::status::to_status;
+
+/// A buffer grows to at most this multiple of the bytes that have arrived. So a prefix alone reserves nothing.
+const GROWTH: usize = 8;
+
+/// The messages of a request. They end after the first error.
+pub(super) struct Requests {
+    /// `None` after the end.
+    body: Option<Body>,
+    /// What is left of the last frame.
+    rest: Bytes,
+    prefix: [u8; PREFIX_BYTES],
+    prefix_bytes: usize,
+    message: Vec<u8>,
+    message_bytes_max: usize,
+    /// Memory held for the incomplete message.
+    held: Reservation,
+    account: Account,
+}
+
+impl Requests {
+    pub(super) fn new(body: Body, message_bytes_max: usize, account: &Account) -> Self {
+        Requests {
+            body: Some(body),
+            rest: Bytes::new(),
+            prefix: [0; PREFIX_BYTES],
+            prefix_bytes: 0,
+            message: Vec::new(),
+            message_bytes_max,
+            held: account.hold_unchecked(0),
+            account: account.clone(),
+        }
+    }
+
+    /// Takes bytes from `rest`. Returns the message if they complete it.
+    fn take(&mut self) -> Result<Option<Bytes>, Status> {
+        let part = self.rest.split_to(self.rest.len().min(PREFIX_BYTES - self.prefix_bytes));
+        self.prefix[self.prefix_bytes..][..part.len()].copy_from_slice(&part);
+        self.prefix_bytes += part.len();
+        if self.prefix_bytes < PREFIX_BYTES {
+            return Ok(None);
+        }
+        let [flag, length @ ..] = self.prefix;
+        let (length, max) = (u32::from_be_bytes(length) as usize, self.message_bytes_max);
+        if flag != 0 {
+            return Err(Status::internal("the request is compressed, or is no gRPC message"));
+        }
+        if length > max {
+            return Err(Status::out_of_range(format!(
+                "the message is too large: it has {length} bytes; at most {max} are allowed"
+            )));
+        }
+        let part = self.rest.split_to(self.rest.len().min(length - self.message.len()));
+        let arrived = self.message.len() + part.len();
+        if !self.held.resize(if arrived < length { arrived } else { 0 }) {
+            return Err(to_status(TransportError::Refused(self.account.refuse())));
+        }
+        if arrived > self.message.capacity() {
+            self.message.reserve_exact(length.min(arrived * GROWTH) - self.message.len());
+        }
+        self.message.extend_from_slice(&part);
+        if arrived < length {
+            return Ok(None);
+        }
+        self.prefix_bytes = 0;
+        Ok(Some(std::mem::take(&mut self.message).into()))
+    }
+
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+        loop {
+            if !self.rest.is_empty()
+                && let Some(message) = self.take()?
+            {
+                return Poll::Ready(Ok(Some(message)));
+            }
+            let Some(body) = &mut self.body else { return Poll::Ready(Ok(None)) };
+            match ready!(Pin::new(body).poll_frame(cx)) {
+                Some(Ok(frame)) => self.rest = frame.into_data().unwrap_or_default(),
+                Some(Err(status)) if status.code() == Code::Cancelled => return Poll::Ready(Ok(None)),
+                Some(Err(status)) => return Poll::Ready(Err(status)),
+                None if self.prefix_bytes == 0 => return Poll::Ready(Ok(None)),
+                None => return Poll::Ready(Err(Status::internal("the request ends within a message"))),
+            }
+        }
+    }
+}
+
+impl Stream for Requests {
+    type Item = Result<Bytes, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = ready!(self.poll_message(cx));
+        if !matches!(next, Ok(Some(_))) {
+            (self.body, self.rest, self.message) = Default::default();
+            self.held.resize(0);
+        }
+        Poll::Ready(next.transpose())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::convert::Infallible;
+
+    use futures_util::{FutureExt, StreamExt};
+    use http_body::Frame;
+    use lovebird_core::ports::budget::{Budget, EACH_BYTES};
+
+    use super::*;
+
+    /// A body that never ends.
+    struct Pieces(VecDeque<Bytes>);
+
+    impl HttpBody for Pieces {
+        type Data = Bytes;
+        type Error = Infallible;
+
+        fn poll_frame(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+            self.0.pop_front().map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(Frame::data(piece)))))
+        }
+    }
+
+    fn requests(bytes: &[u8], cut: usize, account: &Account) -> Requests {
+        Requests::new(
+            Body::new(Pieces(bytes.chunks(cut).map(Bytes::copy_from_slice).collect())),
+            1 << 20,
+            account,
+        )
+    }
+
+    #[test]
+    fn messages_are_whole_and_counted_for_any_chunk_size() {
+        let messages = [0, 1, 7, 300, 0].map(|length| vec![9; length]);
+        let mut stream = messages
+            .each_ref()
+            .map(|bytes| [&[0], &(bytes.len() as u32).to_be_bytes()[..], bytes].concat())
+            .concat();
+        stream.extend([0, 0, 0, 1, 0, 5, 5]);
+        for cut in 1..stream.len() {
+            let account = Budget::new(0).account();
+            let mut requests = requests(&stream, cut, &account);
+            for message in &messages {
+                assert_eq!(requests.next().now_or_never().unwrap().unwrap().unwrap(), message[..]);
+                assert_eq!((requests.message.capacity(), account.held()), (0, 0));
+            }
+            assert!(requests.next().now_or_never().is_none());
+            assert_eq!(account.held(), 2);
+        }
+    }
+
+    #[test]
+    fn incomplete_messages_stay_within_the_budget() {
+        let account = Budget::new(0).account();
+        // The prefix announces 131,072 bytes; only some of them follow.
+        let begun = |bytes| requests(format!("\0\0\u{2}\0\0{}", "a".repeat(bytes)).as_bytes(), 999, &account);
+        let mut fits = begun(EACH_BYTES - 100);
+        assert!(fits.next().now_or_never().is_none());
+        assert_eq!(account.held(), EACH_BYTES - 100);
+        assert!(matches!(begun(1_000).next().now_or_never(), Some(Some(Err(_)))));
+        drop(fits);
+        assert_eq!(account.held(), 0);
+    }
+}
