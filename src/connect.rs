@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use lovebird_core::client::operator::Operator;
 use lovebird_core::client::{Client, ClientOptions, GroupClient};
-use lovebird_core::error::GroupsError;
+use lovebird_core::error::{GroupsError, StartError};
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
+use lovebird_feeds::Feed;
+use lovebird_feeds::runner::Plan;
 use lovebird_transport::{GrpcTransport, Security, Tls};
 
 /// Creates a client of the cluster with this name, without TLS. `addresses` contains the addresses of some or all nodes.
@@ -121,4 +123,34 @@ pub fn operate(addresses: impl IntoIterator<Item = impl Into<String>>) -> Operat
 /// If `addresses` is empty.
 pub fn operate_tls(tls: Tls, addresses: impl IntoIterator<Item = impl Into<String>>) -> Operator {
     Operator::over(&GrpcTransport::with_security(Security::Tls(tls)), addresses.into_iter().map(Into::into))
+}
+
+/// Runs feeds in a process that is no node, for all their groups, until you drop the future. The cluster holds its logs for them as for any
+/// feed, but not for a view. All nodes need a feed of their own, or [`NodeBuilder::allow_feeds`](crate::NodeBuilder::allow_feeds).
+///
+/// The future waits while the cluster is down. It ends only if a feed is declared wrongly, and then says why.
+pub async fn run_feeds(
+    cluster: &str,
+    addresses: impl IntoIterator<Item = impl Into<String>>,
+    feeds: impl IntoIterator<Item = Feed>,
+) -> StartError {
+    plan(feeds).run_outside(Arc::new(GrpcTransport::new()), shuffled(addresses), options(cluster)).await
+}
+
+/// Like [`feeds::run`](crate::feeds::run), with the certificate of a client.
+pub async fn run_feeds_tls(
+    tls: Tls,
+    addresses: impl IntoIterator<Item = impl Into<String>>,
+    feeds: impl IntoIterator<Item = Feed>,
+) -> StartError {
+    let options = options(&tls.cluster());
+    plan(feeds)
+        .run_outside(Arc::new(GrpcTransport::with_security(Security::Tls(tls))), shuffled(addresses), options)
+        .await
+}
+
+fn plan(feeds: impl IntoIterator<Item = Feed>) -> Plan {
+    let mut plan = Plan::default();
+    feeds.into_iter().for_each(|feed| plan.add(feed));
+    plan
 }

@@ -22,6 +22,7 @@ macro_rules! page {
             "[timers]: crate::guide::timers\n",
             "[primary-backup]: crate::guide::primary_backup\n",
             "[subscriptions]: crate::guide::subscriptions\n",
+            "[feeds]: crate::guide::feeds\n",
             "[upgrades]: crate::guide::upgrades\n",
             "[large-states]: crate::guide::large_states\n",
             "[groups]: crate::guide::groups\n",
@@ -63,6 +64,8 @@ pub mod timers {}
 pub mod primary_backup {}
 #[doc = page!("subscriptions.md")]
 pub mod subscriptions {}
+#[doc = page!("feeds.md")]
+pub mod feeds {}
 #[doc = page!("upgrades.md")]
 pub mod upgrades {}
 #[doc = page!("large-states.md")]

@@ -103,6 +103,7 @@ pub mod security;
 #[cfg(not(madsim))]
 pub mod testing;
 
+pub mod feeds;
 pub mod limits;
 
 #[cfg(not(madsim))]
@@ -121,6 +122,7 @@ pub use lovebird_core::error::{
 pub use lovebird_core::format::codec::Data;
 pub use lovebird_core::format::directory::{self, Arrangement, Directory, GroupLimits, group_of};
 pub use lovebird_core::format::identity::{GroupId, NodeId};
+pub use lovebird_core::format::position::{InvalidPosition, Position};
 pub use lovebird_core::format::versions::Versions;
 pub use lovebird_core::history::{Keep, ReplayLimits};
 pub use lovebird_core::monitoring::{NodeState, NodeWatch};

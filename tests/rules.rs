@@ -12,7 +12,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The checked folders, relative to the workspace's root.
-const SOURCES: [&str; 5] = ["core/src", "storage/src", "transport/src", "tool/src", "simulation/src"];
+const SOURCES: [&str; 6] =
+    ["core/src", "feeds/src", "storage/src", "transport/src", "tool/src", "simulation/src"];
 
 /// A name that code must not use, and its replacement.
 struct Ban {
@@ -258,11 +259,15 @@ fn every_select_is_biased() {
 }
 
 /// The source folders of the published crates.
-const PUBLISHED: [(&str, &str); 7] = [
+const PUBLISHED: [(&str, &str); 11] = [
     ("lovebird", "src"),
     ("lovebird_core", "core/src"),
     ("lovebird_storage", "storage/src"),
     ("lovebird_transport", "transport/src"),
+    ("lovebird_feeds", "feeds/src"),
+    ("lovebird_sqlite", "integrations/sqlite/src"),
+    ("lovebird_postgres", "integrations/postgres/src"),
+    ("lovebird_webhook", "integrations/webhook/src"),
     ("lovebird_tool", "tool/src"),
     ("lovebird_simulation", "simulation/src"),
     ("lovebird_sometimes", "sometimes/src"),

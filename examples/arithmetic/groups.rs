@@ -63,7 +63,10 @@ impl<S: Service> Variables<S> {
     pub fn new(node: Node<S>, options: GroupOptions) -> Result<Self, &'static str> {
         let variables = Variables { node, count: options.groups };
         let report = variables.node.groups_report();
-        let has_groups = report.directory.is_some() || report.replicas.iter().any(is_of_variables);
+        let has_groups = match &report.directory {
+            Some(directory) => directory.names.contains_key(NAME),
+            None => report.replicas.iter().any(is_of_variables),
+        };
         if variables.count.is_some() && !has_groups && variables.node.status().last > 0 {
             return Err(
                 "the data has variables that were written without --groups: leave --groups out, or delete the data with --fresh",

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lovebird::{Client, Read};
+use lovebird_webhook::Webhook;
 use tokio::process::{ChildStdin, Command};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -42,6 +43,9 @@ pub struct Options {
     mode: Mode,
     #[command(flatten)]
     groups: GroupOptions,
+    /// Post all records to this URL, as JSON arrays, until the status is 2xx.
+    #[arg(long, value_name = "URL", value_parser = |url: &str| Webhook::new(url).map(|_| url.to_owned()))]
+    webhook: Option<String>,
     /// Delete the old data before the start. Fails if one of the directories is not the data directory of a node.
     #[arg(long)]
     fresh: bool,
@@ -83,6 +87,7 @@ impl Options {
             arguments.extend(["--mode", "primary-backup"].map(str::to_owned));
         }
         arguments.extend(self.groups.arguments());
+        arguments.extend(self.webhook.iter().flat_map(|url| ["--webhook".to_owned(), url.clone()]));
         arguments
     }
 }
@@ -256,5 +261,17 @@ fn welcome(program: &Path, options: &Options, process_ids: &[u32]) {
     println!(
         "\nKill a node (kill -9 PROCESS) and continue with the others. This command starts node 1 again:\n"
     );
-    println!("  {} {}\n", program.display(), options.node_arguments(1).join(" "));
+    println!(
+        "  {} {}\n",
+        program.display(),
+        options.node_arguments(1).iter().map(quoted).collect::<Vec<_>>().join(" ")
+    );
+}
+
+/// An argument as a shell needs it.
+fn quoted(argument: impl AsRef<str>) -> String {
+    match argument.as_ref() {
+        plain if plain.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=".contains(c)) => plain.to_owned(),
+        other => format!("'{}'", other.replace('\'', r"'\''")),
+    }
 }

@@ -9,9 +9,11 @@
 //! | `GET /snapshot` | 200: the variables, and the log `index` of this state. To continue, read the log from `index` + 1 on |
 //!
 //! With `--groups`, each of these requests needs the parameter `group`, and shows only this group.
+//!
+//! With `--webhook`, the service also posts such arrays, whose records have a `group`. A record may come more than once.
 
 use std::convert::Infallible;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
@@ -20,11 +22,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{self, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, Stream};
+use lovebird::feeds::{self, Feed};
 use lovebird::{Event, Logged, Read, SubscribeError, Subscription};
+use lovebird_webhook::Webhook;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::groups::{Variables, in_group};
+use crate::groups::{GroupOptions, NAME, Variables, in_group};
 use crate::http::{Calculator, default_timeout_ms, failure, reply, status_code, timeout};
 use crate::service::Command;
 
@@ -181,14 +185,26 @@ pub async fn snapshot<S: Calculator>(
     }
 }
 
+/// The feed for `--webhook`. Without `--groups`, each record is in group 0.
+pub fn feed<S: Calculator>(webhook: Webhook, options: GroupOptions) -> Feed {
+    let source = feeds::commands::<S>(if options.groups.is_some() { NAME } else { feeds::FIRST });
+    webhook.at_least_once("webhook", source, |id, command| {
+        in_group(Some(id.group()), json_of(id.index(), id.term(), id.time(), &command))
+    })
+}
+
 fn json(record: &Logged<Command>) -> Value {
+    json_of(record.index, record.term, record.time, &record.command)
+}
+
+fn json_of(index: u64, term: u64, time: SystemTime, command: &Command) -> Value {
     // Log time is never before 1970.
-    let time = record.time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let time = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     json!({
-        "index": record.index,
-        "term": record.term,
+        "index": index,
+        "term": term,
         "kind": "command",
-        "text": record.command.to_string(),
+        "text": command.to_string(),
         "time_ms": u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
     })
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use lovebird::{ClientOptions, Node, NodeBuilder, Primary, Stopped, Tls};
+use lovebird_webhook::Webhook;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::net::unix::pipe;
@@ -78,6 +79,9 @@ pub struct Options {
     pub mode: Mode,
     #[command(flatten)]
     pub groups: GroupOptions,
+    /// Post all records to this URL, as JSON arrays, until the status is 2xx. Give all nodes the same URL.
+    #[arg(long, value_name = "URL")]
+    pub webhook: Option<Webhook>,
     /// Take a snapshot when the log has grown by this number of records. --snapshot-bytes may cause an earlier snapshot.
     #[arg(long, value_name = "RECORDS", default_value_t = 100_000)]
     pub snapshot_records: u64,
@@ -227,6 +231,9 @@ async fn start<S: Calculator>(
     }
     if options.insecure {
         builder = builder.insecure();
+    }
+    if let Some(webhook) = &options.webhook {
+        builder = builder.feed(crate::log::feed::<S>(webhook.clone(), options.groups));
     }
     options.groups.apply(builder, service).start().await
 }

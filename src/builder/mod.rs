@@ -1,6 +1,7 @@
 //! Builds a node from the default parts: log and snapshots on the local disk, and gRPC between nodes.
 
 mod checks;
+mod feeds;
 mod groups;
 mod history;
 mod storage;
@@ -14,6 +15,7 @@ use std::{fmt, io};
 use futures_util::future::BoxFuture;
 use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
+use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::Hosting;
@@ -23,6 +25,7 @@ use lovebird_core::ports::limits::Limits;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Endpoint, Health};
 use lovebird_core::service::{Model, Service};
+use lovebird_feeds::runner::{Plan, Runner};
 use lovebird_storage::{Compression, DataDirectory, ExpectedIdentity, Origin, RealDisk, SnapshotOptions};
 use lovebird_transport::{GrpcTransport, Security, Tls, serve};
 use tokio::net::TcpListener;
@@ -69,6 +72,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(1);
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
 /// | replace a lost disk | [`NodeBuilder::replace`] |
 /// | split a service into many logs | [`NodeBuilder::groups`] |
+/// | pass the log on to other systems | [`NodeBuilder::feed`] |
 ///
 /// You must set [`NodeBuilder::cluster`], [`NodeBuilder::id`], [`NodeBuilder::listen`], [`NodeBuilder::data_dir`], and either members or
 /// nodes to join. All other settings have defaults. To start a node again, use the same settings.
@@ -93,6 +97,7 @@ struct Settings {
     snapshot_options: SnapshotOptions,
     options: Options,
     groups: GroupSettings,
+    feeds: Plan,
 }
 
 impl<S: Service> NodeBuilder<S> {
@@ -311,12 +316,14 @@ impl<S: Service> NodeBuilder<S> {
             options.build = runtime::blocking(history::build_of_executable).await;
         }
         let security = self.settings.security();
-        let (parts, hosting, listener) = self.settings.open(S::MODEL).await?;
-        let groups =
-            hosting.iter().flat_map(|hosting| &hosting.definitions).map(|name| u64::from(name.count.max(1)));
+        let (parts, hosting, feeds, listener) = self.settings.open(S::MODEL).await?;
+        let names =
+            hosting.iter().flat_map(|hosting| &hosting.definitions).filter(|name| name.name != FEEDS_NAME);
+        let groups = names.map(|name| u64::from(name.count.max(1)));
         options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
-        let node = Node::open_with((self.make)(), parts, options, hosting).await?;
+        let node = Node::open_with_extras((self.make)(), parts, options, hosting, feeds.extras()).await?;
         node.replay_with(move || (self.make)());
+        feeds.start(&node.access());
         let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
         let (served, measured) = (node.clone(), node.clone());
         node.attach(runtime::spawn(async move {
@@ -344,7 +351,7 @@ impl<S: Service> NodeBuilder<S> {
 }
 
 /// What a node needs to start, and its socket.
-type Opened = (Parts, Option<Hosting>, TcpListener);
+type Opened = (Parts, Option<Hosting>, Arc<Runner>, TcpListener);
 
 impl Settings {
     fn security(&self) -> Security {
@@ -362,6 +369,7 @@ impl Settings {
             let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;
             check(&cluster, &data_dir, id, &members, &contacts)?;
             let definitions = self.groups.definitions()?;
+            self.feeds.check_on_node(&definitions)?;
             let if_empty = match (replaces, contacts.is_empty()) {
                 (true, _) => IfEmpty::Replace,
                 (false, true) => IfEmpty::Form,
@@ -409,7 +417,6 @@ impl Settings {
                 move || open_storage(&data_dir, &expected, incarnation, cluster_key, self.snapshot_options);
             let (directory, log, snapshots, stores) = runtime::blocking(storage).await?;
             let rebalances = self.groups.rebalances;
-            let hosting = (!definitions.is_empty()).then(|| Hosting { definitions, stores, rebalances });
             let parts = Parts {
                 identity: directory.identity().clone(),
                 group: GROUP,
@@ -422,7 +429,8 @@ impl Settings {
                 transport,
                 guard: Box::new(directory),
             };
-            Ok((parts, hosting, listener))
+            let (feeds, hosting) = self.feeds.prepare(&parts, Hosting { definitions, stores, rebalances });
+            Ok((parts, hosting, feeds, listener))
         })
     }
 }

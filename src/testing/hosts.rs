@@ -128,9 +128,11 @@ impl<S: Service> Cluster<S> {
         (self.starts, self.is_virtual) = (self.starts + 1, runtime::is_virtual());
         let (host, mut definitions) = (&self.hosts[&id], (self.define)(id));
         definitions.iter_mut().for_each(|name| name.replicas = self.replicas.or(name.replicas));
+        let plan = self.plan(id);
+        plan.check_on_node(&definitions)?;
         let missing = if host.has_log { IfMissing::Refuse } else { IfMissing::Create };
         let mut log_options = LogOptions { missing, prepare: Prepare::Reserve, ..LogOptions::default() };
-        if !definitions.is_empty() {
+        if !definitions.is_empty() || plan.has_registry() {
             log_options.segment_bytes = GROUPS_SEGMENT_BYTES;
         }
         let (members, contacts) = self.members_and_contacts(id);
@@ -144,12 +146,13 @@ impl<S: Service> Cluster<S> {
         parts.if_empty = if_empty;
         let (stores, rebalances) = (Arc::new(stores), self.rebalances);
         self.host_mut(id).stores = Some((Arc::downgrade(&parts.log), Arc::downgrade(&stores)));
-        let hosting = (!definitions.is_empty()).then(|| Hosting { definitions, stores, rebalances });
+        let (feeds, hosting) = plan.prepare(&parts, Hosting { definitions, stores, rebalances });
         let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.options.wall_clock);
         let options = Options { wall_clock, ..self.options };
         let make = self.make.clone();
-        let node = Node::open_with(make(id), parts, options, hosting).await?;
+        let node = Node::open_with_extras(make(id), parts, options, hosting, feeds.extras()).await?;
         node.replay_with(move || make(id));
+        feeds.start(&node.access());
         if let time @ 1.. = self.advanced_time_ns.load(Ordering::Relaxed) {
             node.advance_log_time(time);
         }
@@ -195,7 +198,8 @@ impl<S: Service> Cluster<S> {
             .heartbeat(options.heartbeat)
             .election_timeout(options.election)
             .snapshot_every(options.snapshot_records, options.snapshot_bytes)
-            .keep_records(options.keep_records);
+            .keep_records(options.keep_records)
+            .with_feeds(self.plan(id));
         members.into_iter().fold(builder.join(contacts), |builder, (id, address)| builder.member(id, address))
     }
 

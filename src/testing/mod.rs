@@ -66,6 +66,7 @@
 //! In both modes, two runs of a test may differ, because election timeouts are random. To search thousands of schedules and to replay a
 //! failure, use the simulator (`lovebird-simulation`).
 
+mod feeds;
 mod groups;
 mod hosts;
 mod network;
@@ -124,6 +125,8 @@ pub struct Cluster<S> {
     names: Vec<(String, groups::Compare<S>)>,
     /// The number of replicas for all names, if the test has chosen one.
     replicas: Option<u32>,
+    #[doc(hidden)]
+    pub feeds: Vec<feeds::Declare>,
     hosts: BTreeMap<NodeId, Host>,
     /// `None` if network and disks are in memory.
     machine: Option<Machine<S>>,
@@ -185,6 +188,7 @@ impl<S: Service> Cluster<S> {
             rebalances: false,
             names: Vec::new(),
             replicas: None,
+            feeds: Vec::new(),
             hosts: (1..=size).map(|id| (id, Host::new(format!("node-{id}"), id))).collect(),
             machine: None,
             clocks: BTreeMap::new(),
@@ -210,6 +214,7 @@ impl<S: Service> Cluster<S> {
         }
         self.options.listens_before_founding = listens;
         self.wait_for_groups().await;
+        self.wait_for_feeds().await;
         self
     }
 

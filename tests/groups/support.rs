@@ -12,7 +12,7 @@ use lovebird::{
 };
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::GroupDefinition;
-use lovebird_tests::in_memory::{LONG, Sum, operator, until};
+use lovebird_tests::in_memory::{LONG, Sum, until};
 use lovebird_transport::MemoryNetwork;
 
 use super::service::{Counts, Get, count};
@@ -62,7 +62,6 @@ pub trait Groups {
     /// Starts a new node, and adds it as a voter.
     async fn add(&mut self, node: NodeId);
     async fn change(&self, change: Change);
-    fn operator(&self) -> Operator;
     /// A client of [`NAME`].
     async fn counts(&self) -> GroupClient<Counts>;
     /// The newest directory of any node.
@@ -111,10 +110,6 @@ impl Groups for Cluster {
 
     async fn change(&self, change: Change) {
         self.operator().change(change, None, |_| {}).await.unwrap();
-    }
-
-    fn operator(&self) -> Operator {
-        operator(self, &self.nodes.keys().copied().collect::<Vec<_>>())
     }
 
     async fn counts(&self) -> GroupClient<Counts> {

@@ -70,7 +70,7 @@ impl Fixture {
     }
 }
 
-fn unpack(from: &Path, to: &Path) {
+pub fn unpack(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());

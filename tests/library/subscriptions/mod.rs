@@ -5,3 +5,4 @@ mod purged_records;
 mod whole_state;
 mod failover;
 mod unreadable_state;
+mod unread;

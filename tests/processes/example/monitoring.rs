@@ -45,9 +45,13 @@ fn the_metrics_are_those_of_the_table_and_of_the_grafana_dashboard() {
     let mut served = metric_names(&text);
     // The tests of TLS check this metric.
     served.insert("lovebird_certificate_expiry_timestamp_seconds");
-    // Only a node with many groups serves these.
+    // Only a node with many groups or with feeds serves these.
     let defined = metric_names(include_str!("../../../core/src/monitoring/metrics.rs"));
-    served.extend(defined.into_iter().filter(|name| name.contains("_group") || name.contains("_limited_")));
+    served.extend(
+        defined
+            .into_iter()
+            .filter(|name| ["_group", "_limited_", "_feed_"].iter().any(|part| name.contains(part))),
+    );
     assert_eq!(served, metric_names(include_str!("../../../docs/monitoring.md")));
     assert_eq!(served, metric_names(include_str!("../../../docs/grafana.json")));
 }

@@ -19,6 +19,7 @@ PUBLISHED = {
     "lovebird-core": "core",
     "lovebird-storage": "storage",
     "lovebird-transport": "transport",
+    "lovebird-feeds": "feeds",
     "lovebird": ".",
     "lovebird-tool": "tool",
     "lovebird-simulation": "simulation",

@@ -14,6 +14,7 @@ pub mod ports;
 pub mod process;
 pub mod program;
 pub mod soak;
+pub mod webhook;
 pub mod wait;
 
 pub use cluster::Cluster;

@@ -1,5 +1,6 @@
 //! Command line arguments.
 
+mod feeds;
 mod groups;
 
 use std::net::SocketAddr;
@@ -12,6 +13,7 @@ use lovebird::directory::MOVES_AT_ONCE;
 use lovebird::{MembershipVersion, NodeId};
 
 use crate::output::Format;
+pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 
 const EXIT_CODES: &str =
@@ -181,6 +183,11 @@ pub(crate) enum Online {
         all: bool,
         #[command(subcommand)]
         change: Option<GroupsCommand>,
+    },
+    /// Shows how far each feed has come in each group. Pauses, resumes, skips, resets and removes feeds.
+    Feeds {
+        #[command(subcommand)]
+        change: Option<FeedsCommand>,
     },
     /// Spreads groups and leaders evenly over the nodes, and waits for that. After Ctrl-C, the cluster continues by itself.
     Rebalance {

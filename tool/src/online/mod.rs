@@ -10,6 +10,7 @@ mod export;
 mod backups;
 mod partial_file;
 mod groups;
+mod feeds;
 mod history;
 mod audit;
 mod live;
@@ -180,6 +181,8 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Members(_) => members::run(cluster).await,
         Online::Groups { change: Some(change), .. } => change_groups(cluster, change, output).await,
         Online::Groups { selection, all, .. } => groups::list(cluster, selection.as_deref(), all).await,
+        Online::Feeds { change: Some(change) } => feeds::change(cluster, change).await,
+        Online::Feeds { change: None } => feeds::list(cluster).await,
         Online::Rebalance { stop: true, .. } => groups::stop_rebalance(cluster, output).await,
         Online::Rebalance { at_once, .. } => groups::rebalance(cluster, at_once, output).await,
         Online::Transfer { node, .. } => match &cluster.target {

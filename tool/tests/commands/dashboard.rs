@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use lovebird_tests::harness::process::Process;
+use lovebird_tests::harness::webhook::Receiver;
 use lovebird_tests::harness::{Cluster, Http, Load, WAIT_TIMEOUT, ports, until};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
@@ -118,6 +119,26 @@ fn the_page_shows_a_map_of_groups_and_leaders() {
     if let Some(file) = std::env::var_os("LOVEBIRD_GROUPS_SCREENSHOT") {
         browser.screenshot(file.as_ref());
     }
+}
+
+#[test]
+#[ignore = "needs Chromium; `.ci/run` runs it"]
+fn the_page_shows_a_feed_and_its_error_as_text() {
+    let receiver = Receiver::start();
+    receiver.answer(500);
+    let cluster = Cluster::start_shared(3, &["--webhook", &receiver.url()]);
+    let (_tool, http) = start_dashboard(&cluster, 1);
+    let mut browser =
+        Browser::open(&format!("http://{}/", http.address()), &cluster.directory().join("browser"));
+    cluster.propose(1, "x+=1");
+    browser.wait_for("['webhook', 'failing', 'Error <b>later</b>'].every((text) => byId('feeds').innerText.includes(text))");
+    if let Some(file) = std::env::var_os("LOVEBIRD_FEEDS_SCREENSHOT") {
+        browser.screenshot(file.as_ref());
+    }
+    receiver.answer(200);
+    browser.wait_for(
+        "byId('feeds').innerText.includes('running') && !byId('feeds').innerText.includes('later')",
+    );
 }
 
 /// A headless Chromium with one page. It takes commands of the DevTools protocol on the file descriptors 3 and 4.

@@ -16,5 +16,6 @@ mod upgrades;
 mod tls;
 mod backups;
 mod dashboard;
+mod feeds;
 mod groups;
 mod history;

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lovebird::{Health, NodeId, Report, Role, Timings};
+use lovebird::feeds::FeedOperator;
+use lovebird::{Health, NodeId, Operator, Report, Role, Timings};
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
 use super::grid::Grid;
 use super::poller::{PolledNode, Poller};
 use crate::failure::Failure;
-use crate::online::Cluster;
 use crate::online::groups::GroupMap;
+use crate::online::{Cluster, feeds};
 use crate::render;
 
 /// Pause between two polls of the nodes.
@@ -20,6 +21,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two maps of the groups; and the same while the cluster has only one group.
 const GROUPS_INTERVAL: Duration = Duration::from_secs(1);
 const NO_GROUPS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A node waits up to a second for the figures of groups that it does not hold.
+const FEEDS_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Number of points in a curve: five minutes.
 const POINTS_MAX: usize = 600;
@@ -42,6 +46,8 @@ pub(super) struct View {
     pub(super) nodes: Vec<Lane>,
     /// `None` if the cluster has only one group, or if no node shows the groups.
     pub(super) groups: Option<Grid>,
+    /// Those that have stopped come first.
+    feeds: Vec<feeds::Row>,
     /// Oldest first.
     pub(super) history: VecDeque<Point>,
     /// Newest first.
@@ -136,6 +142,11 @@ impl<'a> Observer<'a> {
             Instant::now() + if matches!(map, Ok(None)) { NO_GROUPS_INTERVAL } else { GROUPS_INTERVAL };
         // The lanes show why the nodes have no answer.
         self.view.groups = map.ok().flatten().map(|map| Grid::of(&map));
+        let nodes = Operator::over(&self.poller.cluster.transport, addresses.into_iter().take(1))
+            .with_timeout(Duration::ZERO);
+        let feeds = runtime::timeout(FEEDS_TIMEOUT, FeedOperator::new(&nodes).glance()).await;
+        self.view.feeds = feeds::rows(&feeds.ok().and_then(Result::ok).unwrap_or_default());
+        self.view.feeds.sort_by_key(|row| !row.is_stopped());
     }
 
     async fn update(&mut self) {

@@ -114,6 +114,29 @@ function drawGroups(groups) {
   );
 }
 
+// A name with thousands of groups would fill the page.
+const FEED_ROWS_MAX = 100;
+
+function drawFeeds(feeds) {
+  byId("feeds").hidden = !feeds.length;
+  byId("feeds-summary").textContent = feeds.length > FEED_ROWS_MAX ? `The first ${FEED_ROWS_MAX} of ${count(feeds.length)} rows.` : "";
+  const row = ({ feed, kind, source, group, node, state, cursor, lag_records, lag_seconds, held_bytes, hold_bytes, last_error }) => {
+    const cell = (content, detail) => html("td", {}, content, html("small", {}, detail || ""));
+    const cells = [
+      cell(html("b", {}, feed), kind),
+      cell(html("span", { class: "badge" }, state)),
+      cell(`${source ? `${source}/` : ""}${group ?? "–"}`),
+      ...[node, cursor].map((number) => cell(count(number))),
+      cell(count(lag_records), duration(lag_seconds * 1e6)),
+      cell(size(held_bytes), `of ${size(hold_bytes)}`),
+    ];
+    const isStopped = ["failing", "lost"].includes(state);
+    const notes = isStopped ? [html("tr", {}, html("td", { class: "trouble", colspan: cells.length }, last_error))] : [];
+    return html("tbody", { "data-state": isStopped ? "down" : state == "running" ? "healthy" : "degraded" }, html("tr", {}, ...cells), ...notes);
+  };
+  byId("feed-rows").replaceChildren(byId("feed-rows").tHead, ...feeds.slice(0, FEED_ROWS_MAX).map(row));
+}
+
 function eventRow({ time_ms, nodes, is_warning, text }) {
   const time = new Date(time_ms);
   const isToday = time.toDateString() === new Date().toDateString();
@@ -149,6 +172,7 @@ function draw(view) {
   drawChart(byId("latency-chart"), points, seconds, ["mean_reply_us", "longest_reply_us"], duration);
   byId("lanes").replaceChildren(byId("lanes").tHead, ...view.nodes.map((node) => lane(node, points)));
   drawGroups(view.groups);
+  drawFeeds(view.feeds);
   // The list stays untouched until it changes, so that the user can select its text.
   if (shownEvents !== JSON.stringify(view.events)) {
     shownEvents = JSON.stringify(view.events);

@@ -1,0 +1,61 @@
+//! Lovebird's feeds: other systems and other groups live off a log. Programs use this crate as `lovebird::feeds`, and its guide is
+//! `lovebird::guide::feeds`.
+//!
+//! A [`Source`] and a destination make a [`Feed`]:
+//!
+//! | call | delivers | who stores the cursor |
+//! |---|---|---|
+//! | [`Source::exactly_once`] | into a [`Sink`] | the sink, with the effect |
+//! | [`Source::at_least_once`] | to any function, with a stable [`ItemId`] | the cluster |
+//! | [`Source::link`] | exactly once into other groups | those groups, unseen by their state machine |
+//! | [`Source::view`] | exactly once into a [`Sink`] on each node | the sink |
+//!
+//! # How it works
+//!
+//! One rule gives exactly-once: **the cursor is stored with the effect, and only if the stored cursor is the one that the batch follows.**
+//! So a *pump* needs no state: it reads the cursor, follows the log, and delivers. Two pumps at once do no harm. Choosing the leader of
+//! the source group for this work only saves effort.
+//!
+//! | module | job |
+//! |---|---|
+//! | `source`, `feed`, `sink`, `view` | what a program declares |
+//! | `pump` | the loop for one feed and one group |
+//! | `outlets` | the kinds of delivery |
+//! | `isolation` | the thread that runs a feed's own code |
+//! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
+//! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
+//! | `operators` | status and changes |
+#![forbid(unsafe_code)]
+
+pub mod conformance;
+mod cursor;
+mod feed;
+mod in_memory;
+mod isolation;
+mod on_one_node;
+mod operators;
+mod outlets;
+mod place;
+mod pump;
+mod registry;
+#[doc(hidden)]
+pub mod runner;
+mod sink;
+mod source;
+mod view;
+
+pub use cursor::{Cursor, InvalidCursor, ItemId, SourceId};
+pub use feed::Feed;
+pub use in_memory::InMemory;
+#[doc(hidden)]
+pub use lovebird_core::service::Service;
+pub use operators::{FeedOperator, FeedStatus, GroupProgress};
+pub use registry::{Kind, Mode, Start};
+pub use sink::{Batch, CursorMoved, Sink, SinkError};
+pub use source::{FIRST, Source, commands, events};
+pub use view::{View, ViewBehind};
+
+/// Locks a mutex whose value stays valid after a panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

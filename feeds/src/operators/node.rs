@@ -1,0 +1,166 @@
+//! A node's side of the operators' calls, and the metrics.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::node::access::{FeedFigures, NodeAccess};
+use lovebird_core::ports::extension::Backlog;
+use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::Read;
+
+use super::{Change, FeedStatus, GroupProgress, Question, decode, encode};
+use crate::place::Place;
+use crate::registry::{Command, Definition, Lane, Registry};
+use crate::runner::board::Board;
+use crate::{Feed, Mode, Start};
+
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time that a node waits for other nodes, at each of two steps. Operators wait longer for the node.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A feed of the registry or of this node's program, with a lane for each source group.
+struct Listed {
+    status: FeedStatus,
+    lanes: Vec<(u32, Lane)>,
+}
+
+fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) -> Vec<Listed> {
+    let listed = |name: &str, definition: &Definition, mode, hold_bytes, lane: &dyn Fn(u32) -> Lane| {
+        let (source, kind, error) =
+            (definition.source.clone(), definition.kind.clone(), board.complaint(name));
+        let count = place.ids(&source).filter(|_| mode != Mode::Removed).map_or(0, |ids| ids.len() as u32);
+        let lanes = (0..count)
+            .filter(|number| definition.reads(*number))
+            .map(|number| (number, lane(number)))
+            .collect();
+        Listed {
+            status: FeedStatus {
+                name: name.to_owned(),
+                source,
+                kind,
+                mode,
+                hold_bytes,
+                error,
+                groups: Vec::new(),
+            },
+            lanes,
+        }
+    };
+    let registered = registry.feeds.iter().map(|(name, entry)| {
+        listed(name, &entry.definition, entry.mode, entry.hold_bytes, &|number| entry.lane(number).clone())
+    });
+    let others = own
+        .iter()
+        .filter(|feed| feed.view.is_some() || !registry.feeds.contains_key(&feed.name))
+        .map(|feed| {
+            let of_view = |number| feed.view.as_ref()?.borrow().get(&number).cloned();
+            let lane = |number| of_view(number).unwrap_or(Lane { start: feed.start, ..Lane::default() });
+            listed(&feed.name, &feed.definition, Mode::Running, feed.hold_bytes, &lane)
+        });
+    registered.chain(others).collect()
+}
+
+fn progress(group: u32, lane: Lane, backlog: Option<Backlog>) -> GroupProgress {
+    // No pump notices this while the feed is paused, or its process is down.
+    let needs_records = lane.checkpoint.is_some() || lane.now.is_some() || lane.start == Start::First;
+    let is_purged = needs_records && backlog.is_some_and(|backlog| backlog.is_purged);
+    let (cursor, is_known_lost) =
+        (lane.index(), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
+    let purged = (is_purged && !is_known_lost)
+        .then(|| format!("the feed is lost: the log no longer has record {}", cursor + 1));
+    GroupProgress {
+        group,
+        node: lane.node,
+        cursor,
+        lag_records: backlog.map(|backlog| backlog.end.index().saturating_sub(cursor)),
+        lag: Duration::from_nanos(backlog.and_then(|backlog| backlog.age_ns).unwrap_or(0)),
+        held_bytes: backlog.map_or(0, |backlog| backlog.bytes),
+        is_stopped: is_purged || lane.trouble.is_some(),
+        is_lost: is_purged || is_known_lost,
+        failing_record: lane.trouble.and_then(|trouble| trouble.record),
+        last_error: purged.or(lane.last_error),
+        skipped: lane
+            .skips
+            .into_iter()
+            .map(|(record, stamp)| (record, SystemTime::UNIX_EPOCH + Duration::from_nanos(stamp)))
+            .collect(),
+    }
+}
+
+pub(crate) async fn answer(
+    place: &Place,
+    board: &Board,
+    own: &[Arc<Feed>],
+    question: &[u8],
+) -> Result<Bytes, String> {
+    let Question::Status { is_fresh } = decode(question)?;
+    let mut registry = Registry::default();
+    if place.ids(FEEDS_NAME).is_some() {
+        // Without a majority, old figures are better than none.
+        let client = place.registry().await?.with_timeout(ASK_TIMEOUT);
+        let answered = match client.query(None, if is_fresh { Read::Linearizable } else { Read::Stale }).await
+        {
+            Err(_) => client.query(None, Read::Stale).await,
+            fresh => fresh,
+        };
+        registry = answered.map_err(|error| error.to_string())?.answer.unwrap_or_default();
+    }
+    let (mut feeds, deadline) = (Vec::new(), Instant::now() + ASK_TIMEOUT);
+    for Listed { status, lanes } in list(place, board, &registry, own) {
+        let source = &status.source;
+        let describe = |(group, lane): (u32, Lane)| async move {
+            let backlog =
+                runtime::timeout(Instant::now().until(deadline), place.backlog(source, group, lane.index()))
+                    .await;
+            progress(group, lane, backlog.ok().and_then(Result::ok))
+        };
+        let groups = stream::iter(lanes).map(describe).buffered(256).collect().await;
+        feeds.push(FeedStatus { groups, ..status });
+    }
+    Ok(encode(&feeds))
+}
+
+/// An error makes the operator try again, so a final refusal is an answer.
+pub(crate) async fn obey(place: &Place, change: &[u8]) -> Result<Bytes, String> {
+    let Change { feed, id, order } = decode(change)?;
+    if place.ids(FEEDS_NAME).is_none() {
+        return Ok(encode(&Err::<(), _>("the cluster has no feeds that take orders")));
+    }
+    tracing::info!(feed, ?order, "an operator changes a feed");
+    let committed = place.registry().await?.propose(Command::Order { feed, id, order }).await;
+    Ok(encode(&committed.map_err(|error| error.to_string())?.reply.map(drop)))
+}
+
+/// Each node answers for the groups that it leads, and for its views. So the sum over the nodes counts each group once.
+pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Board, own: &[Arc<Feed>]) {
+    loop {
+        for Listed { status, lanes } in list(place, board, &board.registry(), own) {
+            let first = place.ids(&status.source).map_or(0, |ids| ids.start);
+            let trouble = status.error.map(|error| format!("the feed {} cannot start: {error}", status.name));
+            let mut figures =
+                FeedFigures { stopped: trouble.is_some().into(), trouble, ..FeedFigures::default() };
+            let is_mine = |group: u32| {
+                status.kind == crate::Kind::View
+                    || node.replica(first + group).is_some_and(|replica| replica.leads)
+            };
+            for (group, lane) in lanes.into_iter().filter(|(group, _)| is_mine(*group)) {
+                let backlog = node.backlog(first + group, lane.index());
+                let progress = progress(group, lane, backlog);
+                figures.lag_records += progress.lag_records.unwrap_or(0);
+                figures.lag = figures.lag.max(progress.lag);
+                figures.held_bytes += progress.held_bytes;
+                if let Some(error) = progress.last_error.filter(|_| progress.is_stopped) {
+                    figures.stopped += 1;
+                    figures.trouble =
+                        Some(format!("the feed {} has stopped in group {group}: {error}", status.name));
+                }
+            }
+            node.publish(&status.name, figures);
+        }
+        runtime::sleep(PUBLISH_INTERVAL).await;
+    }
+}

@@ -1,0 +1,80 @@
+//! Delivers into a [`Sink`], which stores the cursor.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use lovebird_core::format::position::Position;
+
+use super::items::Decoder;
+use super::{Failure, Input, Outlet, Pipe, Surroundings};
+use crate::registry::Checkpoint;
+use crate::{Batch, Cursor, Sink};
+
+pub(crate) struct ExactlyOnce<T, K> {
+    decoder: Decoder<T>,
+    sink: K,
+}
+
+struct SinkPipe<T, K> {
+    outlet: Arc<ExactlyOnce<T, K>>,
+    lane: Surroundings,
+    /// What the sink has, as far as this pump knows.
+    stored: Option<Cursor>,
+}
+
+impl<T, K> ExactlyOnce<T, K> {
+    pub(crate) fn new(decoder: Decoder<T>, sink: K) -> Self {
+        ExactlyOnce { decoder, sink }
+    }
+}
+
+impl<T: Send + 'static, K: Sink<T>> Outlet for ExactlyOnce<T, K> {
+    fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
+        Box::new(SinkPipe { outlet: self, lane, stored: None })
+    }
+}
+
+impl<T: Send + 'static, K: Sink<T>> SinkPipe<T, K> {
+    async fn read_cursor(&mut self) -> Result<(), Failure> {
+        let (outlet, source) = (self.outlet.clone(), self.lane.source.clone());
+        self.stored =
+            self.lane.isolation.run(async move { Ok(outlet.sink.cursor(&source).await?) }.boxed()).await?;
+        Ok(())
+    }
+
+    fn position(&self) -> Option<Position> {
+        self.stored.filter(|cursor| cursor.epoch == self.lane.epoch).map(Cursor::position)
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
+    async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure> {
+        self.read_cursor().await?;
+        if self.stored.is_some_and(|cursor| cursor.epoch > self.lane.epoch) {
+            return Err(Failure::Lost(
+                "the sink has a cursor from a reset that this cluster does not know".to_owned(),
+            ));
+        }
+        let passed = checkpoint.filter(|checkpoint| checkpoint.mark == self.mark());
+        Ok(passed.map(|checkpoint| checkpoint.position).or(self.position()))
+    }
+
+    async fn deliver(&mut self, input: Input, end: Position) -> Result<(), Failure> {
+        let (outlet, source, after) = (self.outlet.clone(), self.lane.source.clone(), self.stored);
+        let cursor = Cursor { epoch: self.lane.epoch, position: end };
+        let is_beginning = self.position().is_none() || matches!(input, Input::State { .. });
+        let delivery = async move {
+            let items = outlet.decoder.items(&source, input)?;
+            Ok(outlet.sink.deliver(Batch { source, after, cursor, is_beginning, items }).await?)
+        };
+        self.lane.isolation.run(delivery.boxed()).await?;
+        self.stored = Some(cursor);
+        Ok(())
+    }
+
+    fn mark(&self) -> u64 {
+        self.position().map_or(0, |position| position.digest().max(1))
+    }
+}

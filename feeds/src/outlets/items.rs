@@ -1,0 +1,94 @@
+//! Turns records into the items of a feed. This runs the user's decoding, so it belongs on the feed's thread.
+
+use std::sync::Arc;
+
+use lovebird_core::client::subscription::reader::RawRecord;
+use lovebird_core::format::codec::Data;
+use lovebird_core::service::state_machine::Snapshot;
+
+use super::{Failure, Input};
+use crate::{ItemId, SourceId};
+
+type ReadRecord<T> = fn(RawRecord, &mut dyn FnMut(T)) -> Result<(), String>;
+type ReadState<T> = Arc<dyn Fn(u32, &[u8], &mut dyn FnMut(T)) -> std::io::Result<()> + Send + Sync>;
+
+pub(crate) struct Decoder<T> {
+    pub(crate) reads_events: bool,
+    record: ReadRecord<T>,
+    state: Option<ReadState<T>>,
+}
+
+impl<T> Clone for Decoder<T> {
+    fn clone(&self) -> Self {
+        Decoder { state: self.state.clone(), ..*self }
+    }
+}
+
+impl<T: Data> Decoder<T> {
+    pub(crate) fn commands() -> Self {
+        let record: ReadRecord<T> = |record, push| {
+            record.command().map(push).map_err(|error| format!("cannot decode its command: {error}"))
+        };
+        Decoder { reads_events: false, record, state: None }
+    }
+
+    pub(crate) fn events() -> Self {
+        let record: ReadRecord<T> = |record, push| {
+            record
+                .events()
+                .try_for_each(|event| event.map(&mut *push))
+                .map_err(|error| format!("cannot decode its events: {error}"))
+        };
+        Decoder { reads_events: true, record, state: None }
+    }
+}
+
+impl<T: 'static> Decoder<T> {
+    pub(crate) fn with_state<S: Snapshot, I: IntoIterator<Item = T>>(
+        self,
+        items: impl Fn(S) -> I + Send + Sync + 'static,
+    ) -> Self {
+        let read = move |version, bytes: &[u8], push: &mut dyn FnMut(T)| {
+            lovebird_core::client::subscription::reader::decode_state(version, bytes)
+                .map(|state| items(state).into_iter().for_each(push))
+        };
+        Decoder { state: Some(Arc::new(read)), ..self }
+    }
+
+    pub(super) fn items(&self, source: &SourceId, input: Input) -> Result<Vec<(ItemId, T)>, Failure> {
+        let first = ItemId {
+            feed: source.digest(&[]) as u32,
+            group: source.group(),
+            index: 0,
+            number: 0,
+            term: 0,
+            time_ns: 0,
+        };
+        let mut items = Vec::new();
+        let mut push = |id: &mut ItemId, item| {
+            items.push((*id, item));
+            id.number += 1;
+        };
+        match (input, &self.state) {
+            (Input::Records(records), _) => {
+                for record in records {
+                    let mut id =
+                        ItemId { index: record.index, term: record.term, time_ns: record.time_ns, ..first };
+                    (self.record)(record, &mut |item| push(&mut id, item)).map_err(Failure::Refused)?;
+                }
+            }
+            (Input::State { index, version, bytes }, Some(read)) => {
+                let mut id = ItemId { index, ..first };
+                let read = read(version, &bytes, &mut |item| push(&mut id, item));
+                read.map_err(|error| Failure::Refused(format!("cannot decode the state: {error}")))?;
+            }
+            (Input::State { .. }, None) => {
+                return Err(Failure::Refused(
+                    "the feed must begin with a state, but its source no longer calls `starting_with_state`"
+                        .to_owned(),
+                ));
+            }
+        }
+        Ok(items)
+    }
+}

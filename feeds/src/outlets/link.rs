@@ -1,0 +1,175 @@
+//! Delivers into other groups. Each of them stores a [cursor](LinkCursor), and admits only the command that follows it.
+//!
+//! A pump continues at the checkpoint, and leaves out the commands that a target has already. It asks a target for its cursor only when it
+//! has something to send there, so idle targets sleep on. The mark is the number of all commands.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use lovebird_core::format::codec::{Bincode, Codec, Data};
+use lovebird_core::format::directory::group_of;
+use lovebird_core::format::link::{LinkCursor, LinkId};
+use lovebird_core::format::position::Position;
+use lovebird_core::format::record::PAYLOAD_BYTES_MAX;
+
+use super::items::Decoder;
+use super::{Failure, Input, Outlet, Pipe, Surroundings};
+use crate::SourceId;
+use crate::place::{AnyClient, Groups};
+use crate::registry::Checkpoint;
+
+/// A request ends with the command that reaches one of these limits.
+const REQUEST_BYTES: usize = 1 << 20;
+const REQUEST_COMMANDS: usize = 1 << 14;
+
+/// Encoded commands, each with the log index of the record that has caused it.
+type Commands = Vec<(u64, Vec<u8>)>;
+
+/// Returns the commands for each of so many target groups.
+type Route = dyn Fn(&SourceId, Input, u32) -> Result<BTreeMap<u32, Commands>, Failure> + Send + Sync;
+
+pub(crate) struct Link {
+    target: String,
+    route: Box<Route>,
+}
+
+struct LinkPipe {
+    outlet: Arc<Link>,
+    lane: Surroundings,
+    id: LinkId,
+    cursors: BTreeMap<u32, LinkCursor>,
+    /// The checkpoint, until the first batch has shown whether the source still has the same log.
+    resumed: Option<Checkpoint>,
+    total: u64,
+}
+
+impl Link {
+    pub(crate) fn new<T: 'static, P: Data, I: IntoIterator<Item = P>>(
+        decoder: Decoder<T>,
+        target: String,
+        map: impl Fn(T) -> I + Send + Sync + 'static,
+        key: fn(&P) -> &[u8],
+    ) -> Link {
+        let route = move |source: &SourceId, input, count| {
+            let mut routed = BTreeMap::<u32, Commands>::new();
+            for (id, item) in decoder.items(source, input)? {
+                for command in map(item) {
+                    routed
+                        .entry(group_of(key(&command), count))
+                        .or_default()
+                        .push((id.index, encode(&command)?));
+                }
+            }
+            Ok(routed)
+        };
+        Link { target, route: Box::new(route) }
+    }
+}
+
+fn encode(command: &impl Data) -> Result<Vec<u8>, Failure> {
+    match Bincode::encode(command) {
+        Ok(bytes) if bytes.len() <= PAYLOAD_BYTES_MAX => Ok(bytes),
+        Ok(bytes) => Err(Failure::Refused(format!(
+            "a command has {} bytes, at most {PAYLOAD_BYTES_MAX} are allowed",
+            bytes.len()
+        ))),
+        Err(error) => Err(Failure::Refused(format!("a command cannot be encoded: {error}"))),
+    }
+}
+
+impl Outlet for Link {
+    fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
+        let salt = [u64::from(lane.source.group()), lane.epoch].map(u64::to_le_bytes);
+        let id = LinkId::from_hash(lane.source.digest(salt.as_flattened()));
+        Box::new(LinkPipe { outlet: self, lane, id, cursors: BTreeMap::new(), resumed: None, total: 0 })
+    }
+}
+
+/// The groups of a backup have no common moment. So after a restore, the targets may have more or fewer commands than the checkpoint says.
+async fn check_restored(targets: Groups, id: LinkId, expected: u64) -> Result<(), Failure> {
+    let total_of = |number| {
+        let client = targets.client(number);
+        async move { client?.link_cursor(id).await.map(|cursor| cursor.total) }
+    };
+    let totals = stream::iter(0..targets.count()).map(total_of).buffer_unordered(16);
+    match totals.try_collect::<Vec<u64>>().await.map_err(Failure::Unreadable)?.into_iter().sum::<u64>() {
+        total if total == expected => Ok(()),
+        total => Err(Failure::Lost(format!(
+            "after a restore, the targets have {total} commands of this link, but its source has sent {expected}"
+        ))),
+    }
+}
+
+#[async_trait]
+impl Pipe for LinkPipe {
+    async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure> {
+        self.cursors.clear();
+        (self.resumed, self.total) = (checkpoint, checkpoint.map_or(0, |checkpoint| checkpoint.mark));
+        Ok(checkpoint.map(|checkpoint| checkpoint.position))
+    }
+
+    async fn begin(&mut self, first: Position) -> Result<(), Failure> {
+        match self.resumed.take().filter(|checkpoint| checkpoint.position.log() != first.log()) {
+            Some(checkpoint) => {
+                let targets =
+                    self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
+                check_restored(targets, self.id, checkpoint.mark).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn deliver(&mut self, input: Input, _: Position) -> Result<(), Failure> {
+        let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Refused)?;
+        let (outlet, source, count) = (self.outlet.clone(), self.lane.source.clone(), targets.count());
+        let routed =
+            self.lane.isolation.run(async move { (outlet.route)(&source, input, count) }.boxed()).await?;
+        let sending = routed.iter().map(|(number, commands)| {
+            let (client, id, known) = (targets.client(*number), self.id, self.cursors.get(number).copied());
+            async move { send(client?, id, known, commands).await }
+        });
+        let results = join_all(sending).await;
+        for ((number, commands), result) in routed.iter().zip(results) {
+            let refused = |reason| {
+                Failure::Refused(format!("the target's group {number} has not taken a command: {reason}"))
+            };
+            self.cursors.insert(*number, result.map_err(refused)?);
+            self.total += commands.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn mark(&self) -> u64 {
+        self.total
+    }
+}
+
+/// Sends the commands that one target lacks. They are those of whole records.
+async fn send(
+    target: AnyClient,
+    id: LinkId,
+    known: Option<LinkCursor>,
+    commands: &[(u64, Vec<u8>)],
+) -> Result<LinkCursor, String> {
+    let mut cursor = match known {
+        Some(cursor) => cursor,
+        None => target.link_cursor(id).await?,
+    };
+    loop {
+        let earlier = commands.partition_point(|(index, _)| *index < cursor.index);
+        let up_to_cursor = commands.partition_point(|(index, _)| *index <= cursor.index);
+        let missing = &commands[up_to_cursor.min(earlier.saturating_add(cursor.within as usize))..];
+        let mut bytes = 0;
+        let count = missing.iter().take(REQUEST_COMMANDS).take_while(|(_, command)| {
+            bytes += command.len();
+            bytes - command.len() < REQUEST_BYTES
+        });
+        match &missing[..count.count()] {
+            [] => return Ok(cursor),
+            request => cursor = target.propose_linked(id, cursor, request).await?,
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The kinds of delivery, behind one interface that knows no user's type.
+
+mod at_least_once;
+mod exactly_once;
+pub(crate) mod items;
+mod link;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use lovebird_core::client::subscription::reader::RawRecord;
+use lovebird_core::format::position::Position;
+
+use crate::isolation::Isolation;
+use crate::place::Place;
+use crate::registry::Checkpoint;
+use crate::{CursorMoved, SinkError, SourceId};
+pub(crate) use at_least_once::AtLeastOnce;
+pub(crate) use exactly_once::ExactlyOnce;
+pub(crate) use link::Link;
+
+/// The destination of a feed.
+pub(crate) trait Outlet: Send + Sync {
+    fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe>;
+}
+
+/// What a pipe needs to know.
+pub(crate) struct Surroundings {
+    pub(crate) source: SourceId,
+    pub(crate) epoch: u64,
+    pub(crate) place: Arc<Place>,
+    pub(crate) isolation: Arc<Isolation>,
+}
+
+/// The destination of one pump.
+#[async_trait]
+pub(crate) trait Pipe: Send {
+    /// Finds the position after which the deliveries continue. `None` stands for the beginning. Called first, and after each failure.
+    async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure>;
+
+    /// Called when the first record after [`Pipe::resume`] has arrived.
+    async fn begin(&mut self, _first: Position) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Delivers everything up to `end`.
+    async fn deliver(&mut self, input: Input, end: Position) -> Result<(), Failure>;
+
+    /// Describes what the destination has got so far. [`Pipe::resume`] compares it with what the destination says.
+    fn mark(&self) -> u64 {
+        0
+    }
+
+    /// Whether a batch takes as long as its items one by one.
+    fn delivers_singly(&self) -> bool {
+        false
+    }
+}
+
+/// What a batch is made of.
+pub(crate) enum Input {
+    Records(Vec<RawRecord>),
+    State { index: u64, version: u32, bytes: Bytes },
+}
+
+/// Why a pump must begin again. The texts are sentences.
+pub(crate) enum Failure {
+    /// Another pump was faster.
+    Moved,
+    /// The destination has not taken the batch, or does not answer.
+    Refused(String),
+    /// The source cannot be read now.
+    Unreadable(String),
+    /// The feed cannot continue without a gap or a repeat.
+    Lost(String),
+}
+
+impl From<SinkError> for Failure {
+    fn from(error: SinkError) -> Failure {
+        if error.is::<CursorMoved>() {
+            return Failure::Moved;
+        }
+        let mut text = error.to_string();
+        for cause in
+            std::iter::successors(error.source(), |cause| cause.source()).take(8).map(ToString::to_string)
+        {
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        Failure::Refused(text)
+    }
+}

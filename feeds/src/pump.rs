@@ -1,0 +1,319 @@
+//! The loop for one feed and one source group: read the cursor, follow the log, deliver. After any failure, it begins again.
+//!
+//! A batch that fails is followed by a single record, and each success doubles the size again. So the pump comes to stand at the very
+//! record that cannot be delivered, and names it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use lovebird_core::client::subscription::reader::{Item, RawRecord, Reader};
+use lovebird_core::error::SubscribeError;
+use lovebird_core::format::entry::EntryKind;
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::format::position::Position;
+use lovebird_core::ports::runtime::{self, Instant};
+use tokio::sync::watch;
+
+use crate::isolation::Isolation;
+use crate::outlets::{Failure, Input, Pipe, Surroundings};
+use crate::place::Place;
+use crate::registry::{Checkpoint, Claim, Command, Lane, Trouble};
+use crate::runner::board::Board;
+use crate::{Feed, SourceId, Start};
+
+/// The pause after a failure doubles from the first time to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A batch ends with the record that reaches this size.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The pump looks at no more records for one batch, even if they have no items.
+const SCANNED_MAX: usize = 1 << 16;
+
+/// If items are delivered singly, a batch should take at most twice this time. That limits what a crash repeats.
+const SINGLY_TIME: Duration = Duration::from_millis(250);
+
+/// Maximum length of an error's text, in characters.
+const TEXT_MAX: usize = 1_000;
+
+/// What a pump is started with.
+pub(crate) struct Task {
+    pub(crate) feed: Arc<Feed>,
+    pub(crate) group: u32,
+    /// The id of the group and the incarnation of this node's replica. Without one, the pump reads from any node.
+    pub(crate) replica: Option<(GroupId, u64)>,
+    pub(crate) place: Arc<Place>,
+    pub(crate) board: Arc<Board>,
+    pub(crate) isolation: Arc<Isolation>,
+    /// Turns true when the pump should end. It first finishes its delivery.
+    pub(crate) stop: watch::Receiver<bool>,
+}
+
+struct Pump {
+    task: Task,
+    lane: Lane,
+    pipe: Box<dyn Pipe>,
+    /// Maximum number of records in the next batch.
+    limit: usize,
+    pause: Duration,
+    /// The first and the last record of the batch in progress.
+    batch: Option<(u64, u64)>,
+    /// The trouble is over when the destination has this record.
+    failed_at: u64,
+    /// Whether a view is lost, and begins again with the state.
+    starts_again: bool,
+}
+
+impl Task {
+    pub(crate) async fn run(mut self) {
+        let Some(lane) = self.claim().await else { return self.stopped().await };
+        let (source, place, isolation) =
+            (SourceId::new(&self.feed.name, self.group), self.place.clone(), self.isolation.clone());
+        let pipe =
+            self.feed.outlet.clone().open(Surroundings { source, epoch: lane.epoch, place, isolation });
+        let limit = if pipe.delivers_singly() { 1 } else { self.feed.batch_records };
+        let failed_at = lane
+            .trouble
+            .as_ref()
+            .map_or(0, |trouble| if trouble.is_lost { u64::MAX } else { trouble.record.unwrap_or(0) });
+        let mut pump = Pump {
+            task: self,
+            lane,
+            pipe,
+            limit,
+            pause: PAUSE_MIN,
+            batch: None,
+            failed_at,
+            starts_again: false,
+        };
+        while let Err(failure) = pump.attempt().await {
+            pump.fail(failure);
+            let pause = pump.pause;
+            pump.pause = PAUSE_MAX.min(pause * 2);
+            if pump.task.unless_stopped(runtime::sleep(pause)).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Tells the registry of this pump. Returns `None` if the pump must not deliver.
+    async fn claim(&mut self) -> Option<Lane> {
+        let (feed, place, group) = (self.feed.clone(), self.place.clone(), self.group);
+        if let Some(view) = &feed.view {
+            return Some(
+                view.borrow().get(&group).cloned().unwrap_or(Lane { start: feed.start, ..Lane::default() }),
+            );
+        }
+        let claim = async || {
+            let (registry, definition) = (place.registry().await?, feed.definition.clone());
+            let now = place.backlog(&definition.source, group, 0).await?.end;
+            let (start, hold_bytes, node) = (feed.start, feed.hold_bytes, place.id());
+            let claim = Claim { feed: feed.name.clone(), definition, start, hold_bytes, group, node, now };
+            registry
+                .propose(Command::Claim(claim))
+                .await
+                .map(|committed| committed.reply)
+                .map_err(|error| error.to_string())
+        };
+        let mut pause = PAUSE_MIN;
+        loop {
+            match self.unless_stopped(claim()).await? {
+                Ok(reply) => {
+                    self.board.complain(&feed.name, reply.as_ref().err().cloned());
+                    return reply.ok()?;
+                }
+                Err(reason) => tracing::debug!(feed = feed.name, group, "a feed cannot start yet: {reason}"),
+            }
+            self.unless_stopped(runtime::sleep(pause)).await?;
+            pause = (pause * 2).min(PAUSE_MAX / 10);
+        }
+    }
+
+    async fn stopped(&mut self) {
+        drop(self.stop.wait_for(|stop| *stop).await);
+    }
+
+    async fn unless_stopped<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.stopped() => None,
+            output = future => Some(output),
+        }
+    }
+
+    async fn reader(&self, after: Option<Position>) -> Result<Reader, Failure> {
+        let reader = match self.place.node().zip(self.replica) {
+            Some((node, (group, incarnation))) => node.reader(group, incarnation),
+            None => {
+                let groups = self.place.groups(&self.feed.definition.source).await;
+                groups.and_then(|groups| groups.client(self.group)).map_err(Failure::Unreadable)?.reader()
+            }
+        };
+        // An empty log has no identity yet.
+        Ok(match after.filter(|position| position.index() > 0) {
+            Some(position) => reader.after(position),
+            None => reader,
+        })
+    }
+}
+
+impl Pump {
+    /// Delivers until the pump is stopped.
+    async fn attempt(&mut self) -> Result<(), Failure> {
+        self.batch = None;
+        let resumed = self.pipe.resume(self.lane.checkpoint).await?.filter(|_| !self.starts_again);
+        let mut after = resumed.or(self.lane.now);
+        if after.map_or(0, Position::index) >= self.failed_at && self.lane.trouble.take().is_some() {
+            self.report();
+        }
+        if self.task.feed.view.is_some() {
+            self.lane.checkpoint = after.map(|position| Checkpoint { position, mark: self.pipe.mark() });
+            self.report();
+        }
+        if after.is_none() && self.lane.start == Start::State {
+            let mut reader = self.task.reader(None).await?.with_state();
+            let Some(Item::State { index, version, bytes }) = self.next(&mut reader).await? else {
+                return Ok(());
+            };
+            reader.accept_state(index);
+            let end = position_of(&reader)?;
+            self.pipe.deliver(Input::State { index, version, bytes }, end).await?;
+            (after, self.starts_again) = (Some(end), false);
+            self.advance(end);
+        }
+        let reader = self.task.reader(after).await?;
+        let mut reader = if self.task.feed.definition.reads_events { reader.with_outputs() } else { reader };
+        let Some(Item::Record(mut first)) = self.next(&mut reader).await? else { return Ok(()) };
+        self.pipe.begin(position_of(&reader)?).await?;
+        loop {
+            let records = self.gather(first, &mut reader);
+            self.deliver(records, position_of(&reader)?).await?;
+            let Some(Item::Record(next)) = self.next(&mut reader).await? else { return Ok(()) };
+            first = next;
+        }
+    }
+
+    /// Returns `None` if the pump is stopped.
+    async fn next(&mut self, reader: &mut Reader) -> Result<Option<Item>, Failure> {
+        self.task.unless_stopped(reader.next()).await.transpose().map_err(|error| match error {
+            SubscribeError::Purged { next, first } => Failure::Lost(format!("it needs record {next}, but the log now begins with {first}")),
+            SubscribeError::OtherCluster { next } => Failure::Lost(format!(
+                "its cursor after record {} belongs to another log: the source was restored, rescued or created anew",
+                next - 1
+            )),
+            error => Failure::Unreadable(error.to_string()),
+        })
+    }
+
+    /// Takes the records that have arrived, and returns those with items.
+    fn gather(&self, first: RawRecord, reader: &mut Reader) -> Vec<RawRecord> {
+        let (mut records, mut bytes, reads_events) = (Vec::new(), 0, self.task.feed.definition.reads_events);
+        // An error comes again at the next call.
+        let more = || {
+            reader.next_arrived().or_else(|| {
+                if let Ok(Item::Record(record)) = reader.next().now_or_never()? { Some(record) } else { None }
+            })
+        };
+        for record in std::iter::once(first).chain(std::iter::from_fn(more)).take(SCANNED_MAX) {
+            // The records are slices of the messages, so those without items count, too.
+            bytes += record.payload.len() + record.reply.len() + record.events.len();
+            let has_items =
+                if reads_events { !record.events.is_empty() } else { record.kind != EntryKind::Wake };
+            if has_items && !self.lane.skips.contains_key(&record.index) {
+                records.push(record);
+            }
+            if records.len() >= self.limit || bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        records
+    }
+
+    async fn deliver(&mut self, records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
+        self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
+        if self.batch.is_some() {
+            let (began, count) = (Instant::now(), records.len());
+            self.pipe.deliver(Input::Records(records), end).await?;
+            let is_slow = self.pipe.delivers_singly() && began.until(Instant::now()) > SINGLY_TIME;
+            let wanted = if is_slow { count / 2 } else { self.limit.max(count * 2) };
+            (self.limit, self.batch) = (wanted.clamp(1, self.task.feed.batch_records), None);
+        }
+        self.advance(end);
+        // A local reader with a backlog never has to wait.
+        runtime::yield_now().await;
+        Ok(())
+    }
+
+    fn advance(&mut self, position: Position) {
+        self.lane.checkpoint = Some(Checkpoint { position, mark: self.pipe.mark() });
+        // Before that, the pump only approaches the record that has failed.
+        if position.index() >= self.failed_at || self.failed_at == u64::MAX {
+            (self.lane.trouble, self.pause, self.failed_at) = (None, PAUSE_MIN, 0);
+        }
+        self.report();
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        let (name, group) = (&self.task.feed.name, self.task.group);
+        let is_view = self.task.feed.view.is_some();
+        let (text, record, is_lost) = match (failure, self.batch) {
+            // The other pump is about to end. A sink that always says so would be silent, though.
+            (Failure::Moved, _) if self.pause < PAUSE_MAX / 10 => {
+                return;
+            }
+            (Failure::Moved, _) => (
+                "the sink's cursor keeps differing from the one that it has reported".to_owned(),
+                None,
+                false,
+            ),
+            (Failure::Lost(reason), _) if is_view && self.lane.start == Start::State => {
+                tracing::info!(view = name, group, "a view begins again with the state: {reason}");
+                return self.starts_again = true;
+            }
+            (Failure::Lost(reason), _) if is_view => {
+                (format!("the view is lost: {reason}; let it begin with a state"), None, true)
+            }
+            (Failure::Lost(reason), _) => {
+                (format!("the feed is lost: {reason}; `lovebird feeds reset` begins it again"), None, true)
+            }
+            (Failure::Refused(reason), Some((first, last))) if first == last => {
+                (format!("record {first}: {reason}"), Some(first), false)
+            }
+            (Failure::Refused(reason), Some((first, last))) => {
+                (format!("records {first} to {last}: {reason}"), None, false)
+            }
+            (Failure::Refused(reason) | Failure::Unreadable(reason), _) => (reason, None, false),
+        };
+        let failed_at = if is_lost { u64::MAX } else { self.batch.map_or(0, |(first, _)| first) };
+        (self.failed_at, self.limit) = (failed_at, if self.batch.is_some() { 1 } else { self.limit });
+        let text: String =
+            text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+        let trouble = Some(Trouble { text: text.clone(), record, is_lost });
+        if trouble != self.lane.trouble {
+            lovebird_core::throttled!(
+                warn,
+                "the feed {name} has stopped in group {group}, and tries again: {text}"
+            );
+            (self.lane.trouble, self.lane.last_error) = (trouble, Some(text));
+            self.report();
+        }
+    }
+
+    fn report(&self) {
+        let Task { feed, group, place, board, .. } = &self.task;
+        match &feed.view {
+            Some(view) => view.send_modify(|lanes| {
+                drop(lanes.insert(*group, Lane { node: place.id(), ..self.lane.clone() }))
+            }),
+            None => board.report(&feed.name, *group, place.id(), &self.lane),
+        }
+    }
+}
+
+fn position_of(reader: &Reader) -> Result<Position, Failure> {
+    reader
+        .position()
+        .ok_or_else(|| Failure::Unreadable("the source has not said which log it has".to_owned()))
+}

@@ -1,0 +1,342 @@
+//! The state machine of the group `lovebird.feeds`: which feeds exist, how far they have come, and what operators have ordered.
+//!
+//! A *lane* is one feed in one source group. Its *checkpoint* says that all records up to a position are delivered. For an at-least-once
+//! feed, that is the cursor. The other kinds have their cursor in the destination, which hears nothing of records without items. Their
+//! checkpoint lets them pass such records, as long as the destination still has the checkpoint's *mark*. So an idle destination neither
+//! holds the log nor is woken.
+//!
+//! **These types are a data format.** Add variants only at the end, and fields only with a new [`StateMachine::VERSION`].
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::format::position::Position;
+use lovebird_core::service::context::Context;
+use lovebird_core::service::state_machine::StateMachine;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of feeds of a cluster, including removed ones.
+const FEEDS_MAX: usize = 1024;
+
+/// How a feed delivers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Kind {
+    /// Into a sink that stores the cursor.
+    ExactlyOnce,
+    /// To a function.
+    AtLeastOnce,
+    /// Into the groups of this name.
+    Link(String),
+    /// Into a sink of one node.
+    View,
+}
+
+/// Where a feed begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Start {
+    /// With the first record.
+    #[default]
+    First,
+    /// After the newest record.
+    Now,
+    /// With the present state.
+    State,
+}
+
+/// What operators have ordered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Mode {
+    /// The feed delivers.
+    #[default]
+    Running,
+    /// The feed delivers nothing, and still holds the log.
+    Paused,
+    /// The feed delivers nothing, and holds nothing, even if a program still has it. A reset begins it again.
+    Removed,
+}
+
+/// What gives a feed's cursors their meaning. So it cannot change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Definition {
+    pub(crate) source: String,
+    pub(crate) only_group: Option<u32>,
+    pub(crate) reads_events: bool,
+    pub(crate) kind: Kind,
+}
+
+impl Definition {
+    /// The source, and the target of a link.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let target = if let Kind::Link(target) = &self.kind { Some(target) } else { None };
+        [&self.source].into_iter().chain(target).map(String::as_str)
+    }
+
+    pub(crate) fn reads(&self, number: u32) -> bool {
+        self.only_group.is_none_or(|only| only == number)
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Registry {
+    /// The log time of the last command, made unique. Unlike a log index, it also grows across a restore.
+    pub(crate) stamp: u64,
+    pub(crate) feeds: BTreeMap<String, Entry>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) definition: Definition,
+    pub(crate) hold_bytes: u64,
+    can_read_state: bool,
+    pub(crate) mode: Mode,
+    /// The stamp of the last order. The pumps start again when it changes.
+    pub(crate) revision: u64,
+    last_order: u64,
+    /// Stands for each lane that is missing in `lanes`.
+    unbegun: Lane,
+    lanes: BTreeMap<u32, Lane>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Lane {
+    /// 0 at first, and then the stamp of the last reset.
+    pub(crate) epoch: u64,
+    pub(crate) start: Start,
+    /// What [`Start::Now`] has turned out to be.
+    pub(crate) now: Option<Position>,
+    pub(crate) checkpoint: Option<Checkpoint>,
+    /// Where the last pump has started. `None` for a process that is no node.
+    pub(crate) node: Option<NodeId>,
+    pub(crate) trouble: Option<Trouble>,
+    pub(crate) last_error: Option<String>,
+    /// The log indexes that operators have skipped, and the stamps of their orders.
+    pub(crate) skips: BTreeMap<u64, u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    pub(crate) position: Position,
+    /// See [`Pipe::mark`](crate::outlets::Pipe::mark).
+    pub(crate) mark: u64,
+}
+
+/// Why a lane does not advance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trouble {
+    pub(crate) text: String,
+    /// The record that cannot be delivered, if it is a single one.
+    pub(crate) record: Option<u64>,
+    pub(crate) is_lost: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// A pump starts. This creates the feed if it is new.
+    Claim(Claim),
+    Reports(Vec<(String, u32, Report)>),
+    /// `id` is random, and makes the order safe to repeat.
+    Order {
+        feed: String,
+        id: u64,
+        order: Order,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    pub(crate) feed: String,
+    pub(crate) definition: Definition,
+    pub(crate) start: Start,
+    pub(crate) hold_bytes: u64,
+    pub(crate) group: u32,
+    pub(crate) node: Option<NodeId>,
+    /// The end of the source's log.
+    pub(crate) now: Position,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) epoch: u64,
+    pub(crate) node: Option<NodeId>,
+    pub(crate) checkpoint: Option<Checkpoint>,
+    pub(crate) trouble: Option<Trouble>,
+    pub(crate) last_error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Order {
+    Pause,
+    Resume,
+    Skip { group: u32, record: u64 },
+    Reset { group: Option<u32>, start: Start },
+    Remove,
+}
+
+impl Lane {
+    /// The last record that the feed no longer needs.
+    pub(crate) fn index(&self) -> u64 {
+        self.checkpoint.map(|checkpoint| checkpoint.position).or(self.now).map_or(0, Position::index)
+    }
+
+    /// A late report of an earlier pump must not move the checkpoint back: the log may be purged by now.
+    fn take(&mut self, report: Report) {
+        if report.checkpoint.is_some_and(|checkpoint| checkpoint.position.index() >= self.index()) {
+            self.checkpoint = report.checkpoint;
+        }
+        if report.node == self.node {
+            (self.trouble, self.last_error) = (report.trouble, report.last_error);
+        }
+    }
+}
+
+impl Entry {
+    pub(crate) fn lane(&self, group: u32) -> &Lane {
+        self.lanes.get(&group).unwrap_or(&self.unbegun)
+    }
+
+    fn obey(&mut self, name: &str, order: Order, stamp: u64) -> Result<(), String> {
+        match order {
+            Order::Remove => (self.mode, self.lanes) = (Mode::Removed, BTreeMap::new()),
+            Order::Reset { start: Start::State, .. } if !self.can_read_state => {
+                return Err(format!(
+                    "{name} cannot begin with a state: its source does not call `starting_with_state`"
+                ));
+            }
+            Order::Reset { group: None, start } => {
+                (self.unbegun, self.lanes) =
+                    (Lane { epoch: stamp, start, ..Lane::default() }, BTreeMap::new());
+                self.mode = if self.mode == Mode::Paused { Mode::Paused } else { Mode::Running };
+            }
+            _ if self.mode == Mode::Removed => {
+                return Err(format!("{name} was removed: only a reset of all its groups begins it again"));
+            }
+            Order::Pause => self.mode = Mode::Paused,
+            Order::Resume => self.mode = Mode::Running,
+            Order::Reset { group: Some(group), start } => {
+                *self.begun(name, group)? = Lane { epoch: stamp, start, ..Lane::default() };
+            }
+            Order::Skip { group, record } => {
+                let lane = self.begun(name, group)?;
+                match lane.trouble.as_ref().and_then(|trouble| trouble.record) {
+                    _ if lane.skips.contains_key(&record) => {}
+                    Some(failing) if failing == record => drop(lane.skips.insert(record, stamp)),
+                    Some(failing) => {
+                        return Err(format!(
+                            "{name}/{group} has stopped at record {failing}, not at {record}"
+                        ));
+                    }
+                    None => {
+                        return Err(format!(
+                            "{name}/{group} has not stopped at a record, so there is nothing to skip"
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn begun(&mut self, name: &str, group: u32) -> Result<&mut Lane, String> {
+        self.lanes.get_mut(&group).ok_or_else(|| format!("{name} has not begun in a group {group}"))
+    }
+}
+
+impl Registry {
+    /// Returns the lane if the pump may deliver.
+    fn claim(&mut self, claim: Claim) -> Result<Option<Lane>, String> {
+        let Claim { feed, definition, start, hold_bytes, group, node, now } = claim;
+        let epoch = match self.feeds.get(&feed) {
+            None if self.feeds.len() >= FEEDS_MAX => {
+                return Err(format!("the cluster has had {FEEDS_MAX} feeds, which is the limit"));
+            }
+            None => Some(0),
+            Some(entry) if entry.definition == definition => None,
+            Some(entry) if entry.mode == Mode::Removed => Some(self.stamp),
+            Some(_) => {
+                return Err(format!(
+                    "the cluster has a feed {feed} with another source or kind: choose a new name, or remove that feed"
+                ));
+            }
+        };
+        if let Some(epoch) = epoch {
+            let (unbegun, lanes, mode) =
+                (Lane { epoch, start, ..Lane::default() }, BTreeMap::new(), Mode::Running);
+            let entry = Entry {
+                definition,
+                hold_bytes,
+                can_read_state: false,
+                mode,
+                revision: epoch,
+                last_order: 0,
+                unbegun,
+                lanes,
+            };
+            self.feeds.insert(feed.clone(), entry);
+        }
+        let Some(entry) = self.feeds.get_mut(&feed).filter(|entry| entry.mode == Mode::Running) else {
+            return Ok(None);
+        };
+        (entry.hold_bytes, entry.can_read_state) = (hold_bytes, start == Start::State);
+        let lane = entry.lanes.entry(group).or_insert_with(|| entry.unbegun.clone());
+        (lane.node, lane.now) = (node, lane.now.or((lane.start == Start::Now).then_some(now)));
+        Ok(Some(lane.clone()))
+    }
+
+    fn order(&mut self, name: &str, id: u64, order: Order) -> Result<(), String> {
+        let Some(entry) = self.feeds.get_mut(name) else {
+            return Err(format!(
+                "there is no feed {name:?} that takes orders; there are {:?}",
+                self.feeds.keys()
+            ));
+        };
+        if entry.last_order != id {
+            entry.obey(name, order, self.stamp)?;
+            (entry.last_order, entry.revision) = (id, self.stamp);
+        }
+        Ok(())
+    }
+}
+
+impl StateMachine for Registry {
+    type Command = Command;
+    type Reply = Result<Option<Lane>, String>;
+    /// The stamp that the caller knows.
+    type Query = Option<u64>;
+    /// The state, if it is newer.
+    type Answer = Option<Registry>;
+    type Snapshot = Registry;
+
+    fn apply(&mut self, context: &Context, command: Command) -> Self::Reply {
+        let time = context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        self.stamp = (time.as_nanos() as u64).max(self.stamp + 1);
+        match command {
+            Command::Claim(claim) => return self.claim(claim),
+            Command::Order { feed, id, order } => self.order(&feed, id, order)?,
+            Command::Reports(reports) => {
+                for (feed, group, report) in reports {
+                    let lane = self.feeds.get_mut(&feed).and_then(|entry| entry.lanes.get_mut(&group));
+                    if let Some(lane) = lane.filter(|lane| lane.epoch == report.epoch) {
+                        lane.take(report);
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn query(&self, _: &Context, known: Option<u64>) -> Option<Registry> {
+        (known < Some(self.stamp)).then(|| self.clone())
+    }
+
+    fn snapshot(&self, _: u32) -> Registry {
+        self.clone()
+    }
+
+    fn restore(&mut self, _: u32, snapshot: Registry) {
+        *self = snapshot;
+    }
+}

@@ -1,0 +1,99 @@
+//! Starts and stops the pumps of one feed in one process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::runtime::{self, Instant};
+use tokio::sync::watch;
+
+use super::board::Board;
+use super::{AbortOnDrop, POLL_INTERVAL};
+use crate::isolation::Isolation;
+use crate::place::Place;
+use crate::pump::Task;
+use crate::{Feed, Mode};
+
+/// A new cluster needs a moment to create its groups. After this time, a feed that waits for them says so.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A pump starts again when this changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Duty {
+    replica: Option<(GroupId, u64)>,
+    revision: u64,
+}
+
+struct Running {
+    duty: Duty,
+    stop: watch::Sender<bool>,
+    _task: AbortOnDrop,
+}
+
+pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Board>) {
+    let (isolation, began) = (Arc::new(Isolation::new(feed.timeout)), Instant::now());
+    let (mut pumps, mut has_complained) = (BTreeMap::<u32, Running>::new(), false);
+    loop {
+        let duties = duties(&feed, &place, &board).await;
+        let complaint = duties
+            .as_ref()
+            .err()
+            .filter(|_| place.node().is_none() || began.until(Instant::now()) > PATIENCE);
+        if std::mem::replace(&mut has_complained, complaint.is_some()) || has_complained {
+            board.complain(&feed.name, complaint.cloned());
+        }
+        let duties = duties.unwrap_or_default();
+        pumps.retain(|_, pump| !pump.stop.is_closed());
+        for (_, pump) in pumps.iter().filter(|(group, pump)| duties.get(group) != Some(&pump.duty)) {
+            pump.stop.send_replace(true);
+        }
+        for (group, duty) in duties {
+            pumps.entry(group).or_insert_with(|| {
+                let (stop, stopped) = watch::channel(false);
+                let (feed, place, board, isolation) =
+                    (feed.clone(), place.clone(), board.clone(), isolation.clone());
+                let task =
+                    Task { feed, group, replica: duty.replica, place, board, isolation, stop: stopped };
+                Running { duty, stop, _task: AbortOnDrop(runtime::spawn(task.run())) }
+            });
+        }
+        runtime::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The groups for which this process should run a pump. The error says why the feed cannot run at all.
+async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<BTreeMap<u32, Duty>, String> {
+    let (source, is_view) = (&feed.definition.source, feed.view.is_some());
+    let ids = match place.node() {
+        Some(_) if !is_view && place.ids(FEEDS_NAME).is_none() => {
+            return Err(
+                "the program of every node must have a feed, or call `NodeBuilder::allow_feeds`".to_owned()
+            );
+        }
+        Some(_) => {
+            place.ids(source).ok_or_else(|| format!("the cluster has no groups with the name {source:?}"))?
+        }
+        None if is_view => 0..place.groups(source).await?.count(),
+        None => 0..place.registry().await.and(place.groups(source).await)?.count(),
+    };
+    if let Some(only) = feed.definition.only_group.filter(|only| *only as usize >= ids.len()) {
+        return Err(format!("its source has no group {only}: the groups are 0 to {}", ids.len() - 1));
+    }
+    let registry = board.registry();
+    let entry = registry.feeds.get(&feed.name).filter(|_| !is_view);
+    if entry.is_some_and(|entry| entry.mode != Mode::Running && entry.definition == feed.definition) {
+        return Ok(BTreeMap::new());
+    }
+    let duty = |(number, id): (u32, GroupId)| {
+        let replica = place.node().and_then(|node| node.replica(id));
+        let is_mine = is_view || place.node().is_none() || replica.is_some_and(|replica| replica.leads);
+        let duty = Duty {
+            replica: replica.map(|replica| (id, replica.incarnation)),
+            revision: entry.map_or(0, |entry| entry.revision),
+        };
+        (is_mine && feed.definition.reads(number)).then_some((number, duty))
+    };
+    Ok((0..).zip(ids).filter_map(duty).collect())
+}

@@ -1,0 +1,244 @@
+//! Runs the feeds of one process. `lovebird` uses this module; programs do not.
+
+pub(crate) mod board;
+mod duties;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use lovebird_core::client::ClientOptions;
+use lovebird_core::error::StartError;
+use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::groups::{GroupDefinition, Hosting};
+use lovebird_core::node::Parts;
+use lovebird_core::node::access::{Extras, NodeAccess};
+use lovebird_core::ports::extension::{Extension, Hold};
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::Transport;
+
+use crate::on_one_node::{self, Work};
+use crate::place::Place;
+use crate::registry::Registry;
+use crate::{FIRST, Feed, Kind, operators};
+use board::Board;
+
+/// Interval at which a process looks at the leaders and at its copy of the registry.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What a program has declared.
+#[derive(Clone, Default)]
+pub struct Plan {
+    feeds: Vec<Arc<Feed>>,
+    works: Vec<Work>,
+    allows_others: bool,
+}
+
+/// The feeds of one node, from before its start.
+pub struct Runner {
+    plan: Plan,
+    board: Arc<Board>,
+    has_spare: bool,
+    /// Weak, because the node refers to this value.
+    place: OnceLock<Weak<Place>>,
+}
+
+pub(crate) struct AbortOnDrop(pub(crate) runtime::Task);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Plan {
+    /// Adds a feed.
+    pub fn add(&mut self, feed: Feed) {
+        self.feeds.push(Arc::new(feed));
+    }
+
+    /// Adds a task that runs on one node.
+    pub fn add_work<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        work: impl Fn(u64) -> F + Send + Sync + 'static,
+    ) {
+        self.works.push(Arc::new(move |token| work(token).boxed()));
+    }
+
+    /// Prepares the node for the feeds and links of other processes.
+    pub fn allow_others(&mut self) {
+        self.allows_others = true;
+    }
+
+    /// Whether the node needs the registry's group.
+    pub fn has_registry(&self) -> bool {
+        self.allows_others || self.feeds.iter().any(|feed| feed.view.is_none())
+    }
+
+    /// Checks the plan against a node's groups.
+    pub fn check_on_node(&self, definitions: &[GroupDefinition]) -> Result<(), StartError> {
+        self.check().and_then(|()| self.check_names(definitions)).map_err(StartError::Config)
+    }
+
+    /// Adds the registry to a node's groups. `hosting` is taken out if the node needs no further groups.
+    pub fn prepare(&self, parts: &Parts, mut hosting: Hosting) -> (Arc<Runner>, Option<Hosting>) {
+        let has_spare = !self.has_registry()
+            && hosting.definitions.iter().all(|definition| definition.name != FEEDS_NAME);
+        hosting.definitions.extend(self.has_registry().then(registry));
+        // A node that has had feeds keeps their group.
+        let had_groups = || {
+            parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty())
+        };
+        let hosting = (!hosting.definitions.is_empty() || had_groups()).then_some(hosting);
+        (
+            Arc::new(Runner { plan: self.clone(), board: Arc::default(), has_spare, place: OnceLock::new() }),
+            hosting,
+        )
+    }
+
+    /// Runs the feeds in a process that is no node, until the future is dropped. Ends only if the plan is invalid.
+    pub fn run_outside(
+        self,
+        transport: Arc<dyn Transport>,
+        addresses: Vec<String>,
+        options: ClientOptions,
+    ) -> BoxFuture<'static, StartError> {
+        Box::pin(async move {
+            let has_no_address = addresses
+                .is_empty()
+                .then(|| "the feeds have no address of a node: give at least one".to_owned());
+            if let Some(reason) = self.check().err().or(has_no_address) {
+                return StartError::Config(reason);
+            }
+            self.run(Arc::new(Place::outside(transport, addresses, options)), Arc::default()).await;
+            std::future::pending().await
+        })
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let mut names = BTreeSet::new();
+        self.feeds.iter().try_for_each(|feed| match names.insert(&feed.name) {
+            true => feed.check(),
+            false => Err(format!("two feeds have the name {}: rename one", feed.name)),
+        })
+    }
+
+    fn check_names(&self, definitions: &[GroupDefinition]) -> Result<(), String> {
+        // Operators can create further names.
+        let is_open = self.allows_others || definitions.iter().any(|definition| definition.count == 0);
+        let count_of = |name: &str| match name {
+            FIRST => Some(1),
+            _ => definitions
+                .iter()
+                .find(|definition| definition.name == name && definition.count > 0)
+                .map(|definition| definition.count),
+        };
+        for Feed { name, definition, .. } in self.feeds.iter().map(|feed| &**feed) {
+            if let Some(unknown) = definition.names().find(|groups| !is_open && count_of(groups).is_none()) {
+                return Err(format!(
+                    "the feed {name} uses {unknown:?}, but the node has no such groups: correct the name, or use `feeds::FIRST` for the first state machine"
+                ));
+            }
+            if let Some((only, count)) =
+                definition.only_group.zip(count_of(&definition.source)).filter(|(only, count)| only >= count)
+            {
+                return Err(format!(
+                    "the feed {name} reads group {only}, but the groups of its source are 0 to {}",
+                    count - 1
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn run(&self, place: Arc<Place>, board: Arc<Board>) {
+        let feeds = self
+            .feeds
+            .iter()
+            .map(|feed| duties::supervise(feed.clone(), place.clone(), board.clone()).boxed());
+        let mut jobs: Vec<BoxFuture<'_, ()>> = feeds.collect();
+        if self.has_registry() {
+            jobs.extend([board.follow(&place).boxed(), board.send_reports(&place).boxed()]);
+        }
+        if let Some(node) = place.node() {
+            jobs.extend(
+                self.works.iter().map(|work| on_one_node::supervise(node.clone(), work.clone()).boxed()),
+            );
+            if self.has_registry() || !self.feeds.is_empty() {
+                jobs.push(operators::publish_figures(node, &place, &board, &self.feeds).boxed());
+            }
+        }
+        join_all(jobs).await;
+    }
+}
+
+fn registry() -> GroupDefinition {
+    GroupDefinition::new(FEEDS_NAME, 1, |_| Registry::default())
+}
+
+impl Runner {
+    /// The parts with which the node must be opened.
+    pub fn extras(self: &Arc<Self>) -> Extras {
+        Extras { extension: Some(self.clone()), spare: self.has_spare.then(registry) }
+    }
+
+    /// Starts the feeds. They end with the node.
+    pub fn start(self: Arc<Self>, node: &NodeAccess) {
+        let (place, watched) = (Arc::new(Place::Node(node.clone())), node.clone());
+        self.place.get_or_init(|| Arc::downgrade(&place));
+        node.attach(runtime::spawn(async move {
+            tokio::select! {
+                biased;
+                () = watched.stopped() => {}
+                // Even a node without feeds answers operators.
+                () = self.plan.run(place.clone(), self.board.clone()).then(|()| std::future::pending()) => {}
+            }
+        }));
+    }
+
+    fn place(&self) -> Result<Arc<Place>, String> {
+        self.place.get().and_then(Weak::upgrade).ok_or_else(|| "the node is starting or stopping".to_owned())
+    }
+}
+
+#[async_trait]
+impl Extension for Runner {
+    fn uses_links(&self) -> bool {
+        self.plan.allows_others
+            || self.plan.feeds.iter().any(|feed| matches!(feed.definition.kind, Kind::Link(_)))
+    }
+
+    fn holds(&self, label: &str) -> Vec<Hold> {
+        let has_registry = self.plan.has_registry();
+        if has_registry || !self.plan.feeds.is_empty() {
+            self.board.holds(label, &self.plan.feeds, has_registry)
+        } else {
+            Vec::new()
+        }
+    }
+
+    async fn ask(&self, question: Bytes) -> Result<Bytes, String> {
+        operators::answer(&*self.place()?, &self.board, &self.plan.feeds, &question).await
+    }
+
+    async fn change(&self, change: Bytes) -> Result<Bytes, String> {
+        operators::obey(&*self.place()?, &change).await
+    }
+}
+
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plan").field("feeds", &self.feeds).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Runner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Runner").field("plan", &self.plan).finish_non_exhaustive()
+    }
+}

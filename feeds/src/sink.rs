@@ -1,0 +1,71 @@
+//! The contract of a destination that gets each record exactly once.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use thiserror::Error;
+
+use crate::{Cursor, ItemId, SourceId};
+
+/// Any error. The feed shows its text, and tries again.
+pub type SinkError = Box<dyn Error + Send + Sync>;
+
+/// A store that can write a cursor in the same transaction as the effect of a batch. Test yours with
+/// [`conformance`](crate::conformance).
+///
+/// The calls run on a thread of the feed, in a tokio runtime of its own. So they may block. Calls for different sources may overlap, and
+/// so may calls for the same source in two processes. A call that takes too long is dropped.
+pub trait Sink<T>: Send + Sync + 'static {
+    /// The cursor that the last delivery has stored for this source, if any.
+    fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send;
+
+    /// Does all this in one durable transaction, or none of it:
+    ///
+    /// 1. Reads the source's cursor, and passes it to [`Batch::follows`].
+    /// 2. Applies the items, in their order.
+    /// 3. Stores [`Batch::cursor`].
+    fn deliver(&self, batch: Batch<T>) -> impl Future<Output = Result<(), SinkError>> + Send;
+}
+
+impl<T, K: Sink<T>> Sink<T> for Arc<K> {
+    fn cursor(&self, source: &SourceId) -> impl Future<Output = Result<Option<Cursor>, SinkError>> + Send {
+        K::cursor(self, source)
+    }
+
+    fn deliver(&self, batch: Batch<T>) -> impl Future<Output = Result<(), SinkError>> + Send {
+        K::deliver(self, batch)
+    }
+}
+
+/// The items of some whole records of one group.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Batch<T> {
+    /// The feed and the group.
+    pub source: SourceId,
+    /// The cursor that the sink must have now.
+    pub after: Option<Cursor>,
+    /// The cursor to store.
+    pub cursor: Cursor,
+    /// Whether the source begins with this batch, perhaps once more: after a reset, or with a state. A sink that mirrors its source should
+    /// first delete what it has from that source.
+    pub is_beginning: bool,
+    /// The commands or events, in the order of the log.
+    pub items: Vec<(ItemId, T)>,
+}
+
+impl<T> Batch<T> {
+    /// Checks the cursor that the sink has stored.
+    ///
+    /// # Errors
+    /// If another pump was faster. Return this error from [`Sink::deliver`], and change nothing.
+    pub fn follows(&self, stored: Option<Cursor>) -> Result<(), CursorMoved> {
+        if stored == self.after { Ok(()) } else { Err(CursorMoved) }
+    }
+}
+
+/// A batch does not follow the stored cursor. The feed then reads the cursor again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Error)]
+#[error("the batch does not follow the cursor that the sink has stored")]
+#[non_exhaustive]
+pub struct CursorMoved;

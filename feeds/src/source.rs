@@ -1,0 +1,150 @@
+//! What a feed reads, and the calls that give it a destination.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use lovebird_core::client::Keyed;
+use lovebird_core::format::codec::Data;
+use lovebird_core::service::Service;
+
+use crate::outlets::items::Decoder;
+use crate::outlets::{AtLeastOnce, ExactlyOnce, Link, Outlet};
+use crate::registry::Definition;
+use crate::{Feed, ItemId, Kind, Sink, SinkError, Start, View};
+
+/// Stands for the node's first state machine, where a name of groups is expected.
+pub const FIRST: &str = "";
+
+/// The commands or the events of a service `S`, as items of the type `T`.
+#[must_use = "a source does nothing until it is part of a feed"]
+pub struct Source<S, T> {
+    name: String,
+    only_group: Option<u32>,
+    start: Start,
+    decoder: Decoder<T>,
+    service: PhantomData<fn() -> S>,
+}
+
+/// The commands in the logs of all groups of `name`, or of [`FIRST`].
+pub fn commands<S: Service>(name: impl Into<String>) -> Source<S, S::Command> {
+    Source::new(name.into(), Decoder::commands())
+}
+
+/// The events that all groups of `name`, or [`FIRST`], have emitted. All of them must have the type `E`.
+pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Source<S, E> {
+    Source::new(name.into(), Decoder::events())
+}
+
+impl<S: Service, T: Send + 'static> Source<S, T> {
+    fn new(name: String, decoder: Decoder<T>) -> Self {
+        Source { name, only_group: None, start: Start::First, decoder, service: PhantomData }
+    }
+
+    /// Reads only the group with this number.
+    pub fn only_group(self, number: u32) -> Self {
+        Source { only_group: Some(number), ..self }
+    }
+
+    /// Leaves out the records that the log has when the feed first runs. By default, a new feed begins with the first record.
+    pub fn starting_now(self) -> Self {
+        Source { start: Start::Now, ..self }
+    }
+
+    /// Begins with each group's present state, which `items` turns into one batch. The records after that state follow.
+    pub fn starting_with_state<I: IntoIterator<Item = T>>(
+        self,
+        items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
+    ) -> Self {
+        Source { start: Start::State, decoder: self.decoder.with_state(items), ..self }
+    }
+
+    /// Delivers each item **exactly once** into `sink`, in order for each group. The feed moves between the nodes, so all of them must
+    /// reach the same store. For a file or a value that each node has for itself, use [`Source::view`].
+    pub fn exactly_once(self, name: impl Into<String>, sink: impl Sink<T>) -> Feed {
+        self.feed(name.into(), Kind::ExactlyOnce, |decoder| Arc::new(ExactlyOnce::new(decoder, sink)))
+    }
+
+    /// Calls `deliver` **at least once** for each item, in order for each group. After an error it is called again. After a crash, it gets
+    /// the items of about the last second again, with the same ids.
+    pub fn at_least_once<F>(
+        self,
+        name: impl Into<String>,
+        deliver: impl Fn(ItemId, T) -> F + Send + Sync + 'static,
+    ) -> Feed
+    where
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        let deliver = move |id, item| deliver(id, item).boxed();
+        self.feed(name.into(), Kind::AtLeastOnce, |decoder| Arc::new(AtLeastOnce::each(decoder, deliver)))
+    }
+
+    /// Like [`Source::at_least_once`], with the items of several records of one group in each call.
+    pub fn at_least_once_in_batches<F>(
+        self,
+        name: impl Into<String>,
+        deliver: impl Fn(Vec<(ItemId, T)>) -> F + Send + Sync + 'static,
+    ) -> Feed
+    where
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        let deliver = move |items| deliver(items).boxed();
+        self.feed(name.into(), Kind::AtLeastOnce, |decoder| Arc::new(AtLeastOnce::batches(decoder, deliver)))
+    }
+
+    /// Proposes the commands that `map` returns to the groups of `target`, whose service is `G`. Each command goes to the group of its key,
+    /// **exactly once**, and in order for each source group. `map` must always return the same commands for the same item.
+    pub fn link<G: Service, I>(
+        self,
+        name: impl Into<String>,
+        target: impl Into<String>,
+        map: impl Fn(T) -> I + Send + Sync + 'static,
+    ) -> Feed
+    where
+        G::Proposal: Keyed,
+        I: IntoIterator<Item = G::Proposal>,
+    {
+        let target = target.into();
+        self.feed(name.into(), Kind::Link(target.clone()), |decoder| {
+            Arc::new(Link::new(decoder, target, map, Keyed::key))
+        })
+    }
+
+    /// Like [`Source::link`], into the first state machine. Its commands need no key.
+    pub fn link_to_first<G: Service, I: IntoIterator<Item = G::Proposal>>(
+        self,
+        name: impl Into<String>,
+        map: impl Fn(T) -> I + Send + Sync + 'static,
+    ) -> Feed {
+        let link =
+            |decoder| -> Arc<dyn Outlet> { Arc::new(Link::new(decoder, FIRST.to_owned(), map, |_| &[])) };
+        self.feed(name.into(), Kind::Link(FIRST.to_owned()), link)
+    }
+
+    /// Delivers each item exactly once into a sink that belongs to this node alone. Every node runs its own view.
+    ///
+    /// A new node or an empty sink needs the log from its first record, or [a state](Source::starting_with_state). With a state, a view
+    /// that is lost begins again by itself.
+    pub fn view(self, name: impl Into<String>, sink: impl Sink<T>) -> View {
+        View::new(self.feed(name.into(), Kind::View, |decoder| Arc::new(ExactlyOnce::new(decoder, sink))))
+    }
+
+    fn feed(self, name: String, kind: Kind, outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>) -> Feed {
+        let Source { name: source, only_group, start, decoder, .. } = self;
+        let definition = Definition { source, only_group, reads_events: decoder.reads_events, kind };
+        Feed::new(name, definition, start, outlet(decoder))
+    }
+}
+
+impl<S, T> Clone for Source<S, T> {
+    fn clone(&self) -> Self {
+        Source { name: self.name.clone(), decoder: self.decoder.clone(), ..*self }
+    }
+}
+
+impl<S, T> fmt::Debug for Source<S, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Source").field("name", &self.name).finish_non_exhaustive()
+    }
+}

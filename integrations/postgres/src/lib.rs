@@ -1,0 +1,205 @@
+//! A [`Sink`] that writes each item of a feed into PostgreSQL, exactly once.
+//!
+//! The cursors are in the table `lovebird_cursors`, which the sink creates if it is missing. A batch is one transaction, whose statements
+//! are sent without waiting for each other. A sink uses up to four connections.
+#![forbid(unsafe_code)]
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, maybe_done};
+use lovebird_feeds::{Batch, Cursor, CursorMoved, ItemId, Sink, SinkError, SourceId};
+use tokio::sync::Semaphore;
+pub use tokio_postgres;
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, NoTls, Statement};
+
+const CONNECTIONS_MAX: usize = 4;
+
+/// `CREATE TABLE IF NOT EXISTS` can fail beside another one. The number of the lock spells `lovebird`.
+const LOCK: &str = "SELECT pg_advisory_xact_lock(7813594056325952100)";
+const CREATE: &str =
+    "CREATE TABLE IF NOT EXISTS lovebird_cursors (source text PRIMARY KEY, cursor text NOT NULL)";
+
+/// A frozen process must not keep the row of its cursor locked. A commit that is not durable would let the cluster purge records too early.
+const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '20s';
+    SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
+
+const INSERT: &str = "INSERT INTO lovebird_cursors (source, cursor) VALUES ($1, $2) ON CONFLICT DO NOTHING";
+const UPDATE: &str = "UPDATE lovebird_cursors SET cursor = $2 WHERE source = $1 AND cursor = $3";
+
+/// The values of a statement's parameters. [`params!`] creates them.
+pub type Params = Vec<Box<dyn ToSql + Send + Sync>>;
+
+/// Creates [`Params`] from owned values, such as `params![sold.seat, sold.price]`.
+#[macro_export]
+macro_rules! params {
+    ($($value:expr),* $(,)?) => {{
+        let params: $crate::Params = ::std::vec![$(::std::boxed::Box::new($value)),*];
+        params
+    }};
+}
+
+/// The statements of a batch, in their order.
+#[derive(Debug, Default)]
+pub struct Writes(Vec<(&'static str, Params)>);
+
+impl Writes {
+    /// Adds a statement, whose parameters are `$1`, `$2` and so on. It must not end the transaction.
+    pub fn execute(&mut self, statement: &'static str, params: Params) {
+        self.0.push((statement, params));
+    }
+}
+
+type Connect = dyn Fn() -> BoxFuture<'static, Result<Client, SinkError>> + Send + Sync;
+type Apply<T> = dyn Fn(&mut Writes, ItemId, T) + Send + Sync;
+type Clear = dyn Fn(&mut Writes, u32) + Send + Sync;
+
+/// The sink. It connects at the first use, and again after each error.
+pub struct Postgres<T> {
+    connect: Box<Connect>,
+    schema: String,
+    clear: Option<Box<Clear>>,
+    apply: Box<Apply<T>>,
+    idle: Mutex<Vec<Connection>>,
+    turns: Semaphore,
+}
+
+struct Connection {
+    client: Client,
+    prepared: HashMap<&'static str, Statement>,
+}
+
+impl<T> Postgres<T> {
+    /// Connects without TLS. `config` is a URL such as `postgres://user:password@host/database`, or has the form `host=… user=…`.
+    /// `apply` adds the statements for one item.
+    pub fn new(
+        config: impl Into<String>,
+        apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
+    ) -> Self {
+        let config = config.into();
+        let connect = move || {
+            let config = config.clone();
+            async move {
+                let (client, connection) = tokio_postgres::connect(config.trim(), NoTls).await?;
+                // The client's calls report the connection's errors.
+                tokio::spawn(connection);
+                Ok(client)
+            }
+        };
+        Postgres::with_connections(connect, apply)
+    }
+
+    /// Like [`Postgres::new`], but `connect` opens each connection, for example with TLS. It must spawn the connection's task.
+    pub fn with_connections<F: Future<Output = Result<Client, SinkError>> + Send + 'static>(
+        connect: impl Fn() -> F + Send + Sync + 'static,
+        apply: impl Fn(&mut Writes, ItemId, T) + Send + Sync + 'static,
+    ) -> Self {
+        Postgres {
+            connect: Box::new(move || connect().boxed()),
+            schema: String::new(),
+            clear: None,
+            apply: Box::new(apply),
+            idle: Mutex::default(),
+            turns: Semaphore::new(CONNECTIONS_MAX),
+        }
+    }
+
+    /// Runs these statements on each new connection, such as `CREATE TABLE IF NOT EXISTS …`. No two sinks do so at the same time.
+    #[must_use]
+    pub fn schema(self, statements: impl Into<String>) -> Self {
+        Postgres { schema: statements.into(), ..self }
+    }
+
+    /// Calls `clear` with the number of the group when a source [begins](Batch::is_beginning), before the items of that batch.
+    #[must_use]
+    pub fn on_beginning(self, clear: impl Fn(&mut Writes, u32) + Send + Sync + 'static) -> Self {
+        Postgres { clear: Some(Box::new(clear)), ..self }
+    }
+
+    /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
+    async fn take(&self) -> Result<Connection, SinkError> {
+        let idle = std::iter::from_fn(|| self.idle().pop()).find(|idle| !idle.client.is_closed());
+        if let Some(connection) = idle {
+            return Ok(connection);
+        }
+        let client = (self.connect)().await?;
+        // With a table that exists, the user needs no right to create one.
+        let is_missing: bool =
+            client.query_one("SELECT to_regclass('lovebird_cursors') IS NULL", &[]).await?.try_get(0)?;
+        client
+            .batch_execute(&format!("{LOCK}; {}; {}", if is_missing { CREATE } else { "" }, self.schema))
+            .await?;
+        Ok(Connection { client, prepared: HashMap::new() })
+    }
+
+    fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Connection>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Connection {
+    async fn prepare(&mut self, statement: &'static str) -> Result<Statement, SinkError> {
+        if !self.prepared.contains_key(statement) {
+            self.prepared.insert(statement, self.client.prepare(statement).await?);
+        }
+        Ok(self.prepared[statement].clone())
+    }
+
+    async fn write(&mut self, Writes(writes): Writes) -> Result<(), SinkError> {
+        for (statement, _) in &writes {
+            self.prepare(statement).await?;
+        }
+        let mut sent = Vec::with_capacity(writes.len());
+        for (statement, params) in writes {
+            // The first poll sends a prepared statement. So they leave in their order.
+            let mut execution =
+                Box::pin(maybe_done(self.client.execute_raw(&self.prepared[statement], params)));
+            execution.as_mut().now_or_never();
+            sent.push(execution);
+        }
+        for mut execution in sent {
+            execution.as_mut().await;
+            execution.as_mut().take_output().transpose()?;
+        }
+        Ok(())
+    }
+}
+
+impl<T: Send + 'static> Sink<T> for Postgres<T> {
+    async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
+        let (_turn, connection) = (self.turns.acquire().await?, self.take().await?);
+        let select = "SELECT cursor FROM lovebird_cursors WHERE source = $1";
+        let row = connection.client.query_opt(select, &[&source.to_string()]).await?;
+        self.idle().push(connection);
+        row.map(|row| Ok(row.try_get::<_, &str>(0)?.parse()?)).transpose()
+    }
+
+    async fn deliver(&self, batch: Batch<T>) -> Result<(), SinkError> {
+        let mut writes = Writes::default();
+        if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
+            clear(&mut writes, batch.source.group());
+        }
+        batch.items.into_iter().for_each(|(id, item)| (self.apply)(&mut writes, id, item));
+        let (_turn, mut connection) = (self.turns.acquire().await?, self.take().await?);
+        connection.client.batch_execute(BEGIN).await?;
+        let advance = connection.prepare(if batch.after.is_some() { UPDATE } else { INSERT }).await?;
+        let mut params = vec![batch.source.to_string(), batch.cursor.to_string()];
+        params.extend(batch.after.map(|after| after.to_string()));
+        if connection.client.execute_raw(&advance, params).await? != 1 {
+            return Err(CursorMoved::default().into());
+        }
+        connection.write(writes).await?;
+        connection.client.batch_execute("COMMIT").await?;
+        self.idle().push(connection);
+        Ok(())
+    }
+}
+
+impl<T> fmt::Debug for Postgres<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Postgres").finish_non_exhaustive()
+    }
+}

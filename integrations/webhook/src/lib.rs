@@ -1,0 +1,130 @@
+//! Posts the items of a feed to a URL, as JSON arrays, at least once.
+//!
+//! An array has items of one group, in their order. It is posted until the status is 2xx. A redirect counts as a failure. After a failure,
+//! the same items may come in smaller arrays, so give each item its [`ItemId`], or its group and index.
+#![forbid(unsafe_code)]
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lovebird_feeds::{Feed, ItemId, Service, SinkError, Source};
+use serde::Serialize;
+use ureq::Agent;
+use ureq::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+
+/// Timeout for one request.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An error shows so many bytes of the response.
+const SHOWN_BYTES: u64 = 200;
+
+/// A URL, and the headers for it.
+#[derive(Clone)]
+pub struct Webhook {
+    url: Uri,
+    headers: HeaderMap,
+    agent: Agent,
+}
+
+/// A URL or a header is not valid. The text leaves out what may be a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InvalidWebhook(String);
+
+impl Webhook {
+    /// With `https`, the server needs a certificate from one of Mozilla's authorities. No proxy is used.
+    ///
+    /// # Errors
+    /// If `url` is no URL with `http` or `https`.
+    pub fn new(url: &str) -> Result<Webhook, InvalidWebhook> {
+        let is_complete = |url: &Uri| {
+            matches!(url.scheme_str(), Some("http" | "https"))
+                && url.host().is_some_and(|host| !host.is_empty())
+        };
+        let invalid = || {
+            InvalidWebhook(
+                "expected a URL without spaces that begins with http:// or https:// and a host".to_owned(),
+            )
+        };
+        let url = url.trim().parse().ok().filter(is_complete).ok_or_else(invalid)?;
+        let config = Agent::config_builder()
+            .timeout_global(Some(TIMEOUT))
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .proxy(None);
+        let headers =
+            HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        Ok(Webhook { url, headers, agent: config.user_agent("lovebird").build().into() })
+    }
+
+    /// Adds a header to each request, such as `Authorization`. Spaces and line ends around the value are dropped.
+    ///
+    /// # Errors
+    /// If HTTP does not allow the name or the value.
+    pub fn header(mut self, name: &str, value: &str) -> Result<Webhook, InvalidWebhook> {
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value.trim()).ok());
+        let (name, value) = header.ok_or_else(|| {
+            InvalidWebhook(format!("the header {name:?} has a character that HTTP does not allow"))
+        })?;
+        self.headers.insert(name, value);
+        Ok(self)
+    }
+
+    /// Creates the feed. `element` returns the JSON value that stands for an item.
+    pub fn at_least_once<S: Service, T: Send + 'static, J: Serialize>(
+        self,
+        name: impl Into<String>,
+        source: Source<S, T>,
+        element: impl Fn(ItemId, T) -> J + Send + Sync + 'static,
+    ) -> Feed {
+        let webhook = Arc::new(self);
+        source.at_least_once_in_batches(name, move |items| {
+            let elements: Vec<J> = items.into_iter().map(|(id, item)| element(id, item)).collect();
+            let (body, webhook) = (serde_json::to_vec(&elements), webhook.clone());
+            async move { tokio::task::spawn_blocking(move || webhook.post(&body?)).await? }
+        })
+    }
+
+    fn post(&self, body: &[u8]) -> Result<(), SinkError> {
+        let request = self
+            .headers
+            .iter()
+            .fold(self.agent.post(&self.url), |request, (name, value)| request.header(name, value));
+        let mut response =
+            request.send(body).map_err(|error| format!("cannot post to the webhook: {error}"))?;
+        // A response that is read to its end leaves the connection open for the next request.
+        let mut text = Vec::new();
+        drop(std::io::copy(
+            &mut std::io::Read::take(response.body_mut().as_reader(), SHOWN_BYTES),
+            &mut text,
+        ));
+        match response.status() {
+            status if status.is_success() => Ok(()),
+            status => Err(format!("the webhook has answered {status} {}", String::from_utf8_lossy(&text))
+                .trim()
+                .into()),
+        }
+    }
+}
+
+impl std::str::FromStr for Webhook {
+    type Err = InvalidWebhook;
+
+    fn from_str(url: &str) -> Result<Webhook, InvalidWebhook> {
+        Webhook::new(url)
+    }
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook").field("host", &self.url.host()).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Display for InvalidWebhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for InvalidWebhook {}

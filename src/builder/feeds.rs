@@ -1,0 +1,43 @@
+//! The builder's settings for feeds.
+
+use lovebird_core::service::Service;
+use lovebird_feeds::Feed;
+
+use super::NodeBuilder;
+
+impl<S: Service> NodeBuilder<S> {
+    /// Adds a [feed](crate::guide::feeds). Give all nodes the same feeds: each source group's leader runs them.
+    ///
+    /// Any feed but a view adds the group `lovebird.feeds` to the cluster, as soon as the programs of all nodes have one. From then on,
+    /// the cluster is one with [many groups](crate::guide::groups), and needs this release or a later one.
+    pub fn feed(mut self, feed: Feed) -> Self {
+        self.settings.feeds.add(feed);
+        self
+    }
+
+    /// Prepares the cluster for feeds and links that run in other processes, with [`feeds::run`](crate::feeds::run). Call it on all nodes.
+    /// It has the same consequences as a feed. It also lets this node's feeds use names that an operator has created.
+    pub fn allow_feeds(mut self) -> Self {
+        self.settings.feeds.allow_others();
+        self
+    }
+
+    /// Runs the future that `work` returns on one node of the cluster, and drops it when that node's turn ends. Then another node calls
+    /// `work`. A future that has ended runs again only in the next turn; after a panic, it runs again a second later.
+    ///
+    /// `work` gets a *fencing token*, which is larger for each turn. A node that is paused or cut off notices the end of its turn late.
+    /// So **two futures can overlap**: pass the token along, and let the other system refuse a smaller token than it has seen.
+    pub fn on_one_node<F: Future<Output = ()> + Send + 'static>(
+        mut self,
+        work: impl Fn(u64) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.feeds.add_work(work);
+        self
+    }
+
+    /// Replaces all feeds.
+    pub(crate) fn with_feeds(mut self, feeds: lovebird_feeds::runner::Plan) -> Self {
+        self.settings.feeds = feeds;
+        self
+    }
+}

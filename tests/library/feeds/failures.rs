@@ -1,0 +1,177 @@
+//! Sinks that fail, panic or hang, and what operators can do about it.
+
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
+
+use lovebird::OperatorError;
+use lovebird::feeds::{FIRST, FeedOperator, Start, events};
+use lovebird_tests::in_memory::{Cluster, steady, until};
+use tokio::time::sleep;
+
+use super::shop::*;
+
+fn refusal(result: Result<(), OperatorError>) -> String {
+    let Err(OperatorError::Refused(reason)) = result else { panic!("not refused: {result:?}") };
+    reason
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_cannot_be_delivered_stops_its_group_until_an_operator_skips_it() {
+    let (report, mails) = (Ledger::new(), Ledger::new());
+    let (sink, function) = (report.clone(), mails.clone());
+    let cluster = Cluster::new(3, |_| Shop::default()).with_groups("a", 2, |_| Shop::default());
+    let cluster = cluster.with_feed(move |_| sales("a").exactly_once("report", sink.clone()));
+    let cluster = cluster.with_feed(move |_| function.at_least_once("mail", sales("a"))).started().await;
+    let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);
+    let feeds = FeedOperator::new(&operator);
+    [&report, &mails].into_iter().for_each(|ledger| ledger.refuse(|number| number == 37));
+    a.group(0).propose_all(&Vec::from_iter((1..=100).map(|number| sell([number])))).await.unwrap();
+    a.group(1).propose(sell([500])).await.unwrap();
+
+    for (feed, ledger) in [("report", &report), ("mail", &mails)] {
+        let stopped = until_feed(&operator, feed, 0, |at| at.failing_record == Some(37)).await;
+        assert_eq!(
+            (stopped.last_error.unwrap().as_str(), stopped.cursor, stopped.lag_records),
+            ("record 37: no such customer", 36, Some(64))
+        );
+        assert!(stopped.is_stopped && !stopped.is_lost && stopped.held_bytes > 0);
+        assert_eq!(ledger.numbers(), [(0, Vec::from_iter(1..37)), (1, vec![500])].into());
+    }
+    let calls = report.stored().calls;
+    sleep(Duration::from_secs(60)).await;
+    assert!((8..40).contains(&(report.stored().calls - calls)), "it backs off, and keeps trying");
+    assert!(until_feed(&operator, "report", 0, |_| true).await.lag >= Duration::from_secs(60));
+    let troubles =
+        Vec::from_iter(operator.reports().await.into_iter().flat_map(|(_, report)| report.unwrap().troubles));
+    assert!(
+        troubles.contains(&"the feed report has stopped in group 0: record 37: no such customer".to_owned()),
+        "{troubles:?}"
+    );
+
+    assert_eq!(refusal(feeds.skip("report", 0, 38).await), "report/0 has stopped at record 37, not at 38");
+    assert!(refusal(feeds.skip("report", 1, 1).await).contains("nothing to skip"));
+    assert!(refusal(feeds.pause("reports").await).contains(r#"there are ["mail", "report"]"#));
+    assert!(refusal(feeds.reset("report", None, Start::State).await).contains("starting_with_state"));
+    feeds.skip("report", 0, 37).await.unwrap();
+    mails.refuse(|_| false);
+    cluster.feeds_delivered().await;
+    assert_eq!((report.first(), mails.first()), ((1..37).chain(38..=100).collect(), (1..=100).collect()));
+    let after = until_feed(&operator, "report", 0, |at| !at.is_stopped).await;
+    assert_eq!((after.skipped[0].0, after.last_error.is_some()), (37, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_of_another_type_and_a_command_that_the_target_cannot_decode_stop_their_feeds() {
+    let cluster = Cluster::new(1, |_| Shop::default())
+        .with_groups("sums", 1, |_| lovebird_tests::in_memory::Sum::default());
+    let cluster =
+        cluster.with_feed(|_| events::<Shop, String>(FIRST).at_least_once("texts", |_, _| async { Ok(()) }));
+    let cluster = cluster
+        .with_feed(|_| sales(FIRST).link::<Shop, _>("wrong", "sums", |number| [sell([number])]))
+        .started()
+        .await;
+    cluster.client().propose_all(&[sell([]), sell([200])]).await.unwrap();
+    for (feed, text) in [
+        ("texts", "record 2: cannot decode its events"),
+        ("wrong", "record 2: the target's group 0 has not taken a command"),
+    ] {
+        let error = until_feed(&cluster.operator(), feed, 0, |at| at.failing_record == Some(2))
+            .await
+            .last_error
+            .unwrap();
+        assert!(error.starts_with(text), "{error}");
+    }
+}
+
+/// The node has one thread, which a blocked sink would stop.
+#[tokio::test]
+async fn a_sink_that_panics_or_blocks_its_thread_harms_only_its_feed() {
+    let (ledger, (release, blocked)) = (Ledger::new(), mpsc::channel::<()>());
+    let (sink, blocked) = (ledger.clone(), Arc::new(Mutex::new(blocked)));
+    let blocks = sales(FIRST).at_least_once("blocks", move |_, _| {
+        blocked.lock().unwrap().recv().ok();
+        async { Ok(()) }
+    });
+    let cluster = Cluster::new(1, |_| Shop::default())
+        .with_options(steady())
+        .with_feed(move |_| blocks.clone().timeout(Duration::from_millis(200)))
+        .with_feed(|_| {
+            sales(FIRST).at_least_once("panics", |_, number| async move { panic!("not\n{number}") })
+        })
+        .with_feed(move |_| sales(FIRST).exactly_once("sound", sink.clone()))
+        .started()
+        .await;
+    cluster.client().propose(sell([5])).await.unwrap();
+    for (feed, text) in [
+        ("blocks", "record 1: the sink has not answered within 200ms"),
+        ("panics", "record 1: the feed's code panicked: not 5"),
+    ] {
+        assert_eq!(
+            until_feed(&cluster.operator(), feed, 0, |at| at.is_stopped).await.last_error.unwrap(),
+            text
+        );
+    }
+    cluster.client().propose(sell([6])).await.unwrap();
+    until("the sound feed delivers", || (ledger.first() == [5, 6]).then_some(())).await;
+    drop(release);
+    until_feed(&cluster.operator(), "blocks", 0, |at| at.cursor == 2 && !at.is_stopped).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_has_lost_its_last_batches_gets_them_again() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let cluster = Cluster::new(1, |_| Shop::default())
+        .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()))
+        .started()
+        .await;
+    cluster.client().propose(sell([1])).await.unwrap();
+    cluster.feeds_delivered().await;
+    let backup = {
+        let stored = ledger.stored();
+        (stored.cursors.clone(), stored.numbers.clone())
+    };
+    cluster.client().propose_all(&[sell([2]), sell([])]).await.unwrap();
+    cluster.feeds_delivered().await;
+    {
+        let stored = &mut *ledger.stored();
+        (stored.cursors, stored.numbers) = backup;
+    }
+    cluster.client().propose(sell([3])).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_delivers_again_and_a_removed_feed_stays_removed_after_a_restart() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let cluster = Cluster::new(1, |_| Shop::default()).with_groups("b", 1, |_| Shop::default());
+    let cluster = cluster.with_feed(|_| sales(FIRST).link::<Shop, _>("copy", "b", |number| [sell([number])]));
+    let mut cluster =
+        cluster.with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone())).started().await;
+    let operator = cluster.operator();
+    let feeds = FeedOperator::new(&operator);
+    cluster.client().propose(sell([1])).await.unwrap();
+    cluster.feeds_delivered().await;
+    for feed in ["report", "copy"] {
+        feeds.reset(feed, Some(0), Start::First).await.unwrap();
+    }
+    cluster.feeds_delivered().await;
+    assert_eq!(
+        (ledger.first(), numbers_in(&cluster.groups::<Shop>("b").await).await),
+        (vec![1, 1], ledger.numbers())
+    );
+
+    feeds.remove("report").await.unwrap();
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    cluster.client().propose(sell([2])).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert!(refusal(feeds.resume("report").await).contains("was removed"));
+    feeds.reset("report", None, Start::Now).await.unwrap();
+    cluster.feeds_delivered().await;
+    cluster.client().propose(sell([3])).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), [1, 1, 3]);
+}

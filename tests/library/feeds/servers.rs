@@ -1,0 +1,98 @@
+//! A PostgreSQL server of the test's own, from Debian's package `postgresql`.
+
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use lovebird_postgres::tokio_postgres::{Client, NoTls, connect};
+use lovebird_tests::harness::ports;
+use lovebird_tests::in_memory::LONG;
+use rustix::process::{Pid, Signal, kill_process};
+
+/// The server refuses to run as root.
+const NOBODY: u32 = 65534;
+
+pub struct PostgresServer {
+    folder: tempfile::TempDir,
+    port: u16,
+    process: Option<Child>,
+}
+
+impl PostgresServer {
+    pub async fn new() -> PostgresServer {
+        let mut server =
+            PostgresServer { folder: tempfile::tempdir().unwrap(), port: ports::free(), process: None };
+        if server.folder.path().metadata().unwrap().uid() == 0 {
+            chown(server.folder.path(), Some(NOBODY), None).unwrap();
+        }
+        let output = server
+            .command("initdb")
+            .args(["--no-sync", "--auth=trust", "--username=test", "--locale=C", "-E", "UTF8"])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        server.start().await;
+        server
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let versions = std::fs::read_dir("/usr/lib/postgresql").expect("the package postgresql is installed");
+        let folder: PathBuf = versions.map(|version| version.unwrap().path()).max().unwrap();
+        let mut command = Command::new(folder.join("bin").join(program));
+        command.current_dir(&self.folder).env("PGDATA", self.folder.path().join("data"));
+        if self.folder.path().metadata().unwrap().uid() == NOBODY {
+            command.uid(NOBODY);
+        }
+        command
+    }
+
+    pub fn url(&self) -> String {
+        format!("postgres://test@127.0.0.1:{}/postgres", self.port)
+    }
+
+    pub async fn start(&mut self) {
+        let mut command = self.command("postgres");
+        command.args([
+            "-h",
+            "127.0.0.1",
+            "-k",
+            "",
+            "-p",
+            &self.port.to_string(),
+            "-c",
+            "shared_buffers=16MB",
+        ]);
+        self.process = Some(command.stderr(Stdio::null()).spawn().unwrap());
+        self.client().await;
+    }
+
+    /// Ends all its processes at once, without a checkpoint. The next start recovers as after a crash.
+    pub fn crash(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            kill_process(Pid::from_child(&process), Signal::QUIT).unwrap();
+            process.wait().unwrap();
+        }
+    }
+
+    pub async fn client(&self) -> Client {
+        let connecting = async {
+            loop {
+                match connect(&self.url(), NoTls).await {
+                    Ok(connected) => return connected,
+                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+                }
+            }
+        };
+        let (client, connection) = tokio::time::timeout(LONG, connecting).await.expect("PostgreSQL starts");
+        tokio::spawn(connection);
+        client
+    }
+}
+
+impl Drop for PostgresServer {
+    fn drop(&mut self) {
+        self.crash();
+    }
+}

@@ -1,0 +1,42 @@
+//! The arguments of `lovebird feeds`.
+
+use clap::{Subcommand, ValueEnum};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum FeedsCommand {
+    /// Stops the deliveries of a feed. It still holds the log, up to its cap.
+    Pause { feed: String },
+    /// Ends a pause. A feed that waits after a failure tries again at once.
+    Resume { feed: String },
+    /// Gives up the record at which a feed has stopped. The destination never gets it.
+    Skip {
+        feed: String,
+        /// The log index that the feed's error names.
+        record: u64,
+        /// The number of the source's group.
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        group: u32,
+    },
+    /// Begins a feed again. The destination then gets records a second time, or misses some.
+    Reset {
+        feed: String,
+        /// Where the feed begins.
+        #[arg(long, value_enum)]
+        from: Beginning,
+        /// Only in the source's group with this number.
+        #[arg(long, value_name = "N")]
+        group: Option<u32>,
+    },
+    /// Ends a feed, and frees the log that it holds. Only a reset begins it again.
+    Remove { feed: String },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Beginning {
+    /// With the first record, if the log still has it.
+    First,
+    /// After the newest record.
+    Now,
+    /// With the present state, if the feed can read one.
+    State,
+}

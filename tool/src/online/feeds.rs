@@ -1,0 +1,169 @@
+//! `feeds`: shows and changes the feeds.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use lovebird::feeds::{FIRST, FeedOperator, FeedStatus, GroupProgress, Kind, Mode, Start};
+use serde::Serialize;
+use serde_json::json;
+
+use super::Cluster;
+use crate::args::{Beginning, FeedsCommand};
+use crate::failure::Failure;
+use crate::output::Answer;
+use crate::render::{self, or_dash};
+
+const HEADING: [&str; 9] = ["feed", "kind", "group", "node", "state", "cursor", "lag", "age", "held"];
+
+/// One feed in one group. A feed without groups has one row, too.
+#[derive(Serialize)]
+pub(super) struct Row {
+    feed: String,
+    kind: &'static str,
+    /// `None` for the first state machine.
+    source: Option<String>,
+    group: Option<u32>,
+    node: Option<u64>,
+    /// `running`, `paused`, `failing`, `lost`, `removed` or `waiting`.
+    state: &'static str,
+    cursor: u64,
+    lag_records: Option<u64>,
+    lag_seconds: f64,
+    held_bytes: u64,
+    hold_bytes: u64,
+    failing_record: Option<u64>,
+    last_error: Option<String>,
+    skipped: Vec<Skipped>,
+}
+
+#[derive(Serialize)]
+struct Skipped {
+    record: u64,
+    time_ms: u128,
+}
+
+impl Row {
+    fn new(feed: &FeedStatus, progress: Option<&GroupProgress>) -> Row {
+        let group = progress.cloned().unwrap_or_default();
+        let state = match feed.mode {
+            Mode::Removed => "removed",
+            _ if group.is_lost => "lost",
+            Mode::Paused => "paused",
+            _ if group.is_stopped || feed.error.is_some() => "failing",
+            _ if progress.is_none() => "waiting",
+            _ => "running",
+        };
+        let kind = match feed.kind {
+            Kind::ExactlyOnce => "exactly-once",
+            Kind::AtLeastOnce => "at-least-once",
+            Kind::Link(_) => "link",
+            _ => "view",
+        };
+        let skipped = group.skipped.iter().map(|(record, time)| Skipped {
+            record: *record,
+            time_ms: time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis(),
+        });
+        Row {
+            feed: feed.name.clone(),
+            kind,
+            source: Some(feed.source.clone()).filter(|source| source != FIRST),
+            group: progress.map(|progress| progress.group),
+            node: group.node,
+            state,
+            cursor: group.cursor,
+            lag_records: group.lag_records,
+            lag_seconds: group.lag.as_secs_f64(),
+            held_bytes: group.held_bytes,
+            hold_bytes: feed.hold_bytes,
+            failing_record: group.failing_record,
+            last_error: feed.error.clone().or(group.last_error),
+            skipped: skipped.collect(),
+        }
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        matches!(self.state, "failing" | "lost")
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let group = self
+            .group
+            .map(|group| self.source.as_ref().map_or(group.to_string(), |name| format!("{name}/{group}")));
+        vec![
+            self.feed.clone(),
+            self.kind.to_owned(),
+            or_dash(group),
+            or_dash(self.node),
+            self.state.to_owned(),
+            self.cursor.to_string(),
+            or_dash(self.lag_records),
+            render::duration(Duration::from_secs_f64(self.lag_seconds)),
+            render::bytes(self.held_bytes),
+        ]
+    }
+
+    fn notes(&self, cluster: &Cluster) -> Vec<String> {
+        let (feed, group) = (&self.feed, self.group.unwrap_or(0));
+        let mark = if self.is_stopped() { "!" } else { "Earlier:" };
+        let error = self.last_error.iter().map(|error| format!("{mark} {feed} in group {group}: {error}"));
+        let advice = self.failing_record.filter(|_| self.kind != "view").map(|record| {
+            format!(
+                "  To give this record up: {}",
+                cluster.command_line(&format!("feeds skip {feed} {record} --group {group}"))
+            )
+        });
+        let skipped = self.skipped.iter().map(|skipped| {
+            format!("{feed} in group {group}: an operator has skipped record {}", skipped.record)
+        });
+        error.chain(advice).chain(skipped).collect()
+    }
+}
+
+pub(super) fn rows(feeds: &[FeedStatus]) -> Vec<Row> {
+    let of_feed = |feed: &FeedStatus| match &feed.groups[..] {
+        [] => vec![Row::new(feed, None)],
+        groups => groups.iter().map(|group| Row::new(feed, Some(group))).collect(),
+    };
+    feeds.iter().flat_map(of_feed).collect()
+}
+
+pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
+    let feeds = FeedOperator::new(&cluster.operator).status().await;
+    let rows = rows(&feeds.map_err(|error| cluster.failure("list the feeds", error, "status"))?);
+    let mut lines = vec![match rows.is_empty() {
+        true => "The cluster has no feeds.".to_owned(),
+        false => render::table(&HEADING, &rows.iter().map(Row::cells).collect::<Vec<_>>()),
+    }];
+    lines.extend(rows.iter().flat_map(|row| row.notes(cluster)));
+    Ok(Answer { text: lines.join("\n"), json: json!({ "feeds": rows }) })
+}
+
+pub(super) async fn change(cluster: &Cluster, change: FeedsCommand) -> Result<Answer, Failure> {
+    let operator = FeedOperator::new(&cluster.operator);
+    let (verb, feed, effect, result) = match &change {
+        FeedsCommand::Pause { feed } => ("pause", feed, "is paused".to_owned(), operator.pause(feed).await),
+        FeedsCommand::Resume { feed } => ("resume", feed, "runs".to_owned(), operator.resume(feed).await),
+        FeedsCommand::Remove { feed } => {
+            ("remove", feed, "is removed".to_owned(), operator.remove(feed).await)
+        }
+        FeedsCommand::Skip { feed, record, group } => (
+            "skip",
+            feed,
+            format!("skips record {record} of group {group}"),
+            operator.skip(feed, *group, *record).await,
+        ),
+        FeedsCommand::Reset { feed, from, group } => {
+            let (start, text) = match from {
+                Beginning::First => (Start::First, "with the first record"),
+                Beginning::Now => (Start::Now, "after the newest record"),
+                Beginning::State => (Start::State, "with the state"),
+            };
+            ("reset", feed, format!("begins again {text}"), operator.reset(feed, *group, start).await)
+        }
+    };
+    result.map_err(|error| cluster.failure("change the feed", error, "feeds"))?;
+    let check = cluster.command_line("feeds");
+    Ok(Answer {
+        text: format!("The feed {feed} {effect}.\nCheck: {check}"),
+        json: json!({ "done": verb, "feed": feed, "check": check }),
+    })
+}

@@ -1,0 +1,85 @@
+//! `lovebird feeds`, with the webhook of the arithmetic example.
+
+use lovebird_tests::harness::webhook::Receiver;
+use lovebird_tests::harness::{Cluster, until};
+use serde_json::{Value, json};
+
+use crate::support::{at, json, run};
+
+#[test]
+fn an_operator_sees_a_webhook_fail_and_skips_pauses_resets_and_removes_it() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::start_shared(1, &["--webhook", &receiver.url()]);
+    let node = at(&cluster, &[1]);
+    let feeds = |arguments: &str| run(&format!("feeds {arguments} {node}"));
+    let until_row = |field: &str, value: Value| {
+        until(field, || {
+            Some(json(&format!("feeds {node}"))["feeds"][0].clone()).filter(|row| row[field] == value)
+        })
+    };
+    let texts = || {
+        Vec::from_iter(receiver.accepted().iter().map(|record| record["text"].as_str().unwrap().to_owned()))
+    };
+
+    cluster.propose(1, "x+=1");
+    let row = until_row("cursor", json!(1));
+    assert_eq!(
+        (&row["feed"], &row["node"], &row["state"], &row["lag_records"]),
+        (&json!("webhook"), &json!(1), &json!("running"), &json!(0))
+    );
+    let mut log = cluster.http(1).get("/log").unwrap().body;
+    log[0]["group"] = json!(0);
+    assert_eq!(json!(receiver.accepted()), log);
+
+    receiver.answer(500);
+    cluster.propose(1, "x+=2");
+    until_row("failing_record", json!(2));
+    let text = feeds("").done();
+    assert!(
+        text.contains("! webhook in group 0: record 2: the webhook has answered 500")
+            && text.contains("feeds skip webhook 2 --group 0"),
+        "{text}"
+    );
+    cluster.node(1).wait_for_metric("lovebird_feed_stopped", "feed=\"webhook\"", 1.0);
+    cluster.node(1).wait_for_metric("lovebird_feed_lag_records", "feed=\"webhook\"", 1.0);
+    assert!(feeds("skip webhook 3").refused().contains("has stopped at record 2, not at 3"));
+    assert!(feeds("pause hook").refused().contains("there is no feed \"hook\""));
+    feeds("skip webhook 2").done();
+    assert_eq!(until_row("cursor", json!(2))["skipped"][0]["record"], 2);
+    receiver.answer(200);
+
+    feeds("pause webhook").done();
+    until_row("state", json!("paused"));
+    feeds("reset webhook --from first").done();
+    assert_eq!(until_row("cursor", json!(0))["state"], "paused");
+    feeds("resume webhook").done();
+    until_row("cursor", json!(2));
+    assert_eq!(texts(), ["x+=1", "x+=1", "x+=2"]);
+    feeds("remove webhook").done();
+    until_row("state", json!("removed"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_webhook_gets_the_records_of_all_groups_although_a_node_dies() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::start_shared(
+        3,
+        &["--webhook", &receiver.url(), "--groups", "3", "--mode", "primary-backup"],
+    );
+    for number in 0..20 {
+        if number == 10 {
+            cluster.node(1).kill();
+        }
+        cluster.propose_with_retries(2, &format!("v{number}={number}"));
+    }
+    for group in 0..3 {
+        let mut log =
+            cluster.http(2).get(&format!("/log?group={group}")).unwrap().body.as_array().unwrap().clone();
+        log.iter_mut().for_each(|record| record["group"] = json!(group));
+        assert!(!log.is_empty());
+        until("the webhook has the group's log", || {
+            log.iter().all(|record| receiver.accepted().contains(record)).then_some(())
+        });
+    }
+}
