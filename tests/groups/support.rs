@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use lovebird::{
-    Change, Directory, GroupClient, GroupId, Health, Node, NodeId, Operator, Options, Read, ReplicaActivity,
+    Change, Directory, GroupClient, GroupId, Health, Node, NodeId, Options, Read, ReplicaActivity,
     ReplicaStatus, Role, Standing,
 };
 use lovebird_core::node::formation::IfEmpty;
