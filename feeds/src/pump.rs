@@ -186,7 +186,9 @@ impl Pump {
         let reader = self.task.reader(after).await?;
         let mut reader = if self.task.feed.definition.reads_events { reader.with_outputs() } else { reader };
         let Some(Item::Record(mut first)) = self.next(&mut reader).await? else { return Ok(()) };
-        self.pipe.begin(position_of(&reader)?).await?;
+        if resumed.is_some_and(|position| reader.is_from_before_restore(position)) {
+            self.pipe.check_after_restore().await?;
+        }
         loop {
             let records = self.gather(first, &mut reader);
             self.deliver(records, position_of(&reader)?).await?;

@@ -41,8 +41,6 @@ struct LinkPipe {
     lane: Surroundings,
     id: LinkId,
     cursors: BTreeMap<u32, LinkCursor>,
-    /// The checkpoint, until the first batch has shown whether the source still has the same log.
-    resumed: Option<Checkpoint>,
     total: u64,
 }
 
@@ -84,7 +82,7 @@ impl Outlet for Link {
     fn open(self: Arc<Self>, lane: Surroundings) -> Box<dyn Pipe> {
         let salt = [u64::from(lane.source.group()), lane.epoch].map(u64::to_le_bytes);
         let id = LinkId::from_hash(lane.source.digest(salt.as_flattened()));
-        Box::new(LinkPipe { outlet: self, lane, id, cursors: BTreeMap::new(), resumed: None, total: 0 })
+        Box::new(LinkPipe { outlet: self, lane, id, cursors: BTreeMap::new(), total: 0 })
     }
 }
 
@@ -107,19 +105,13 @@ async fn check_restored(targets: Groups, id: LinkId, expected: u64) -> Result<()
 impl Pipe for LinkPipe {
     async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure> {
         self.cursors.clear();
-        (self.resumed, self.total) = (checkpoint, checkpoint.map_or(0, |checkpoint| checkpoint.mark));
+        self.total = checkpoint.map_or(0, |checkpoint| checkpoint.mark);
         Ok(checkpoint.map(|checkpoint| checkpoint.position))
     }
 
-    async fn begin(&mut self, first: Position) -> Result<(), Failure> {
-        match self.resumed.take().filter(|checkpoint| checkpoint.position.log() != first.log()) {
-            Some(checkpoint) => {
-                let targets =
-                    self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
-                check_restored(targets, self.id, checkpoint.mark).await
-            }
-            None => Ok(()),
-        }
+    async fn check_after_restore(&mut self) -> Result<(), Failure> {
+        let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Unreadable)?;
+        check_restored(targets, self.id, self.total).await
     }
 
     async fn deliver(&mut self, input: Input, _: Position) -> Result<(), Failure> {

@@ -39,8 +39,8 @@ pub(crate) trait Pipe: Send {
     /// Finds the position after which the deliveries continue. `None` stands for the beginning. Called first, and after each failure.
     async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure>;
 
-    /// Called when the first record after [`Pipe::resume`] has arrived.
-    async fn begin(&mut self, _first: Position) -> Result<(), Failure> {
+    /// Called before the first delivery, if the source was restored since the position that [`Pipe::resume`] has returned.
+    async fn check_after_restore(&mut self) -> Result<(), Failure> {
         Ok(())
     }
 

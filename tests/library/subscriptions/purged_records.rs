@@ -1,9 +1,12 @@
-//! A subscriber gets the error "purged" only if no reachable node still has the requested record in its log.
+//! A subscriber gets the error "purged" only if a majority answers, and no node that answers has the record.
+
+use std::time::Duration;
 
 use lovebird::{Client, Event, Options, Service, SubscribeError};
 use lovebird_transport::MemoryNetwork;
+use tokio::time::timeout;
 
-use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, ServiceCall, Sum, quick, until};
+use lovebird_tests::in_memory::{Cluster, Gate, HookedSum, LONG, ServiceCall, Sum, quick, until};
 use lovebird_tests::network::{Fault, Firewall};
 
 /// Checks that a subscription from `next` fails, and that the error names the first record that one of the nodes `ids` holds.
@@ -59,14 +62,22 @@ async fn records_that_one_node_has_purged_come_from_another() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn a_record_counts_as_purged_if_no_reachable_node_holds_it() {
+async fn a_record_counts_as_purged_only_if_a_majority_says_so() {
     let (mut cluster, follower) = cluster_with_a_short_log(MemoryNetwork::new()).await;
     let reader = cluster.client_at("reader", &[follower]);
     assert_purged(&cluster, &reader, 1, &cluster.ids()).await;
 
     cluster.isolate(follower);
     let first = cluster.node(follower).status().first;
-    assert_purged(&cluster, &reader, first - 20, &[follower]).await;
+    let mut subscription = reader.subscribe(first - 20);
+    assert!(timeout(Duration::from_secs(15), subscription.next()).await.is_err(), "the node cannot know");
+    cluster.rejoin(follower);
+    assert!(matches!(timeout(LONG, subscription.next()).await, Ok(Ok(Event::Record(_)))));
+
+    cluster.kill(cluster.others(follower)[0]).await;
+    timeout(LONG, assert_purged(&cluster, &reader, 1, &Vec::from_iter(cluster.nodes.keys().copied())))
+        .await
+        .unwrap();
     cluster.kill_all().await;
 }
 

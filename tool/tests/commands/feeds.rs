@@ -40,8 +40,8 @@ fn an_operator_sees_a_webhook_fail_and_skips_pauses_resets_and_removes_it() {
             && text.contains("feeds skip webhook 2 --group 0"),
         "{text}"
     );
-    cluster.node(1).wait_for_metric("lovebird_feed_stopped", "feed=\"webhook\"", 1.0);
-    cluster.node(1).wait_for_metric("lovebird_feed_lag_records", "feed=\"webhook\"", 1.0);
+    cluster.node(1).wait_for_metric("feed_stopped", "feed=\"webhook\"", 1.0);
+    cluster.node(1).wait_for_metric("feed_lag_records", "feed=\"webhook\"", 1.0);
     assert!(feeds("skip webhook 3").refused().contains("has stopped at record 2, not at 3"));
     assert!(feeds("pause hook").refused().contains("there is no feed \"hook\""));
     feeds("skip webhook 2").done();
@@ -71,7 +71,7 @@ fn the_webhook_gets_the_records_of_all_groups_although_a_node_dies() {
         if number == 10 {
             cluster.node(1).kill();
         }
-        cluster.propose_with_retries(2, &format!("v{number}={number}"));
+        cluster.propose_with_retries(2, &format!("v{number}+={number}"));
     }
     for group in 0..3 {
         let mut log =

@@ -35,6 +35,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// message in this time, even if it has no new records.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// While a log has no key, the reader asks for it at most this often.
+const KEY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Longest timeout for one message on a slow link.
 const MESSAGE_TIMEOUT_MAX: Duration = Duration::from_secs(640);
 
@@ -129,7 +132,7 @@ pub struct Reader {
     pub(super) pieces: (u64, BytesMut),
     /// The first message, while the reader asks for the cluster's key again.
     unread: Option<SubscribeReply>,
-    has_asked_for_key: bool,
+    asked_for_key: Option<Instant>,
 }
 
 impl std::fmt::Debug for Reader {
@@ -163,7 +166,7 @@ impl Reader {
             after_state: None,
             pieces: Default::default(),
             unread: None,
-            has_asked_for_key: false,
+            asked_for_key: None,
         }
     }
 
@@ -201,6 +204,13 @@ impl Reader {
                 self.time_ns,
             ))
         })
+    }
+
+    /// Whether a position that this log continues is from before a restore. One from before the log had its key is not.
+    pub fn is_from_before_restore(&self, position: Position) -> bool {
+        let has_made =
+            |(id, key)| [key, 0].map(|key| log_identity(id, key, self.nodes.group)).contains(&position.log());
+        !self.cluster.is_some_and(has_made)
     }
 
     /// Returns the next record if it has arrived already.
@@ -244,7 +254,8 @@ impl Reader {
                 Some(unread) => Ok(Some(Ok(unread))),
                 None => receive(stream, &mut self.last_reply, &mut self.message_timeout).await,
             };
-            let lacks_key = !self.has_asked_for_key && self.cluster.is_some_and(|(_, key)| key == 0);
+            let lacks_key = self.cluster.is_some_and(|(_, key)| key == 0)
+                && self.asked_for_key.is_none_or(|asked| asked.until(Instant::now()) > KEY_INTERVAL);
             match reply {
                 Ok(Some(Ok(
                     first @ (SubscribeReply::Entries(_)
@@ -386,7 +397,7 @@ impl Reader {
         Ok(true)
     }
 
-    /// A new log gets its key just before its first record. So a reader that came earlier asks again, or its positions would name no log.
+    /// A new log gets its key around its first records. So a reader that came earlier asks again, or its positions would name no log.
     async fn ask_for_key(&mut self) {
         if let Some(node) = self.node.clone()
             && let Ok(Ok(status)) = runtime::timeout(SILENCE_MAX, node.status(self.nodes.group)).await
@@ -395,7 +406,7 @@ impl Reader {
                 .cluster
                 .map(|(id, key)| (id, if id == status.cluster.id { status.cluster.key } else { key }));
         }
-        self.has_asked_for_key = true;
+        self.asked_for_key = Some(Instant::now());
     }
 
     pub(super) fn leave_node(&mut self) {
