@@ -142,9 +142,9 @@ impl<'a> Observer<'a> {
             Instant::now() + if matches!(map, Ok(None)) { NO_GROUPS_INTERVAL } else { GROUPS_INTERVAL };
         // The lanes show why the nodes have no answer.
         self.view.groups = map.ok().flatten().map(|map| Grid::of(&map));
-        let nodes = Operator::over(&self.poller.cluster.transport, addresses.into_iter().take(1))
-            .with_timeout(Duration::ZERO);
-        let feeds = runtime::timeout(FEEDS_TIMEOUT, FeedOperator::new(&nodes).glance()).await;
+        let Some(address) = addresses.into_iter().next() else { return self.view.feeds.clear() };
+        let node = Operator::over(&self.poller.cluster.transport, [address]).with_timeout(Duration::ZERO);
+        let feeds = runtime::timeout(FEEDS_TIMEOUT, FeedOperator::new(&node).glance()).await;
         self.view.feeds = feeds::rows(&feeds.ok().and_then(Result::ok).unwrap_or_default());
         self.view.feeds.sort_by_key(|row| !row.is_stopped());
     }
