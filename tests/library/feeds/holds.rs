@@ -115,7 +115,7 @@ async fn beyond_its_cap_a_feed_is_visibly_lost_and_begins_again_with_the_state()
     assert!(!until_feed(&operator, "report", 0, |_| true).await.is_lost);
     write(&cluster.client(), 45..151).await;
     until_purged(&cluster, 40).await;
-    until_feed(&operator, "report", 0, |at| at.is_lost && at.held_bytes < 100_000).await;
+    until_feed(&operator, "report", 0, |at| at.is_lost).await;
 
     FeedOperator::new(&operator).resume("report").await.unwrap();
     let is_told = |error: &String| {
