@@ -67,7 +67,8 @@ impl<S: Service> Client<S> {
     ) -> Result<T, String> {
         let mut reason = None;
         for (_, node) in self.core.nodes().all() {
-            match runtime::timeout(REPLY_TIMEOUT, call(node)).await.unwrap_or_else(|_| Err(no_answer())) {
+            let answer = self.core.nodes().checked(&*node, call(node.clone()));
+            match runtime::timeout(REPLY_TIMEOUT, answer).await.unwrap_or_else(|_| Err(no_answer())) {
                 Ok(answer) => return Ok(answer),
                 // The later nodes may only say that they do not hold the group.
                 Err(error) => reason = reason.or(Some(refusal::text(&error.to_string()))),

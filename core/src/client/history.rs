@@ -75,6 +75,7 @@ async fn ask_within(
 /// never [`HistoryReply::Failed`]. It is [`HistoryReply::NotKept`] if no node that this caller reaches has the history.
 pub(super) async fn ask(
     nodes: impl Fn() -> Result<Vec<KnownNode>, Unanswered>,
+    client: Option<&Nodes>,
     request: HistoryRequest,
     timeout: Duration,
     progress: Progress<'_>,
@@ -87,10 +88,13 @@ pub(super) async fn ask(
         let (mut not_kept, mut failure, mut denials, mut may_change) = (None, None, 0, false);
         for (_, node) in &nodes {
             let begun = Instant::now();
-            let asked = runtime::timeout(
-                begun.until(deadline),
-                ask_within(&**node, request.clone(), silence_max, progress),
-            );
+            let asked = runtime::timeout(begun.until(deadline), async {
+                let reply = ask_within(&**node, request.clone(), silence_max, progress);
+                match client {
+                    Some(client) => client.checked(&**node, reply).await,
+                    None => reply.await,
+                }
+            });
             let error = match asked.await {
                 Ok(Ok(HistoryReply::NotKept { first, elsewhere })) => {
                     not_kept = not_kept.take().into_iter().chain([(first, elsewhere)]).min();
@@ -144,8 +148,14 @@ async fn ask_as_client(
         Some(reason) => Err(Unanswered { reason: reason.to_owned(), cause: Cause::Closed }),
         None => Ok(nodes.all()),
     };
-    ask(known, HistoryRequest { cluster: nodes.cluster, group: nodes.group, question }, timeout, &|_| {})
-        .await
+    ask(
+        known,
+        Some(nodes),
+        HistoryRequest { cluster: nodes.cluster, group: nodes.group, question },
+        timeout,
+        &|_| {},
+    )
+    .await
 }
 
 /// Asks a query of the state at `index`. Returns the encoded answer.

@@ -442,7 +442,10 @@ impl Stream {
     async fn open(nodes: &Nodes, endpoint: &Arc<dyn Endpoint>) -> TransportResult<Stream> {
         let open =
             ProposeOpen { cluster: nodes.cluster, group: nodes.group, forwarded: false, incarnation: 0 };
-        let messages = RequestStream::open(OPEN_TIMEOUT, |requests| endpoint.propose(open, requests)).await?;
+        let messages = RequestStream::open(OPEN_TIMEOUT, |requests| {
+            Box::pin(nodes.checked(&**endpoint, endpoint.propose(open, requests)))
+        })
+        .await?;
         Ok(Stream { messages, failed: false, again: Vec::new() })
     }
 

@@ -3,18 +3,22 @@
 //! The client of a group knows all nodes: first the leader that the directory names, then the other replicas, then the rest. If a node
 //! fails or no longer holds the group, the client tries the next one. So an old directory costs only time. A task follows the directory,
 //! and sends each client back to its first node when that node can serve it again.
+//!
+//! A restored cluster may give the ids of this name's groups to another name. So the client uses a cluster only after it has seen that
+//! cluster's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 
-use crate::client::nodes::{KnownNode, Nodes, discover};
+use crate::client::nodes::{KnownNode, NameCheck, Nodes, discover};
 use crate::client::{ClientOptions, Core};
 use crate::error::GroupsError;
 use crate::format::directory::Directory;
-use crate::format::identity::{GroupId, NodeId};
+use crate::format::identity::{ClusterId, GroupId, NodeId};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, lock};
 use crate::ports::transport::request_stream::no_answer;
@@ -41,7 +45,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct NameClients {
     pub(super) name: String,
     pub(super) options: ClientOptions,
-    first: GroupId,
     routes: Arc<Routes>,
     /// The runtime in which this value was created. The client of a group starts its tasks there, whoever uses it first.
     spawner: Spawner,
@@ -51,6 +54,10 @@ pub(crate) struct NameClients {
 
 /// Knows where the groups are. It lives as long as any client or subscription of the name.
 struct Routes {
+    name: String,
+    groups: Range<GroupId>,
+    /// Id and key of the last cluster that had these groups under this name.
+    checked: tokio::sync::Mutex<Option<(ClusterId, u64)>>,
     /// The nodes of the cluster.
     nodes: Arc<Nodes>,
     /// The node in whose process this client runs. It comes first for all groups that it holds.
@@ -83,14 +90,21 @@ impl NameClients {
             // A timeout only means that a node does not answer.
             let _ = runtime::timeout(DISCOVERY_TIMEOUT, knows_all).await;
             let groups = directory.names[&name].groups();
-            let (first, cores) = (groups.start, groups.map(|_| OnceLock::new()).collect());
+            let cores = groups.clone().map(|_| OnceLock::new()).collect();
             let directory = Mutex::new(Arc::new(directory));
-            let routes = Arc::new(Routes { nodes, local, directory, of_groups: Mutex::default() });
+            let routes = Arc::new(Routes {
+                name: name.clone(),
+                groups,
+                checked: Default::default(),
+                nodes,
+                local,
+                directory,
+                of_groups: Mutex::default(),
+            });
             runtime::spawn(follow(Arc::downgrade(&routes)));
             Ok(Arc::new(NameClients {
                 name,
                 options,
-                first,
                 routes,
                 spawner: Spawner::current(),
                 busy_groups: BusyGroups::default(),
@@ -110,7 +124,7 @@ impl NameClients {
     pub(super) fn core(&self, number: u32) -> Core {
         let count = self.count();
         assert!(number < count, "{} has the groups 0 to {}, but not {number}", self.name, count - 1);
-        let group = self.first + number;
+        let group = self.routes.groups.start + number;
         let core = self.cores[number as usize].get_or_init(|| {
             let core = self.spawner.within(|| {
                 Core::among(
@@ -119,7 +133,7 @@ impl NameClients {
                     ClientOptions { group, ..self.options },
                 )
             });
-            core.nodes().keep(self.routes.clone());
+            core.nodes().belong_to(self.routes.clone());
             lock(&self.routes.of_groups).insert(group, Arc::downgrade(core.nodes()));
             core
         });
@@ -200,6 +214,39 @@ impl Routes {
             }
         });
         join_all(returns).await;
+    }
+}
+
+impl NameCheck for Routes {
+    fn check<'a>(&'a self, node: &'a dyn Endpoint) -> BoxFuture<'a, TransportResult<()>> {
+        Box::pin(async move {
+            // A node's own clients end with their node, so they never meet a restored cluster.
+            if self.local.is_some() {
+                return Ok(());
+            }
+            let cluster = node.status(0).await?.cluster;
+            // The lock lets the clients of all groups share one request for the directory.
+            let mut checked = self.checked.lock().await;
+            if *checked == Some((cluster.id, cluster.key)) {
+                return Ok(());
+            }
+            let request = GroupsRequest { cluster: self.nodes.cluster, ..GroupsRequest::default() };
+            let directory = node.groups(request).await?.directory.unwrap_or_default();
+            match directory.names.get(&self.name) {
+                Some(name) if name.groups() == self.groups => {
+                    (*checked, *lock(&self.directory)) =
+                        (Some((cluster.id, cluster.key)), Arc::new(directory));
+                    Ok(())
+                }
+                None if directory.name_of(self.groups.start).is_none() => Err(TransportError::Refused(
+                    format!("this node does not know the name {:?} yet", self.name),
+                )),
+                _ => Err(TransportError::Denied(format!(
+                    "the cluster was restored or formed anew, and no longer has the groups that this client knows as {:?}: connect again",
+                    self.name
+                ))),
+            }
+        })
     }
 }
 

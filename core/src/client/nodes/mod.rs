@@ -2,15 +2,16 @@
 
 mod discovery;
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use futures_util::future::BoxFuture;
+
 use super::ClientOptions;
 use crate::format::identity::{ClusterName, GroupId};
 use crate::ports::runtime::lock;
-use crate::ports::transport::{Endpoint, TransportError};
+use crate::ports::transport::{Endpoint, TransportError, TransportResult};
 
 pub(super) use discovery::discover;
 
@@ -26,8 +27,14 @@ pub(crate) struct Nodes {
     redirects: AtomicUsize,
     /// The reason why no node will ever answer again. Not set while a node may still answer.
     end: OnceLock<String>,
-    /// A value that must live as long as a client or a subscription uses these nodes.
-    companion: OnceLock<Arc<dyn Any + Send + Sync>>,
+    /// Set for a group of a name. It lives as long as a client or a subscription uses these nodes.
+    name: OnceLock<Arc<dyn NameCheck>>,
+}
+
+/// Knows for which name a client uses its group id.
+pub(super) trait NameCheck: Send + Sync {
+    /// Fails unless this node means the same group by that id.
+    fn check<'a>(&'a self, node: &'a dyn Endpoint) -> BoxFuture<'a, TransportResult<()>>;
 }
 
 struct Ring {
@@ -49,13 +56,26 @@ impl Nodes {
             ring,
             redirects: AtomicUsize::new(0),
             end: OnceLock::new(),
-            companion: OnceLock::new(),
+            name: OnceLock::new(),
         }
     }
 
-    /// Keeps a value alive as long as these nodes.
-    pub(super) fn keep(&self, companion: Arc<dyn Any + Send + Sync>) {
-        self.companion.get_or_init(|| companion);
+    pub(super) fn belong_to(&self, name: Arc<dyn NameCheck>) {
+        self.name.get_or_init(|| name);
+    }
+
+    /// Returns the result of `call` only if `node` has taken it for the right group. A stream stays with the process that has opened it.
+    /// So check after its opening, and before its first request.
+    pub(super) async fn checked<T>(
+        &self,
+        node: &dyn Endpoint,
+        call: impl Future<Output = TransportResult<T>>,
+    ) -> TransportResult<T> {
+        let result = call.await?;
+        if let Some(name) = self.name.get() {
+            name.check(node).await?;
+        }
+        Ok(result)
     }
 
     /// Stores the reason why no node will ever answer again. Keeps the first reason if this is called twice.

@@ -18,7 +18,7 @@ impl Operator {
         progress: &(dyn Fn(u64) + Sync),
     ) -> Result<HistoryReply, OperatorError> {
         let request = HistoryRequest { cluster: ClusterName::default(), group: self.group, question };
-        Ok(ask(|| Ok(self.nodes.clone()), request, self.timeout, progress).await?)
+        Ok(ask(|| Ok(self.nodes.clone()), None, request, self.timeout, progress).await?)
     }
 
     /// Like [`Client::unregister`](crate::client::Client::unregister).

@@ -123,7 +123,9 @@ impl QuerySender {
         endpoint: &Arc<dyn Endpoint>,
     ) -> TransportResult<RequestStream<QueryRequest, QueryReply, Message>> {
         let open = QueryOpen { cluster: self.nodes.cluster, group: self.nodes.group };
-        let mut opening = RequestStream::open(OPEN_TIMEOUT, |requests| endpoint.query(open, requests));
+        let mut opening = RequestStream::open(OPEN_TIMEOUT, |requests| {
+            Box::pin(self.nodes.checked(&**endpoint, endpoint.query(open, requests)))
+        });
         loop {
             tokio::select! {
                 biased;

@@ -244,10 +244,7 @@ impl Reader {
                 self.ask_for_key().await;
             }
             let Some(stream) = &mut self.stream else {
-                if let Some(reason) = self.nodes.ended() {
-                    return Err(SubscribeError::Ended { reason: reason.to_owned(), cause: Cause::Closed });
-                }
-                self.open().await?;
+                self.connect().await?;
                 continue;
             };
             let reply = match self.unread.take() {
@@ -308,6 +305,20 @@ impl Reader {
         }
     }
 
+    /// Waits until a node serves this reader. That node has confirmed the position, which from then on names its log.
+    ///
+    /// # Errors
+    /// As [`Reader::next`].
+    pub async fn connect(&mut self) -> Result<(), SubscribeError> {
+        while self.stream.is_none() {
+            if let Some(reason) = self.nodes.ended() {
+                return Err(SubscribeError::Ended { reason: reason.to_owned(), cause: Cause::Closed });
+            }
+            self.open().await?;
+        }
+        Ok(())
+    }
+
     async fn open(&mut self) -> Result<(), SubscribeError> {
         let request = SubscribeRequest {
             cluster: self.nodes.cluster,
@@ -326,7 +337,7 @@ impl Reader {
         // `subscribe` and `status` reach the same node, unless the connection breaks between the two calls.
         let opening = async {
             Ok::<_, TransportError>((
-                endpoint.subscribe(request).await?,
+                self.nodes.checked(&*endpoint, endpoint.subscribe(request)).await?,
                 endpoint.status(self.nodes.group).await?,
             ))
         };
