@@ -1,32 +1,73 @@
 //! Runs a feed's own code, so that a panic, a hang or a blocked thread harms nothing else.
+//!
+//! The pumps of a feed share one thread. Nobody can end a call that blocks it. So after the timeout, the feed leaves that thread to the
+//! call, and starts another one.
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lovebird_core::ports::runtime;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
+use crate::lock;
 use crate::outlets::Failure;
 
-type Job = BoxFuture<'static, ()>;
+/// A pump makes no further call while so many of its calls block. One record that always blocks thus leaves threads for the other groups.
+/// So many are enough to find that record in a batch.
+const BLOCKED_CALLS_MAX: usize = 16;
 
-/// The thread of one feed. It starts with the first job, and ends with this value.
+/// Maximum number of threads that one feed leaves to blocked calls.
+const BLOCKED_THREADS_MAX: usize = 256;
+
+type Job = BoxFuture<'static, ()>;
+type Thread = mpsc::UnboundedSender<Job>;
+
+/// The threads of one feed. The first starts with the first job. They end with this value.
+#[derive(Default)]
+pub(crate) struct Threads {
+    current: Mutex<Option<Thread>>,
+    blocked: Blocked,
+}
+
+/// Makes the calls of one pump.
 pub(crate) struct Isolation {
+    threads: Arc<Threads>,
     timeout: Duration,
-    #[cfg(not(madsim))]
-    thread: std::sync::Mutex<Option<tokio::sync::mpsc::UnboundedSender<Job>>>,
+    blocked: Blocked,
+}
+
+#[derive(Default)]
+struct Call {
+    has_begun: AtomicBool,
+    holds_thread: AtomicBool,
+}
+
+/// Calls that held their thread at their timeout.
+#[derive(Default)]
+struct Blocked(Mutex<Vec<Weak<Call>>>);
+
+impl Blocked {
+    fn add(&self, call: &Arc<Call>) {
+        lock(&self.0).push(Arc::downgrade(call));
+    }
+
+    /// Counts those that have not returned yet.
+    fn count(&self) -> usize {
+        let mut calls = lock(&self.0);
+        calls.retain(|call| call.strong_count() > 0);
+        calls.len()
+    }
 }
 
 impl Isolation {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Isolation {
-            timeout,
-            #[cfg(not(madsim))]
-            thread: Default::default(),
-        }
+    pub(crate) fn new(threads: Arc<Threads>, timeout: Duration) -> Self {
+        Isolation { threads, timeout, blocked: Blocked::default() }
     }
 
     /// Runs a job. If the caller gives up, the job is dropped.
@@ -34,40 +75,73 @@ impl Isolation {
         &self,
         job: BoxFuture<'static, Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let (mut done, result) = oneshot::channel();
+        if self.blocked.count() >= BLOCKED_CALLS_MAX {
+            return Err(Failure::Blocked);
+        }
+        let ((mut done, result), call) = (oneshot::channel(), Arc::<Call>::default());
+        let (mut job, watched) = (AssertUnwindSafe(job).catch_unwind(), call.clone());
+        let job = poll_fn(move |context| {
+            watched.has_begun.store(true, Ordering::Relaxed);
+            watched.holds_thread.store(true, Ordering::Relaxed);
+            let polled = job.poll_unpin(context);
+            watched.holds_thread.store(false, Ordering::Relaxed);
+            polled
+        });
         let job = Box::pin(async move {
             tokio::select! {
                 biased;
                 () = done.closed() => {}
-                result = AssertUnwindSafe(job).catch_unwind() => drop(done.send(result.map_err(|panic| panic_text(&*panic)))),
+                result = job => drop(done.send(result.map_err(|panic| panic_text(&*panic)))),
             }
         });
-        self.spawn(job)
-            .map_err(|error| Failure::Refused(format!("cannot start the feed's thread: {error}")))?;
+        let thread = self
+            .threads
+            .spawn(job)
+            .map_err(|error| Failure::Unreadable(format!("cannot start the feed's thread: {error}")))?;
         match runtime::timeout(self.timeout, result).await {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(text))) => Err(Failure::Refused(format!("the feed's code panicked: {text}"))),
-            Ok(Err(_)) => Err(Failure::Refused("the feed's thread has ended".to_owned())),
-            Err(_) => Err(Failure::Refused(format!("the sink has not answered within {:?}", self.timeout))),
+            Ok(Err(_)) => Err(Failure::Unreadable("the feed's thread has ended".to_owned())),
+            Err(_) if !call.has_begun.load(Ordering::Relaxed) => {
+                Err(Failure::Unreadable("another call of the sink blocks the feed's thread".to_owned()))
+            }
+            Err(_) => {
+                if let Some(thread) = thread.filter(|_| call.holds_thread.load(Ordering::Relaxed)) {
+                    self.blocked.add(&call);
+                    self.threads.leave(&thread, &call);
+                }
+                Err(Failure::Refused(format!("the sink has not answered within {:?}", self.timeout)))
+            }
+        }
+    }
+}
+
+impl Threads {
+    /// Sends no further job to a thread. It ends when its call returns.
+    fn leave(&self, thread: &Thread, call: &Arc<Call>) {
+        if self.blocked.count() < BLOCKED_THREADS_MAX {
+            self.blocked.add(call);
+            lock(&self.current).take_if(|current| current.same_channel(thread));
         }
     }
 
     #[cfg(madsim)]
-    fn spawn(&self, job: Job) -> std::io::Result<()> {
+    fn spawn(&self, job: Job) -> std::io::Result<Option<Thread>> {
         runtime::spawn(job);
-        Ok(())
+        Ok(None)
     }
 
+    /// Returns the thread that has got the job.
     #[cfg(not(madsim))]
-    fn spawn(&self, job: Job) -> std::io::Result<()> {
+    fn spawn(&self, job: Job) -> std::io::Result<Option<Thread>> {
         // Virtual time would not wait for another runtime.
         if runtime::is_virtual() {
             runtime::spawn(job);
-            return Ok(());
+            return Ok(None);
         }
-        let mut thread = crate::lock(&self.thread);
+        let mut thread = lock(&self.current);
         if thread.as_ref().is_none_or(|jobs| jobs.is_closed()) {
-            let (jobs, mut queue) = tokio::sync::mpsc::unbounded_channel();
+            let (jobs, mut queue) = mpsc::unbounded_channel();
             let worker = runtime::Worker::try_start("lovebird-feed")?;
             let own = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             worker.submit(move || {
@@ -81,7 +155,7 @@ impl Isolation {
         }
         // If the thread has just ended, the caller sees that its job was dropped.
         drop(thread.as_ref().map(|jobs| jobs.send(job)));
-        Ok(())
+        Ok(thread.clone())
     }
 }
 

@@ -25,8 +25,11 @@
 //! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
 //! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
 //! | `operators` | status and changes |
+//! | `backup` | the records that a backup carries, so that feeds continue after a restore |
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod backup;
 pub mod conformance;
 mod cursor;
 mod feed;

@@ -8,9 +8,10 @@ use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::access::NodeAccess;
 use lovebird_core::ports::extension::Backlog;
-use lovebird_core::ports::transport::Transport;
+use lovebird_core::ports::transport::{Read, Transport};
 
-use crate::registry::Registry;
+use crate::backup::tails::{NextCarried, Piece};
+use crate::registry::{Answer, Query, Registry};
 use crate::{FIRST, lock};
 
 /// A client of any group. Feeds use only calls that do not depend on its type, unless the group is the registry.
@@ -109,6 +110,13 @@ impl Place {
             format!("{error}; the program of every node must have a feed, or call `NodeBuilder::allow_feeds`")
         };
         Ok(self.groups(FEEDS_NAME).await.map_err(advice)?.client(0)?.without_session())
+    }
+
+    /// The next records that a backup has carried for a lane, if any.
+    pub(crate) async fn carried(&self, next: NextCarried, read: Read) -> Result<Option<Piece>, String> {
+        let answered = self.registry().await?.query(Query::Carried(next), read).await;
+        let answer = answered.map_err(|error| error.to_string())?.answer;
+        Ok(if let Answer::Carried(piece) = answer { Some(piece) } else { None })
     }
 
     /// Describes a group's log after a record, as this node or any other replica has it. Wakes no group.

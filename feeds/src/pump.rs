@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lovebird_core::client::subscription::reader::{Item, RawRecord, Reader};
-use lovebird_core::error::SubscribeError;
-use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::Read;
 use tokio::sync::watch;
 
+use crate::backup::tails::{Carried, NextCarried};
 use crate::isolation::Isolation;
 use crate::outlets::{Failure, Input, Pipe, Surroundings};
 use crate::place::Place;
@@ -35,6 +35,9 @@ const SCANNED_MAX: usize = 1 << 16;
 /// If items are delivered singly, a batch should take at most twice this time. That limits what a crash repeats.
 const SINGLY_TIME: Duration = Duration::from_millis(250);
 
+/// Log time and this process's clock may differ by so much. A cluster takes longer to form.
+const AGE_MARGIN: Duration = Duration::from_millis(50);
+
 /// Maximum length of an error's text, in characters.
 const TEXT_MAX: usize = 1_000;
 
@@ -47,6 +50,8 @@ pub(crate) struct Task {
     pub(crate) place: Arc<Place>,
     pub(crate) board: Arc<Board>,
     pub(crate) isolation: Arc<Isolation>,
+    /// When this process began to run the feed.
+    pub(crate) began: Instant,
     /// Turns true when the pump should end. It first finishes its delivery.
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -106,9 +111,19 @@ impl Task {
                 view.borrow().get(&group).cloned().unwrap_or(Lane { start: feed.start, ..Lane::default() }),
             );
         }
+        let (began, board) = (self.began, self.board.clone());
         let claim = async || {
             let (registry, definition) = (place.registry().await?, feed.definition.clone());
-            let now = place.backlog(&definition.source, group, 0).await?.end;
+            let log = place.backlog(&definition.source, group, 0).await?;
+            // A new cluster takes commands before its feeds run. A feed that is older than its log must not leave them out.
+            let was_reset =
+                board.registry().feeds.get(&feed.name).is_some_and(|entry| entry.lane(group).epoch > 0);
+            let is_young = |age_ns| Duration::from_nanos(age_ns) + AGE_MARGIN < began.until(Instant::now());
+            let now = if log.age_ns.is_some_and(is_young) && !was_reset {
+                Position::new(log.end.log(), 0, 0)
+            } else {
+                log.end
+            };
             let (start, hold_bytes, node) = (feed.start, feed.hold_bytes, place.id());
             let claim = Claim { feed: feed.name.clone(), definition, start, hold_bytes, group, node, now };
             registry
@@ -143,18 +158,13 @@ impl Task {
         }
     }
 
-    async fn reader(&self, after: Option<Position>) -> Result<Reader, Failure> {
-        let reader = match self.place.node().zip(self.replica) {
+    async fn reader(&self) -> Result<Reader, Failure> {
+        Ok(match self.place.node().zip(self.replica) {
             Some((node, (group, incarnation))) => node.reader(group, incarnation),
             None => {
                 let groups = self.place.groups(&self.feed.definition.source).await;
                 groups.and_then(|groups| groups.client(self.group)).map_err(Failure::Unreadable)?.reader()
             }
-        };
-        // An empty log has no identity yet.
-        Ok(match after.filter(|position| position.index() > 0) {
-            Some(position) => reader.after(position),
-            None => reader,
         })
     }
 }
@@ -162,6 +172,47 @@ impl Task {
 impl Pump {
     /// Delivers until the pump is stopped.
     async fn attempt(&mut self) -> Result<(), Failure> {
+        loop {
+            match self.follow_log().await {
+                Err(Failure::Lost(_)) if self.task.feed.view.is_none() && self.deliver_carried().await? => {}
+                ended => return ended,
+            }
+        }
+    }
+
+    /// Delivers the records that a [backup](crate::backup) has carried for this lane. Returns whether the lane has moved.
+    async fn deliver_carried(&mut self) -> Result<bool, Failure> {
+        let resumed = self.pipe.resume(self.lane.checkpoint).await?.or(self.lane.now);
+        let (mut after, place) = (resumed, self.task.place.clone());
+        loop {
+            let (feed, group) = (self.task.feed.name.clone(), self.task.group);
+            let next = place
+                .carried(NextCarried { feed, group, after, records_max: self.limit }, Read::Linearizable);
+            let piece = self.task.unless_stopped(next).await.transpose().map_err(Failure::Unreadable)?;
+            let Some(piece) = piece.flatten() else { return Ok(after != resumed) };
+            let records = piece.records.into_iter().map(Carried::into_record);
+            let records = records.filter(|record| !self.lane.skips.contains_key(&record.index)).collect();
+            self.deliver(records, piece.end).await?;
+            after = Some(piece.end);
+        }
+    }
+
+    /// Moves the checkpoint into the restored log. The check holds only before the next delivery, so no later pump may repeat it.
+    async fn enter_restored_log(&mut self, position: Position) -> Result<(), Failure> {
+        self.pipe.check_after_restore().await?;
+        let Task { feed, group, place, .. } = &self.task;
+        if feed.view.is_none() {
+            let mut report = self.lane.report(place.id());
+            report.checkpoint = Some(Checkpoint { position, mark: self.pipe.mark() });
+            let registry = place.registry().await.map_err(Failure::Unreadable)?;
+            let stored = registry.propose(Command::Reports(vec![(feed.name.clone(), *group, report)])).await;
+            stored.map_err(|error| Failure::Unreadable(error.to_string()))?;
+        }
+        self.advance(position);
+        Ok(())
+    }
+
+    async fn follow_log(&mut self) -> Result<(), Failure> {
         self.batch = None;
         let resumed = self.pipe.resume(self.lane.checkpoint).await?.filter(|_| !self.starts_again);
         let mut after = resumed.or(self.lane.now);
@@ -173,7 +224,7 @@ impl Pump {
             self.report();
         }
         if after.is_none() && self.lane.start == Start::State {
-            let mut reader = self.task.reader(None).await?.with_state();
+            let mut reader = self.task.reader().await?.with_state();
             let Some(Item::State { index, version, bytes }) = self.next(&mut reader).await? else {
                 return Ok(());
             };
@@ -183,35 +234,27 @@ impl Pump {
             (after, self.starts_again) = (Some(end), false);
             self.advance(end);
         }
-        let reader = self.task.reader(after).await?;
-        let mut reader = if self.task.feed.definition.reads_events { reader.with_outputs() } else { reader };
-        let Some(Item::Record(mut first)) = self.next(&mut reader).await? else { return Ok(()) };
-        if resumed.is_some_and(|position| reader.is_from_before_restore(position)) {
-            self.pipe.check_after_restore().await?;
+        let mut reader = self.task.feed.definition.follow(self.task.reader().await?, after);
+        let Some(connected) = self.task.unless_stopped(reader.connect()).await else { return Ok(()) };
+        connected?;
+        if after.is_some_and(|position| reader.is_from_before_restore(position)) {
+            self.enter_restored_log(position_of(&reader)?).await?;
         }
-        loop {
+        while let Some(Item::Record(first)) = self.next(&mut reader).await? {
             let records = self.gather(first, &mut reader);
             self.deliver(records, position_of(&reader)?).await?;
-            let Some(Item::Record(next)) = self.next(&mut reader).await? else { return Ok(()) };
-            first = next;
         }
+        Ok(())
     }
 
     /// Returns `None` if the pump is stopped.
     async fn next(&mut self, reader: &mut Reader) -> Result<Option<Item>, Failure> {
-        self.task.unless_stopped(reader.next()).await.transpose().map_err(|error| match error {
-            SubscribeError::Purged { next, first } => Failure::Lost(format!("it needs record {next}, but the log now begins with {first}")),
-            SubscribeError::OtherCluster { next } => Failure::Lost(format!(
-                "its cursor after record {} belongs to another log: the source was restored, rescued or created anew",
-                next - 1
-            )),
-            error => Failure::Unreadable(error.to_string()),
-        })
+        Ok(self.task.unless_stopped(reader.next()).await.transpose()?)
     }
 
     /// Takes the records that have arrived, and returns those with items.
     fn gather(&self, first: RawRecord, reader: &mut Reader) -> Vec<RawRecord> {
-        let (mut records, mut bytes, reads_events) = (Vec::new(), 0, self.task.feed.definition.reads_events);
+        let (mut records, mut bytes) = (Vec::new(), 0);
         // An error comes again at the next call.
         let more = || {
             reader.next_arrived().or_else(|| {
@@ -221,9 +264,7 @@ impl Pump {
         for record in std::iter::once(first).chain(std::iter::from_fn(more)).take(SCANNED_MAX) {
             // The records are slices of the messages, so those without items count, too.
             bytes += record.payload.len() + record.reply.len() + record.events.len();
-            let has_items =
-                if reads_events { !record.events.is_empty() } else { record.kind != EntryKind::Wake };
-            if has_items && !self.lane.skips.contains_key(&record.index) {
+            if self.task.feed.definition.has_items(&record) && !self.lane.skips.contains_key(&record.index) {
                 records.push(record);
             }
             if records.len() >= self.limit || bytes >= BATCH_BYTES {
@@ -265,6 +306,12 @@ impl Pump {
             (Failure::Moved, _) if self.pause < PAUSE_MAX / 10 => {
                 return;
             }
+            (Failure::Blocked, _) if self.lane.trouble.is_some() => return,
+            (Failure::Blocked, _) => (
+                "the calls of the sink do not return; `lovebird feeds resume` makes further ones".to_owned(),
+                None,
+                false,
+            ),
             (Failure::Moved, _) => (
                 "the sink's cursor keeps differing from the one that it has reported".to_owned(),
                 None,
@@ -278,7 +325,7 @@ impl Pump {
                 (format!("the view is lost: {reason}; let it begin with a state"), None, true)
             }
             (Failure::Lost(reason), _) => {
-                (format!("the feed is lost: {reason}; `lovebird feeds reset` begins it again"), None, true)
+                (format!("the feed is lost: {reason}; {}", advice_for_lost(name, group)), None, true)
             }
             (Failure::Refused(reason), Some((first, last))) if first == last => {
                 (format!("record {first}: {reason}"), Some(first), false)
@@ -314,7 +361,12 @@ impl Pump {
     }
 }
 
-fn position_of(reader: &Reader) -> Result<Position, Failure> {
+/// Names the group, because a reset of the other groups would repeat or skip their records, too.
+pub(crate) fn advice_for_lost(feed: &str, group: u32) -> String {
+    format!("`lovebird feeds reset {feed} --group {group} --from now` (or `state`) begins it again")
+}
+
+pub(crate) fn position_of(reader: &Reader) -> Result<Position, Failure> {
     reader
         .position()
         .ok_or_else(|| Failure::Unreadable("the source has not said which log it has".to_owned()))

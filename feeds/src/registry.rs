@@ -8,13 +8,20 @@
 //! **These types are a data format.** Add variants only at the end, and fields only with a new [`StateMachine::VERSION`].
 
 use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use lovebird_core::client::subscription::reader::{RawRecord, Reader};
+use lovebird_core::format::codec;
+use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::format::position::Position;
 use lovebird_core::service::context::Context;
-use lovebird_core::service::state_machine::StateMachine;
+use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 use serde::{Deserialize, Serialize};
+
+use crate::backup::tails::{NextCarried, Piece, Tails};
 
 /// Maximum number of feeds of a cluster, including removed ones.
 const FEEDS_MAX: usize = 1024;
@@ -78,6 +85,17 @@ impl Definition {
     pub(crate) fn reads(&self, number: u32) -> bool {
         self.only_group.is_none_or(|only| only == number)
     }
+
+    /// Lets a new reader follow what this feed reads.
+    pub(crate) fn follow(&self, reader: Reader, after: Option<Position>) -> Reader {
+        // An empty log has no identity yet.
+        let reader = after.into_iter().filter(|position| position.index() > 0).fold(reader, Reader::after);
+        if self.reads_events { reader.with_outputs() } else { reader }
+    }
+
+    pub(crate) fn has_items(&self, record: &RawRecord) -> bool {
+        if self.reads_events { !record.events.is_empty() } else { record.kind != EntryKind::Wake }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -85,6 +103,33 @@ pub(crate) struct Registry {
     /// The log time of the last command, made unique. Unlike a log index, it also grows across a restore.
     pub(crate) stamp: u64,
     pub(crate) feeds: BTreeMap<String, Entry>,
+    /// Only a restored cluster has any. Answers leave them out.
+    #[serde(skip)]
+    pub(crate) tails: Tails,
+}
+
+/// The registry in a snapshot. Each tail follows it, after one byte.
+pub(crate) struct Stored(pub(crate) Registry);
+
+/// The first two variants have the bytes of an `Option`, and so have those of [`Answer`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Query {
+    State,
+    StateNewerThan(u64),
+    Carried(NextCarried),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Nothing,
+    State(Registry),
+    Carried(Piece),
+}
+
+impl Answer {
+    pub(crate) fn state(self) -> Option<Registry> {
+        if let Answer::State(registry) = self { Some(registry) } else { None }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -144,6 +189,13 @@ pub(crate) enum Command {
         id: u64,
         order: Order,
     },
+    /// A reset to [`Start::Now`], with the end of each source group's log. New in version 2.
+    ResetToEnds {
+        feed: String,
+        id: u64,
+        group: Option<u32>,
+        ends: Vec<(u32, Position)>,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -177,9 +229,18 @@ pub(crate) enum Order {
 }
 
 impl Lane {
-    /// The last record that the feed no longer needs.
+    /// The place after the last record that the feed no longer needs.
+    pub(crate) fn position(&self) -> Option<Position> {
+        self.checkpoint.map(|checkpoint| checkpoint.position).or(self.now)
+    }
+
     pub(crate) fn index(&self) -> u64 {
-        self.checkpoint.map(|checkpoint| checkpoint.position).or(self.now).map_or(0, Position::index)
+        self.position().map_or(0, Position::index)
+    }
+
+    pub(crate) fn report(&self, node: Option<NodeId>) -> Report {
+        let (trouble, last_error) = (self.trouble.clone(), self.last_error.clone());
+        Report { epoch: self.epoch, node, checkpoint: self.checkpoint, trouble, last_error }
     }
 
     /// A late report of an earlier pump must not move the checkpoint back: the log may be purged by now.
@@ -247,7 +308,7 @@ impl Entry {
 
 impl Registry {
     /// Returns the lane if the pump may deliver.
-    fn claim(&mut self, claim: Claim) -> Result<Option<Lane>, String> {
+    fn claim(&mut self, claim: Claim, version: u32) -> Result<Option<Lane>, String> {
         let Claim { feed, definition, start, hold_bytes, group, node, now } = claim;
         let epoch = match self.feeds.get(&feed) {
             None if self.feeds.len() >= FEEDS_MAX => {
@@ -277,16 +338,20 @@ impl Registry {
             };
             self.feeds.insert(feed.clone(), entry);
         }
-        let Some(entry) = self.feeds.get_mut(&feed).filter(|entry| entry.mode == Mode::Running) else {
+        let Some(entry) = self.feeds.get_mut(&feed) else { return Ok(None) };
+        // A paused feed is the one that most needs a new build's higher cap.
+        if entry.mode == Mode::Running || version >= 2 {
+            (entry.hold_bytes, entry.can_read_state) = (hold_bytes, start == Start::State);
+        }
+        if entry.mode != Mode::Running {
             return Ok(None);
-        };
-        (entry.hold_bytes, entry.can_read_state) = (hold_bytes, start == Start::State);
+        }
         let lane = entry.lanes.entry(group).or_insert_with(|| entry.unbegun.clone());
         (lane.node, lane.now) = (node, lane.now.or((lane.start == Start::Now).then_some(now)));
         Ok(Some(lane.clone()))
     }
 
-    fn order(&mut self, name: &str, id: u64, order: Order) -> Result<(), String> {
+    fn order(&mut self, name: &str, id: u64, order: Order, ends: &[(u32, Position)]) -> Result<(), String> {
         let Some(entry) = self.feeds.get_mut(name) else {
             return Err(format!(
                 "there is no feed {name:?} that takes orders; there are {:?}",
@@ -295,6 +360,9 @@ impl Registry {
         };
         if entry.last_order != id {
             entry.obey(name, order, self.stamp)?;
+            for (group, end) in ends {
+                entry.lanes.entry(*group).or_insert_with(|| entry.unbegun.clone()).now = Some(*end);
+            }
             (entry.last_order, entry.revision) = (id, self.stamp);
         }
         Ok(())
@@ -304,18 +372,25 @@ impl Registry {
 impl StateMachine for Registry {
     type Command = Command;
     type Reply = Result<Option<Lane>, String>;
-    /// The stamp that the caller knows.
-    type Query = Option<u64>;
-    /// The state, if it is newer.
-    type Answer = Option<Registry>;
-    type Snapshot = Registry;
+    type Query = Query;
+    type Answer = Answer;
+    type Snapshot = Stored;
+
+    const VERSION: u32 = 2;
+
+    fn version_needed(command: &Command) -> u32 {
+        if matches!(command, Command::ResetToEnds { .. }) { 2 } else { 1 }
+    }
 
     fn apply(&mut self, context: &Context, command: Command) -> Self::Reply {
         let time = context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         self.stamp = (time.as_nanos() as u64).max(self.stamp + 1);
         match command {
-            Command::Claim(claim) => return self.claim(claim),
-            Command::Order { feed, id, order } => self.order(&feed, id, order)?,
+            Command::Claim(claim) => return self.claim(claim, context.version()),
+            Command::Order { feed, id, order } => self.order(&feed, id, order, &[])?,
+            Command::ResetToEnds { feed, id, group, ends } => {
+                self.order(&feed, id, Order::Reset { group, start: Start::Now }, &ends)?
+            }
             Command::Reports(reports) => {
                 for (feed, group, report) in reports {
                     let lane = self.feeds.get_mut(&feed).and_then(|entry| entry.lanes.get_mut(&group));
@@ -325,18 +400,45 @@ impl StateMachine for Registry {
                 }
             }
         }
+        self.tails.0.retain(|tail| {
+            let entry = self.feeds.get(&tail.feed).filter(|entry| entry.mode != Mode::Removed);
+            entry.is_some_and(|entry| tail.is_needed_by(entry.lane(tail.group)))
+        });
         Ok(None)
     }
 
-    fn query(&self, _: &Context, known: Option<u64>) -> Option<Registry> {
-        (known < Some(self.stamp)).then(|| self.clone())
+    fn query(&self, _: &Context, query: Query) -> Answer {
+        match query {
+            Query::StateNewerThan(stamp) if stamp >= self.stamp => Answer::Nothing,
+            Query::State | Query::StateNewerThan(_) => Answer::State(self.clone()),
+            Query::Carried(next) => self.tails.next(&next).map_or(Answer::Nothing, Answer::Carried),
+        }
     }
 
-    fn snapshot(&self, _: u32) -> Registry {
-        self.clone()
+    fn snapshot(&self, _: u32) -> Stored {
+        Stored(self.clone())
     }
 
-    fn restore(&mut self, _: u32, snapshot: Registry) {
-        *self = snapshot;
+    fn restore(&mut self, _: u32, Stored(registry): Stored) {
+        *self = registry;
+    }
+}
+
+impl Snapshot for Stored {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        codec::write_to(&self.0, out)?;
+        self.0.tails.0.iter().try_for_each(|tail| codec::write_to(&(1_u8, &**tail), out))
+    }
+
+    fn read(_: u32, input: &mut dyn Read) -> io::Result<Stored> {
+        let mut registry: Registry = codec::read_from(input)?;
+        while io::copy(&mut input.take(1), &mut io::sink())? > 0 {
+            registry.tails.0.push(Arc::new(codec::read_from(input)?));
+        }
+        Ok(Stored(registry))
+    }
+
+    fn describe(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.0.describe(out)
     }
 }

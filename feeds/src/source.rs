@@ -47,7 +47,8 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         Source { only_group: Some(number), ..self }
     }
 
-    /// Leaves out the records that the log has when the feed first runs. By default, a new feed begins with the first record.
+    /// Leaves out the records that the log has when the feed first runs: a moment after the programs of all nodes have it. In a new
+    /// cluster, it leaves out none. By default, a new feed begins with the first record.
     pub fn starting_now(self) -> Self {
         Source { start: Start::Now, ..self }
     }

@@ -2,19 +2,20 @@
 //!
 //! The folder's name ends with `.partial` until all files are verified and on disk. The list is written last. So a folder without the list
 //! is incomplete, and so is a copy that lacks a listed file.
+//!
+//! Each attempt begins with an empty folder, because the files of an earlier one lack the commands since then. An incomplete folder may
+//! hold the last copy of a group. So it stays until a later attempt has all its groups.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use lovebird::directory::DIRECTORY_GROUP;
 use lovebird::{Directory, GroupId};
-use lovebird_core::ports::runtime;
 use lovebird_storage::ReadOnlyDisk;
-use lovebird_storage::snapshot::inspect::{Depth, inspect_file};
+use lovebird_storage::snapshot::inspect::{Depth, FileView, inspect_file};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
@@ -24,9 +25,6 @@ pub(crate) const EXTENSION: &str = ".groups";
 
 const PARTIAL: &str = ".partial";
 const MANIFEST: &str = "backup.json";
-
-/// A backup that has gained no group for this long is not continued, because its files are too old.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// The list of a backup's files.
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +41,9 @@ pub(crate) struct GroupFile {
     /// Log index that the snapshot covers.
     pub(crate) index: u64,
     pub(crate) bytes: u64,
+    /// When the file was complete, in milliseconds since the Unix epoch. 0 in a backup of release 0.2.0.
+    #[serde(default)]
+    pub(crate) written_ms: u64,
 }
 
 /// An incomplete backup that this process has locked.
@@ -50,31 +51,31 @@ pub(crate) struct GroupFile {
 pub(crate) struct BackupFolder {
     path: PathBuf,
     handle: File,
+    earlier: Vec<BackupFolder>,
 }
 
 impl BackupFolder {
-    /// Continues the incomplete backup in `parent` whose name begins with `prefix`. Begins a new one if there is no recent one.
-    pub(crate) fn open(parent: &Path, prefix: &str, time: &str) -> Result<BackupFolder, Failure> {
-        let is_ours = |name: &str| name.starts_with(prefix) && name.ends_with(PARTIAL);
-        for (name, path) in entries(parent)?.into_iter().rev() {
-            if is_ours(&name) && path.is_dir() {
-                let folder = BackupFolder::lock(path)?;
-                if folder.is_recent()? {
-                    return folder.without_partial_files();
-                }
-                fs::remove_dir_all(&folder.path).map_err(failed("delete", &folder.path))?;
-            }
-        }
+    /// Begins a backup in `parent` whose name begins with `prefix`.
+    pub(crate) fn begin(parent: &Path, prefix: &str, time: &str) -> Result<BackupFolder, Failure> {
+        let is_ours = |(name, path): &(String, PathBuf)| {
+            name.starts_with(prefix) && name.ends_with(PARTIAL) && path.is_dir()
+        };
+        let earlier = entries(parent)?.into_iter().filter(is_ours).map(|(_, path)| BackupFolder::lock(path));
+        let mut earlier = earlier.collect::<Result<Vec<_>, _>>()?;
         let path = parent.join(format!("{prefix}{time}{PARTIAL}"));
+        // An attempt of the same second has the same name.
+        for same in earlier.extract_if(.., |folder| folder.path == path) {
+            fs::remove_dir_all(&same.path).map_err(failed("delete", &path))?;
+        }
         // Only the user can read the folder, because it holds the whole state.
         DirBuilder::new().mode(0o700).create(&path).map_err(failed("create", &path))?;
-        BackupFolder::lock(path)
+        Ok(BackupFolder { earlier, ..BackupFolder::lock(path)? })
     }
 
     fn lock(path: PathBuf) -> Result<BackupFolder, Failure> {
         let handle = File::open(&path).map_err(failed("open", &path))?;
         match handle.try_lock() {
-            Ok(()) => Ok(BackupFolder { path, handle }),
+            Ok(()) => Ok(BackupFolder { path, handle, earlier: Vec::new() }),
             Err(TryLockError::WouldBlock) => {
                 Err(Failure::File(format!("another export is writing {}: wait for it", path.display())))
             }
@@ -82,27 +83,22 @@ impl BackupFolder {
         }
     }
 
-    /// Whether a group was added within [`PAUSE_MAX`]. Each attempt writes the directory again, so its file does not count.
-    fn is_recent(&self) -> Result<bool, Failure> {
-        let now = UNIX_EPOCH + Duration::from_nanos(runtime::unix_time());
-        for (_, path) in self.groups()?.iter().filter(|(group, _)| **group != DIRECTORY_GROUP) {
-            let written =
-                fs::metadata(path).and_then(|file| file.modified()).map_err(failed("read", path))?;
-            if written + PAUSE_MAX > now {
-                return Ok(true);
+    /// Deletes the earlier attempts that have no group which this one lacks.
+    pub(crate) fn delete_outdated(&self) -> Result<(), Failure> {
+        let present = self.groups()?;
+        for folder in &self.earlier {
+            if folder.groups()?.keys().all(|group| present.contains_key(group)) {
+                fs::remove_dir_all(&folder.path).map_err(failed("delete", &folder.path))?;
             }
         }
-        Ok(false)
+        Ok(())
     }
 
-    /// Deletes the files that a killed export has left unfinished.
-    fn without_partial_files(self) -> Result<BackupFolder, Failure> {
-        for (name, path) in entries(&self.path)? {
-            if name.ends_with(PARTIAL) || name == MANIFEST {
-                fs::remove_file(&path).map_err(failed("delete", &path))?;
-            }
-        }
-        Ok(self)
+    /// Describes the complete files.
+    pub(crate) fn inspect(&self) -> Result<BTreeMap<GroupId, FileView>, Failure> {
+        let inspect =
+            |path: &Path| inspect_file(&ReadOnlyDisk, path, Depth::Ends).map_err(failed("read", path));
+        self.groups()?.iter().map(|(id, path)| Ok((*id, inspect(path)?))).collect()
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -121,18 +117,20 @@ impl BackupFolder {
 
     /// Writes the list, and gives the folder its final name, which contains `number`. Returns the new path and the list.
     pub(crate) fn finish(self, directory: &Directory, number: u64) -> Result<(PathBuf, Manifest), Failure> {
-        let (present, mut files) = (self.groups()?, Vec::new());
-        for (id, path) in &present {
-            let file = inspect_file(&ReadOnlyDisk, path, Depth::Ends).map_err(failed("read", path))?;
+        let (present, mut files) = (self.inspect()?, Vec::new());
+        for (id, file @ FileView { path, .. }) in &present {
             // An import would refuse such a file.
             if (file.meta.group, file.meta.cluster) != (*id, directory.cluster) {
                 return Err(Failure::File(format!(
-                    "{} belongs to another group or cluster: delete it, and run the command again",
+                    "{} belongs to another group or cluster: run the command again",
                     path.display()
                 )));
             }
             let (group, index) = (directory.label(*id), file.meta.numbering.last_index);
-            files.push(GroupFile { group, id: *id, index, bytes: file.bytes });
+            let written =
+                fs::metadata(path).and_then(|file| file.modified()).map_err(failed("read", path))?;
+            let written_ms = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+            files.push(GroupFile { group, id: *id, index, bytes: file.bytes, written_ms });
         }
         let lost = directory.placements.keys().filter(|group| !present.contains_key(group));
         let manifest = Manifest { files, lost: lost.map(|group| directory.label(*group)).collect() };
@@ -174,7 +172,7 @@ fn entries(folder: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
     Ok(entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path()))).collect())
 }
 
-fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
+pub(crate) fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
     move |error| Failure::File(format!("cannot {verb} {}: {error}", path.display()))
 }
 
@@ -183,22 +181,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_recent_backup_is_continued_and_only_by_one_export() {
+    fn each_attempt_begins_empty_and_replaces_only_those_that_have_no_further_group() {
         let parent = tempfile::tempdir().unwrap();
-        let open = |time| BackupFolder::open(parent.path(), "test-", time);
-        let first = open("1").unwrap();
-        let (whole, half) = (first.file(2), first.path().join("group-3.snapshot.partial"));
-        [&whole, &half].iter().for_each(|path| fs::write(path, "").unwrap());
-        assert!(open("2").unwrap_err().to_string().contains("another export is writing"));
-        drop(first);
-
-        let second = open("2").unwrap();
-        assert!(second.path().ends_with("test-1.partial") && whole.exists() && !half.exists());
-        File::open(&whole).unwrap().set_modified(UNIX_EPOCH).unwrap();
-        fs::write(second.file(DIRECTORY_GROUP), "").unwrap();
-        drop(second);
-
-        assert!(open("3").unwrap().groups().unwrap().is_empty());
-        assert_eq!(entries(parent.path()).unwrap().into_keys().collect::<Vec<_>>(), ["test-3.partial"]);
+        let begin = |time| BackupFolder::begin(parent.path(), "test-", time);
+        let attempt = |time, groups: &[GroupId]| {
+            let folder = begin(time).unwrap();
+            assert!(folder.groups().unwrap().is_empty());
+            assert!(begin("9").unwrap_err().to_string().contains("another export is writing"));
+            groups.iter().for_each(|group| fs::write(folder.file(*group), "").unwrap());
+            folder.delete_outdated().unwrap();
+            Vec::from_iter(entries(parent.path()).unwrap().into_keys())
+        };
+        assert_eq!(attempt("1", &[2, 3]), ["test-1.partial"]);
+        assert_eq!(attempt("2", &[2]), ["test-1.partial", "test-2.partial"]);
+        assert_eq!(attempt("2", &[2]), ["test-1.partial", "test-2.partial"]);
+        assert_eq!(attempt("3", &[2, 3]), ["test-3.partial"]);
     }
 }

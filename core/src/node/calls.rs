@@ -48,6 +48,10 @@ impl Handler {
         self.feeds()?.change(change).await.map_err(TransportError::Refused)
     }
 
+    async fn export_feeds(&self, _: GroupId, request: Bytes) -> TransportResult<Bytes> {
+        self.feeds()?.export(request).await.map_err(TransportError::Refused)
+    }
+
     fn feeds(&self) -> TransportResult<Arc<dyn Extension>> {
         self.running()?;
         self.instance.history.node.extension.clone().ok_or_else(unknown_call)

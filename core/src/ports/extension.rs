@@ -21,6 +21,9 @@ pub trait Extension: Send + Sync + 'static {
 
     /// Makes an operator's change. The error is a sentence.
     async fn change(&self, change: Bytes) -> Result<Bytes, String>;
+
+    /// Answers a request of a backup. The error is a sentence.
+    async fn export(&self, request: Bytes) -> Result<Bytes, String>;
 }
 
 /// Asks a node to keep records, and a state from which it can replay them.

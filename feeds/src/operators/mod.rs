@@ -1,6 +1,7 @@
 //! What operators see of the feeds, and what they can order.
 
 mod node;
+mod orders;
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::registry::Order;
 use crate::{Kind, Mode, Start};
-pub(crate) use node::{answer, obey, publish_figures};
+pub(crate) use node::{answer, publish_figures};
+pub(crate) use orders::obey;
 
 /// A feed, as `lovebird feeds` shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +121,8 @@ impl<'a> FeedOperator<'a> {
         self.order(feed, Order::Skip { group, record }).await
     }
 
-    /// Begins a feed again, in one group or in all. **The destination then gets records a second time, or misses some.**
+    /// Begins a feed again, in one group or in all. **The destination then gets records a second time, or misses some.** With
+    /// [`Start::Now`], it gets every record after this call. [`Start::First`] is refused if a log no longer has its first record.
     pub async fn reset(self, feed: &str, group: Option<u32>, start: Start) -> Result<(), OperatorError> {
         self.order(feed, Order::Reset { group, start }).await
     }
@@ -138,11 +141,11 @@ impl<'a> FeedOperator<'a> {
     }
 }
 
-fn encode(message: &impl Serialize) -> bytes::Bytes {
+pub(crate) fn encode(message: &impl Serialize) -> bytes::Bytes {
     Bincode::encode(message).expect("these messages can be encoded").into()
 }
 
-fn decode<T: Data>(message: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: Data>(message: &[u8]) -> Result<T, String> {
     Bincode::decode(message)
         .map_err(|error| format!("the node and its caller run releases whose feeds differ: {error}"))
 }

@@ -1,4 +1,4 @@
-//! A node's side of the operators' calls, and the metrics.
+//! A node's answers about the status of its feeds, and the metrics.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,9 +11,10 @@ use lovebird_core::ports::extension::Backlog;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
-use super::{Change, FeedStatus, GroupProgress, Question, decode, encode};
+use super::{FeedStatus, GroupProgress, Question, decode, encode};
+use crate::backup::tails::NextCarried;
 use crate::place::Place;
-use crate::registry::{Command, Definition, Lane, Registry};
+use crate::registry::{Definition, Lane, Query, Registry};
 use crate::runner::board::Board;
 use crate::{Feed, Mode, Start};
 
@@ -64,10 +65,18 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
     registered.chain(others).collect()
 }
 
-fn progress(group: u32, lane: Lane, backlog: Option<Backlog>) -> GroupProgress {
+async fn progress(
+    place: &Place,
+    feed: &FeedStatus,
+    group: u32,
+    lane: Lane,
+    backlog: Option<Backlog>,
+) -> GroupProgress {
     // No pump notices this while the feed is paused, or its process is down.
     let needs_records = lane.checkpoint.is_some() || lane.now.is_some() || lane.start == Start::First;
-    let is_purged = needs_records && backlog.is_some_and(|backlog| backlog.is_purged);
+    let is_purged = needs_records
+        && backlog.is_some_and(|backlog| backlog.is_purged)
+        && !is_carried(place, feed, group, &lane).await;
     let (cursor, is_known_lost) =
         (lane.index(), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
     let purged = (is_purged && !is_known_lost)
@@ -91,6 +100,13 @@ fn progress(group: u32, lane: Lane, backlog: Option<Backlog>) -> GroupProgress {
     }
 }
 
+/// Whether a backup has carried the records that a lane needs next.
+async fn is_carried(place: &Place, feed: &FeedStatus, group: u32, lane: &Lane) -> bool {
+    let next = NextCarried { feed: feed.name.clone(), group, after: lane.position(), records_max: 1 };
+    feed.kind != crate::Kind::View
+        && matches!(runtime::timeout(ASK_TIMEOUT, place.carried(next, Read::Stale)).await, Ok(Ok(Some(_))))
+}
+
 pub(crate) async fn answer(
     place: &Place,
     board: &Board,
@@ -102,21 +118,21 @@ pub(crate) async fn answer(
     if place.ids(FEEDS_NAME).is_some() {
         // Without a majority, old figures are better than none.
         let client = place.registry().await?.with_timeout(ASK_TIMEOUT);
-        let answered = match client.query(None, if is_fresh { Read::Linearizable } else { Read::Stale }).await
-        {
-            Err(_) => client.query(None, Read::Stale).await,
-            fresh => fresh,
-        };
-        registry = answered.map_err(|error| error.to_string())?.answer.unwrap_or_default();
+        let answered =
+            match client.query(Query::State, if is_fresh { Read::Linearizable } else { Read::Stale }).await {
+                Err(_) => client.query(Query::State, Read::Stale).await,
+                fresh => fresh,
+            };
+        registry = answered.map_err(|error| error.to_string())?.answer.state().unwrap_or_default();
     }
     let (mut feeds, deadline) = (Vec::new(), Instant::now() + ASK_TIMEOUT);
     for Listed { status, lanes } in list(place, board, &registry, own) {
-        let source = &status.source;
+        let (feed, source) = (&status, &status.source);
         let describe = |(group, lane): (u32, Lane)| async move {
             let backlog =
                 runtime::timeout(Instant::now().until(deadline), place.backlog(source, group, lane.index()))
                     .await;
-            progress(group, lane, backlog.ok().and_then(Result::ok))
+            progress(place, feed, group, lane, backlog.ok().and_then(Result::ok)).await
         };
         let groups = stream::iter(lanes).map(describe).buffered(256).collect().await;
         feeds.push(FeedStatus { groups, ..status });
@@ -124,23 +140,13 @@ pub(crate) async fn answer(
     Ok(encode(&feeds))
 }
 
-/// An error makes the operator try again, so a final refusal is an answer.
-pub(crate) async fn obey(place: &Place, change: &[u8]) -> Result<Bytes, String> {
-    let Change { feed, id, order } = decode(change)?;
-    if place.ids(FEEDS_NAME).is_none() {
-        return Ok(encode(&Err::<(), _>("the cluster has no feeds that take orders")));
-    }
-    tracing::info!(feed, ?order, "an operator changes a feed");
-    let committed = place.registry().await?.propose(Command::Order { feed, id, order }).await;
-    Ok(encode(&committed.map_err(|error| error.to_string())?.reply.map(drop)))
-}
-
 /// Each node answers for the groups that it leads, and for its views. So the sum over the nodes counts each group once.
 pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Board, own: &[Arc<Feed>]) {
     loop {
         for Listed { status, lanes } in list(place, board, &board.registry(), own) {
             let first = place.ids(&status.source).map_or(0, |ids| ids.start);
-            let trouble = status.error.map(|error| format!("the feed {} cannot start: {error}", status.name));
+            let trouble =
+                status.error.as_ref().map(|error| format!("the feed {} cannot start: {error}", status.name));
             let mut figures =
                 FeedFigures { stopped: trouble.is_some().into(), trouble, ..FeedFigures::default() };
             let is_mine = |group: u32| {
@@ -149,7 +155,7 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Bo
             };
             for (group, lane) in lanes.into_iter().filter(|(group, _)| is_mine(*group)) {
                 let backlog = node.backlog(first + group, lane.index());
-                let progress = progress(group, lane, backlog);
+                let progress = progress(place, &status, group, lane, backlog).await;
                 figures.lag_records += progress.lag_records.unwrap_or(0);
                 figures.lag = figures.lag.max(progress.lag);
                 figures.held_bytes += progress.held_bytes;

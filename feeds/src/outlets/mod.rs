@@ -10,6 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use lovebird_core::client::subscription::reader::RawRecord;
+use lovebird_core::error::SubscribeError;
 use lovebird_core::format::position::Position;
 
 use crate::isolation::Isolation;
@@ -39,7 +40,7 @@ pub(crate) trait Pipe: Send {
     /// Finds the position after which the deliveries continue. `None` stands for the beginning. Called first, and after each failure.
     async fn resume(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Position>, Failure>;
 
-    /// Called before the first delivery, if the source was restored since the position that [`Pipe::resume`] has returned.
+    /// Called before the first delivery from the log, if the source was restored since the position that [`Pipe::resume`] has returned.
     async fn check_after_restore(&mut self) -> Result<(), Failure> {
         Ok(())
     }
@@ -70,10 +71,27 @@ pub(crate) enum Failure {
     Moved,
     /// The destination has not taken the batch, or does not answer.
     Refused(String),
-    /// The source cannot be read now.
+    /// Too many calls of this pump have not returned. Its last error stands.
+    Blocked,
+    /// The source cannot be read now, or the destination was not called. No record is to blame.
     Unreadable(String),
     /// The feed cannot continue without a gap or a repeat.
     Lost(String),
+}
+
+impl From<SubscribeError> for Failure {
+    fn from(error: SubscribeError) -> Failure {
+        match error {
+            SubscribeError::Purged { next, first } => {
+                Failure::Lost(format!("it needs record {next}, but the log now begins with {first}"))
+            }
+            SubscribeError::OtherCluster { next } => Failure::Lost(format!(
+                "its cursor after record {} belongs to another log: the source was restored, rescued or created anew",
+                next - 1
+            )),
+            error => Failure::Unreadable(error.to_string()),
+        }
+    }
 }
 
 impl From<SinkError> for Failure {

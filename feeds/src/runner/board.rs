@@ -12,9 +12,10 @@ use lovebird_core::ports::transport::Read;
 use tokio::sync::Notify;
 
 use super::POLL_INTERVAL;
+use crate::backup::node::HOLD_TIME;
 use crate::feed::HOLD_BYTES;
 use crate::place::Place;
-use crate::registry::{Command, Lane, Registry, Report};
+use crate::registry::{Command, Lane, Query, Registry, Report};
 use crate::{FIRST, Feed, Mode, lock};
 
 /// Minimum time between two commands with reports.
@@ -23,8 +24,13 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that cannot read the registry at all keeps its whole logs for this time. After that, it keeps the default cap.
 const UNREAD_MAX: Duration = Duration::from_secs(600);
 
+/// Maximum number of backups that hold the logs at the same time.
+const BACKUPS_MAX: usize = 16;
+
 #[derive(Default)]
 pub(crate) struct Board {
+    /// For each backup in progress, the end of its hold, and the registry at its beginning.
+    backups: Mutex<BTreeMap<u64, (Instant, Arc<Registry>)>>,
     copy: Mutex<Known>,
     reports: Mutex<BTreeMap<(String, u32), Report>>,
     has_reports: Notify,
@@ -46,9 +52,7 @@ impl Board {
     }
 
     pub(crate) fn report(&self, feed: &str, group: u32, node: Option<NodeId>, lane: &Lane) {
-        let (trouble, last_error) = (lane.trouble.clone(), lane.last_error.clone());
-        let report = Report { epoch: lane.epoch, node, checkpoint: lane.checkpoint, trouble, last_error };
-        lock(&self.reports).insert((feed.to_owned(), group), report);
+        lock(&self.reports).insert((feed.to_owned(), group), lane.report(node));
         self.has_reports.notify_one();
     }
 
@@ -69,6 +73,16 @@ impl Board {
         lock(&self.complaints).get(feed).cloned()
     }
 
+    /// Begins, renews or ends a hold on all records that the feeds need now.
+    pub(crate) fn hold_for_backup(&self, backup: u64, holds: bool) {
+        let (mut backups, now) = (lock(&self.backups), Instant::now());
+        let registry = backups.remove(&backup).map_or_else(|| self.registry(), |(_, registry)| registry);
+        backups.retain(|_, (until, _)| *until > now);
+        if holds && backups.len() < BACKUPS_MAX {
+            backups.insert(backup, (now + HOLD_TIME, registry));
+        }
+    }
+
     /// The holds on the group with this label. `feeds` are those of this node's program.
     pub(super) fn holds(&self, label: &str, feeds: &[Arc<Feed>], has_registry: bool) -> Vec<Hold> {
         let (source, number) = match label.split_once('/').map(|(name, number)| (name, number.parse())) {
@@ -82,7 +96,11 @@ impl Board {
             holds.push(Hold { after: 0, bytes: if registry.is_some() { HOLD_BYTES } else { u64::MAX } });
         }
         let registry = registry.unwrap_or_default();
-        for entry in registry.feeds.values().filter(|entry| entry.mode != Mode::Removed) {
+        let backups = lock(&self.backups);
+        let earlier =
+            backups.values().filter(|(until, _)| *until > Instant::now()).map(|(_, registry)| registry);
+        let entries = earlier.chain([&registry]).flat_map(|registry| registry.feeds.values());
+        for entry in entries.filter(|entry| entry.mode != Mode::Removed) {
             if entry.definition.source == source && entry.definition.reads(number) {
                 holds.push(Hold { after: entry.lane(number).index(), bytes: entry.hold_bytes });
             }
@@ -95,8 +113,14 @@ impl Board {
                     after: view.borrow().get(&number).map_or(0, Lane::index),
                     bytes: feed.hold_bytes,
                 }),
-                None if registry.feeds.contains_key(&feed.name) => {}
-                None => holds.push(Hold { after: 0, bytes: feed.hold_bytes }),
+                // This build may have a higher cap than the registry knows yet.
+                None => match registry.feeds.get(&feed.name) {
+                    Some(entry) if entry.mode == Mode::Removed || entry.definition != feed.definition => {}
+                    entry => holds.push(Hold {
+                        after: entry.map_or(0, |entry| entry.lane(number).index()),
+                        bytes: feed.hold_bytes,
+                    }),
+                },
             }
         }
         holds
@@ -108,13 +132,15 @@ impl Board {
         loop {
             let Known { registry, is_confirmed } = lock(&self.copy).clone();
             let read = if registry.is_none() || is_confirmed { Read::Stale } else { Read::Linearizable };
-            let known = registry.filter(|_| is_confirmed).map(|registry| registry.stamp);
+            let known = registry
+                .filter(|_| is_confirmed)
+                .map_or(Query::State, |registry| Query::StateNewerThan(registry.stamp));
             let is_missing = place.node().is_some() && place.ids(FEEDS_NAME).is_none();
             let answer = async { place.registry().await.ok()?.query(known, read).await.ok() };
             match if is_missing { None } else { answer.await } {
                 Some(answered) => {
                     let mut copy = lock(&self.copy);
-                    copy.registry = answered.answer.map(Arc::new).or(copy.registry.take());
+                    copy.registry = answered.answer.state().map(Arc::new).or(copy.registry.take());
                     copy.is_confirmed |= read == Read::Linearizable;
                 }
                 None if is_missing || began.until(Instant::now()) > UNREAD_MAX => {

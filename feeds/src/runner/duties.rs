@@ -11,9 +11,10 @@ use tokio::sync::watch;
 
 use super::board::Board;
 use super::{AbortOnDrop, POLL_INTERVAL};
-use crate::isolation::Isolation;
+use crate::isolation::{Isolation, Threads};
 use crate::place::Place;
 use crate::pump::Task;
+use crate::registry::Entry;
 use crate::{Feed, Mode};
 
 /// A new cluster needs a moment to create its groups. After this time, a feed that waits for them says so.
@@ -33,7 +34,7 @@ struct Running {
 }
 
 pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Board>) {
-    let (isolation, began) = (Arc::new(Isolation::new(feed.timeout)), Instant::now());
+    let (threads, began) = (Arc::<Threads>::default(), Instant::now());
     let (mut pumps, mut has_complained) = (BTreeMap::<u32, Running>::new(), false);
     loop {
         let duties = duties(&feed, &place, &board).await;
@@ -52,10 +53,22 @@ pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Boa
         for (group, duty) in duties {
             pumps.entry(group).or_insert_with(|| {
                 let (stop, stopped) = watch::channel(false);
-                let (feed, place, board, isolation) =
-                    (feed.clone(), place.clone(), board.clone(), isolation.clone());
-                let task =
-                    Task { feed, group, replica: duty.replica, place, board, isolation, stop: stopped };
+                let (feed, place, board, isolation) = (
+                    feed.clone(),
+                    place.clone(),
+                    board.clone(),
+                    Arc::new(Isolation::new(threads.clone(), feed.timeout)),
+                );
+                let task = Task {
+                    feed,
+                    group,
+                    replica: duty.replica,
+                    place,
+                    board,
+                    isolation,
+                    began,
+                    stop: stopped,
+                };
                 Running { duty, stop, _task: AbortOnDrop(runtime::spawn(task.run())) }
             });
         }
@@ -83,7 +96,9 @@ async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<BTreeMap<u3
     }
     let registry = board.registry();
     let entry = registry.feeds.get(&feed.name).filter(|_| !is_view);
-    if entry.is_some_and(|entry| entry.mode != Mode::Running && entry.definition == feed.definition) {
+    // The registry lets no pump of a paused feed deliver. But a claim brings it this build's cap.
+    let rests = |entry: &Entry| entry.mode != Mode::Running && entry.hold_bytes == feed.hold_bytes;
+    if entry.is_some_and(|entry| rests(entry) && entry.definition == feed.definition) {
         return Ok(BTreeMap::new());
     }
     let duty = |(number, id): (u32, GroupId)| {

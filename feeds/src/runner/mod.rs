@@ -229,6 +229,10 @@ impl Extension for Runner {
     async fn change(&self, change: Bytes) -> Result<Bytes, String> {
         operators::obey(&*self.place()?, &change).await
     }
+
+    async fn export(&self, request: Bytes) -> Result<Bytes, String> {
+        crate::backup::node::answer(&*self.place()?, &self.board, &request).await
+    }
 }
 
 impl fmt::Debug for Plan {

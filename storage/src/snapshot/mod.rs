@@ -39,6 +39,8 @@ mod file;
 
 // Read-only access for tools.
 pub mod inspect;
+#[doc(hidden)]
+pub mod rewrite;
 
 use std::fmt;
 use std::io;

@@ -236,3 +236,19 @@ async fn idle_feeds_write_nothing_and_wake_no_group_and_no_destination() {
     }
     assert_eq!((awake(), ledger.stored().calls), ([2, 4].into(), before.1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_that_starts_now_gets_the_first_commands_of_a_new_cluster() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let mut cluster = Cluster::new(3, |_| Shop::default())
+        .with_feed(move |_| sink.at_least_once("now", sales(FIRST).starting_now()));
+    // `started` would wait for the feed.
+    for id in ALL {
+        cluster.start_again(id, IfEmpty::Form).await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+    }
+    cluster.client().propose(sell([1])).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), [1]);
+}

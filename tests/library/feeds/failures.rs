@@ -175,3 +175,48 @@ async fn a_reset_delivers_again_and_a_removed_feed_stays_removed_after_a_restart
     cluster.feeds_delivered().await;
     assert_eq!(ledger.first(), [1, 1, 3]);
 }
+
+#[tokio::test]
+async fn a_call_that_blocks_for_good_stops_only_its_group_and_can_be_skipped() {
+    let (seen, (_release, blocked)) = (Arc::new(Mutex::new(Vec::new())), mpsc::channel::<()>());
+    let (sink, blocked) = (seen.clone(), Mutex::new(blocked));
+    let feed = sales("a").at_least_once("mail", move |_, number| {
+        match number {
+            3 => _ = blocked.lock().unwrap().recv(),
+            _ => sink.lock().unwrap().push(number),
+        }
+        async { Ok(()) }
+    });
+    let cluster =
+        Cluster::new(1, |_| Shop::default()).with_options(steady()).with_groups("a", 2, |_| Shop::default());
+    let cluster =
+        cluster.with_feed(move |_| feed.clone().timeout(Duration::from_millis(300))).started().await;
+    let (operator, a) = (cluster.operator(), cluster.groups::<Shop>("a").await);
+    a.group(0).propose_all(&[1, 2, 3, 4].map(|number| sell([number]))).await.unwrap();
+    until_feed(&operator, "mail", 0, |at| at.failing_record == Some(3)).await;
+    a.group(1).propose(sell([9])).await.unwrap();
+    until_feed(&operator, "mail", 1, |at| at.cursor == 1).await;
+    FeedOperator::new(&operator).skip("mail", 0, 3).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(first_deliveries([(0, seen.lock().unwrap().clone())].into())[&0], [1, 2, 9, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_to_now_leaves_out_no_record_after_its_call() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let cluster = Cluster::new(3, |_| Shop::default())
+        .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()))
+        .started()
+        .await;
+    let operator = cluster.operator();
+    let feeds = FeedOperator::new(&operator);
+    feeds.pause("report").await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    cluster.client().propose(sell([1])).await.unwrap();
+    feeds.reset("report", None, Start::Now).await.unwrap();
+    cluster.client().propose(sell([2])).await.unwrap();
+    feeds.resume("report").await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), [2]);
+}

@@ -1,6 +1,7 @@
 //! A feed holds the log, up to its cap.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lovebird::feeds::{FIRST, FeedOperator, Start};
@@ -150,4 +151,45 @@ async fn neither_a_removed_feed_nor_one_that_gets_no_events_holds_the_log() {
     cluster.client().propose(sell([2])).await.unwrap();
     cluster.feeds_delivered().await;
     assert_eq!(idle.first(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_build_raises_the_cap_of_a_paused_feed_and_an_impossible_reset_is_refused() {
+    let (ledger, cap) = (Ledger::new(), Arc::new(AtomicU64::new(20_000)));
+    let (sink, read) = (ledger.clone(), cap.clone());
+    let feed =
+        move |_| sales(FIRST).exactly_once("report", sink.clone()).hold_bytes(read.load(Ordering::Relaxed));
+    let mut cluster = purging(1).with_feed(feed).started().await;
+    pause(&cluster).await;
+    cap.store(1 << 30, Ordering::Relaxed);
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    write(&cluster.client(), 0..150).await;
+    sleep(Duration::from_secs(3)).await;
+    let operator = cluster.operator();
+    let feeds = FeedOperator::new(&operator);
+    assert_eq!(feeds.status().await.unwrap()[0].hold_bytes, 1 << 30);
+    feeds.resume("report").await.unwrap();
+    until_purged(&cluster, 100).await;
+
+    let refusal = feeds.reset("report", None, Start::First).await.unwrap_err().to_string();
+    assert!(refusal.contains("no longer has its first record"), "{refusal}");
+    write(&cluster.client(), 150..151).await;
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), Vec::from_iter(0..151));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_holds_the_log_while_it_runs_and_no_longer() {
+    let cluster =
+        purging(1).with_feed(|_| Ledger::new().at_least_once("report", sales(FIRST))).started().await;
+    sleep(Duration::from_secs(1)).await;
+    let backup = async {
+        write(&cluster.client(), 0..100).await;
+        sleep(Duration::from_secs(70)).await;
+        assert_eq!(cluster.node(1).status().first, 1);
+    };
+    lovebird_feeds::backup::holding(&cluster.operator(), backup).await;
+    sleep(Duration::from_secs(3)).await;
+    assert!(cluster.node(1).status().first > 50);
 }

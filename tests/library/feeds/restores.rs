@@ -169,8 +169,8 @@ async fn a_link_stops_if_its_target_was_saved_at_another_moment_than_its_source(
             site.export(group).await;
         }
         let node = site.restore(node, &backup).await;
-        node.client().propose(sell([3])).await.unwrap();
         let error = site.lost("copy").await;
+        node.client().propose(sell([3])).await.unwrap();
         assert!(error.contains(text) && !site.delivered(&node).await[2].contains(&3), "{error}");
         node.shutdown().await;
     }

@@ -13,8 +13,8 @@ pub(crate) enum FeedsCommand {
         feed: String,
         /// The log index that the feed's error names.
         record: u64,
-        /// The number of the source's group.
-        #[arg(long, value_name = "N", default_value_t = 0)]
+        /// The number of the source's group, or its label.
+        #[arg(long, value_name = "N", value_parser = group_number, default_value_t = 0)]
         group: u32,
     },
     /// Begins a feed again. The destination then gets records a second time, or misses some.
@@ -23,8 +23,8 @@ pub(crate) enum FeedsCommand {
         /// Where the feed begins.
         #[arg(long, value_enum)]
         from: Beginning,
-        /// Only in the source's group with this number.
-        #[arg(long, value_name = "N")]
+        /// Only in the source's group with this number or label. Without it, all groups begin again, also the healthy ones.
+        #[arg(long, value_name = "N", value_parser = group_number)]
         group: Option<u32>,
     },
     /// Ends a feed, and frees the log that it holds. Only a reset begins it again.
@@ -39,4 +39,12 @@ pub(crate) enum Beginning {
     Now,
     /// With the present state, if the feed can read one.
     State,
+}
+
+/// A feed has only one source, so the name in a label such as `orders/17` adds nothing.
+fn group_number(text: &str) -> Result<u32, &'static str> {
+    text.rsplit_once('/')
+        .map_or(text, |(_, number)| number)
+        .parse()
+        .map_err(|_| "expected a group such as 17 or orders/17")
 }

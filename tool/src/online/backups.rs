@@ -2,7 +2,8 @@
 //!
 //! Three rules keep bad backups from pushing out good ones:
 //!
-//! - A backup comes only from a node that is ready. A node that is cut off would deliver the same old state for ever.
+//! - A backup comes only from a node that is ready, and that has first caught up with its leader.
+//!   A node that is cut off would deliver the same old state for ever.
 //! - Old backups are deleted only after the new one is verified and on disk.
 //! - A file's name contains the identity of its cluster. A cluster that was formed anew never deletes the backups of the earlier one.
 //!
@@ -147,7 +148,8 @@ impl Backups<'_> {
         output: &mut Output,
     ) -> Result<Answer, Failure> {
         let (address, prefix) = (ready[0].0, prefix(&ready[0].1.status.cluster));
-        let folder = BackupFolder::open(self.directory, &prefix, &timestamp(OffsetDateTime::now_utc()))?;
+        let (began, time) = (Instant::now(), timestamp(OffsetDateTime::now_utc()));
+        let folder = BackupFolder::begin(self.directory, &prefix, &time)?;
         let ready: Vec<_> = ready.iter().map(|(at, report)| (report.status.id, (*at).clone())).collect();
         let addresses: Vec<String> = self.poller.reports().map(|(address, _)| address.clone()).collect();
         let backup = GroupBackup {
@@ -157,13 +159,15 @@ impl Backups<'_> {
             snapshot_timeout: &self.snapshot_timeout,
             folder: &folder,
         };
-        let map = groups::backup(backup, output).await?;
+        let outcome = groups::backup(backup, output).await;
+        folder.delete_outdated().unwrap_or_else(|failure| output.warn(&failure));
+        let (directory, feeds_left_out) = outcome?;
         // No log index covers all groups, so these backups are counted.
         let unreadable = |error| Failure::File(format!("cannot read {}: {error}", self.directory.display()));
         let number = self.list(&prefix).map_err(unreadable)?.last().map_or(0, |(number, _)| *number) + 1;
-        let (path, manifest) = folder.finish(&map.directory, number)?;
+        let (path, manifest) = folder.finish(&directory, number)?;
         self.clean_up(&prefix, &path, address, output);
-        Ok(answer_of_groups(&path, &manifest))
+        Ok(answer_of_groups(&path, &manifest, began.until(Instant::now()), &feeds_left_out))
     }
 
     async fn make_from(
@@ -225,7 +229,12 @@ impl Backups<'_> {
     }
 }
 
-fn answer_of_groups(path: &Path, Manifest { files, lost }: &Manifest) -> Answer {
+fn answer_of_groups(
+    path: &Path,
+    Manifest { files, lost }: &Manifest,
+    age: Duration,
+    feeds_left_out: &[String],
+) -> Answer {
     let (path, bytes) = (path.display().to_string(), files.iter().map(|file| file.bytes).sum::<u64>());
     let check = format!("ls -l {path}");
     let left_out = match lost.is_empty() {
@@ -234,14 +243,26 @@ fn answer_of_groups(path: &Path, Manifest { files, lost }: &Manifest) -> Answer 
             format!("\nThe backup lacks the groups that the cluster has lost: {}.", render::first_few(lost))
         }
     };
+    let feeds: String =
+        feeds_left_out.iter().map(|feed| format!("\nA restore may stop the feed {feed}.")).collect();
     Answer {
         text: format!(
-            "Group 0, the directory and {} are in {path} ({}, verified).\nEach group was captured at its own moment, not at the same \
-             instant as the others.{left_out}\nCheck: {check}",
+            "Group 0, the directory and {} are in {path} ({}, verified).\nEach group was captured at its own moment within the last \
+             {}.{left_out}{feeds}\nCheck: {check}",
             render::count(files.len() as u64 - 2, "further group"),
-            render::bytes(bytes)
+            render::bytes(bytes),
+            render::duration(age)
         ),
-        json: json!({ "done": "export", "file": path, "groups": files.len(), "lost": lost, "bytes": bytes, "check": check }),
+        json: json!({
+            "done": "export",
+            "file": path,
+            "groups": files.len(),
+            "lost": lost,
+            "bytes": bytes,
+            "age_seconds": age.as_secs_f64(),
+            "feeds_left_out": feeds_left_out,
+            "check": check,
+        }),
     }
 }
 

@@ -37,10 +37,10 @@ impl SnapshotTimeout {
         SnapshotTimeout(Cell::new(first.max(Self::MIN)))
     }
 
-    /// Starts an export on one node.
+    /// Starts the export for a backup on one node.
     pub(super) async fn export(&self, address: &str, node: &Operator) -> Result<Export, OperatorError> {
         let timeout = self.0.get();
-        runtime::timeout(timeout, node.export()).await.unwrap_or_else(|_| {
+        runtime::timeout(timeout, node.export_acknowledged()).await.unwrap_or_else(|_| {
             self.0.set((timeout * 2).min(Self::MAX).max(timeout));
             Err(OperatorError::Unavailable(format!(
                 "{address} took no snapshot within {timeout:?} (--patience allows more)"

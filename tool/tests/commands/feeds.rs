@@ -44,7 +44,7 @@ fn an_operator_sees_a_webhook_fail_and_skips_pauses_resets_and_removes_it() {
     cluster.node(1).wait_for_metric("feed_lag_records", "feed=\"webhook\"", 1.0);
     assert!(feeds("skip webhook 3").refused().contains("has stopped at record 2, not at 3"));
     assert!(feeds("pause hook").refused().contains("there is no feed \"hook\""));
-    feeds("skip webhook 2").done();
+    feeds("skip webhook 2 --group first/0").done();
     assert_eq!(until_row("cursor", json!(2))["skipped"][0]["record"], 2);
     receiver.answer(200);
 

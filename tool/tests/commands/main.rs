@@ -17,5 +17,6 @@ mod tls;
 mod backups;
 mod dashboard;
 mod feeds;
+mod feeds_restored;
 mod groups;
 mod history;

@@ -33,7 +33,7 @@ use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{
     Change, ChangeReply, ChangeRequest, Endpoint, ExportPiece, FollowerProgress, HandOverReply,
     HandOverRequest, MembershipVersion, Replies, Report, Role, Status, Transport, TransportError,
-    TransportResult,
+    TransportResult, calls,
 };
 
 /// Timeout for one node's answer.
@@ -268,6 +268,22 @@ impl Operator {
     /// [`OperatorError::Unavailable`] if no node has sent a snapshot. The text has the error of the last node.
     pub async fn export(&self) -> Result<Export, OperatorError> {
         Ok(Export { pieces: self.first_answer(|node| node.export(self.group)).await?, received: 0 })
+    }
+
+    /// Like [`Operator::export`], but the snapshot has every command that was acknowledged before this call. So the group needs a leader.
+    /// A node of release 0.2.0 cannot promise that, and sends what it has applied.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn export_acknowledged(&self) -> Result<Export, OperatorError> {
+        let pieces = self.first_answer(|node| async move {
+            match calls::backlog(node, self.group, 0, true).await {
+                Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {}
+                caught_up => _ = caught_up?,
+            }
+            node.export(self.group).await
+        });
+        Ok(Export { pieces: pieces.await?, received: 0 })
     }
 
     /// Makes a call at all nodes at the same time, and waits [`REPLY_TIMEOUT`] at most.

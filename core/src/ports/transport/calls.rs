@@ -120,6 +120,9 @@ macro_rules! table_of_calls {
                 /// Passes a change to the node's feeds. A late `pause` could undo a `resume`.
                 change_feeds(group: GroupId, change: Bytes) -> Reply<Bytes>,
                     ChangeMembers, ONCE, "change feeds";
+                /// Passes a request of a backup to the node's feeds. The reply may hold records.
+                export_feeds(group: GroupId, request: Bytes) -> Reply<Bytes>,
+                    Export, ONCE, "export feeds";
             }
         }
     };

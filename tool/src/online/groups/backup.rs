@@ -1,18 +1,23 @@
 //! Fills a [`BackupFolder`] with the snapshots of all groups.
 //!
 //! The directory comes first, and the list of groups is taken after that. So the backup has a file for each group that its directory
-//! names. A group that fails does not hold up the others, and is tried again in the next round.
+//! names. The other groups follow in the stages that [feeds](lovebird_feeds::backup) need. A group that fails does not hold up the others
+//! of its stage, and is tried again in the next round.
 
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird::directory::DIRECTORY_GROUP;
-use lovebird::{GroupId, NodeId, OperatorError, ReplicaActivity, ReplicaStatus};
+use lovebird::{Directory, GroupId, NodeId, Operator, OperatorError, ReplicaActivity, ReplicaStatus};
+use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_feeds::backup::{Feeds, holding};
+use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::snapshot::rewrite;
 use serde_json::json;
 
 use super::map::{GroupMap, GroupState, INTERVAL};
-use crate::backup_folder::BackupFolder;
+use crate::backup_folder::{BackupFolder, failed};
 use crate::failure::Failure;
 use crate::online::Cluster;
 use crate::online::export::{self, SnapshotTimeout, TASK};
@@ -37,40 +42,101 @@ pub(crate) struct GroupBackup<'a> {
     pub(crate) folder: &'a BackupFolder,
 }
 
-/// Exports the directory, and all groups that the folder lacks. Returns the map that lists these groups.
-pub(crate) async fn backup(backup: GroupBackup<'_>, output: &mut Output) -> Result<GroupMap, Failure> {
-    let timeout = backup.cluster.timeout.max(TIMEOUT_MIN);
-    let (mut deadline, mut most) = (Instant::now() + timeout, 0);
-    loop {
-        let failure = match backup.round(output).await {
-            Ok(map) => return Ok(map),
-            Err(failure @ Failure::Cluster { error: OperatorError::Unavailable(_), .. }) => failure,
-            Err(failure) => return Err(failure),
-        };
-        let done = backup.folder.groups()?.len();
-        if done > most {
-            (deadline, most) = (Instant::now() + timeout, done);
-        }
-        if Instant::now() >= deadline {
-            return Err(failure);
-        }
-        runtime::sleep(INTERVAL).await;
-    }
+/// Exports all groups. Returns the directory that lists them, and a sentence for each feed that may not continue after a restore.
+pub(crate) async fn backup(
+    backup: GroupBackup<'_>,
+    output: &mut Output,
+) -> Result<(Directory, Vec<String>), Failure> {
+    let map = backup.insist(async || backup.export_directory().await).await?;
+    let kept = map.further_groups().filter(|group| map.row(*group).state != GroupState::Lost);
+    let groups: Vec<GroupId> = [0].into_iter().chain(kept).collect();
+    let registry =
+        map.directory.names.get(FEEDS_NAME).map(|name| name.first).filter(|id| groups.contains(id));
+    let left_out = match registry {
+        Some(registry) => backup.export_with_feeds(&map.directory, registry, &groups, output).await?,
+        None => backup.export_stage(&groups, groups.len(), output).await.map(|()| Vec::new())?,
+    };
+    Ok((map.directory, left_out))
 }
 
 impl GroupBackup<'_> {
-    async fn round(&self, output: &mut Output) -> Result<GroupMap, Failure> {
+    async fn export_directory(&self) -> Result<GroupMap, Failure> {
         let source = self.export(&self.map().await?, DIRECTORY_GROUP).await?;
         let map = self.map().await?;
         if !map.nodes.contains_key(&source) {
             // The other nodes may have an older directory, which lacks a name.
             return Err(self.unavailable(format!("node {source} does not answer any more")));
         }
-        let kept = map.further_groups().filter(|group| map.row(*group).state != GroupState::Lost);
-        let mut groups: Vec<GroupId> = [0].into_iter().chain(kept).collect();
-        let (total, present) = (groups.len(), self.folder.groups()?);
-        groups.retain(|group| !present.contains_key(group));
-        let (mut done, mut failed, mut first_reason) = (total - groups.len(), Vec::new(), None);
+        Ok(map)
+    }
+
+    async fn export_with_feeds(
+        &self,
+        directory: &Directory,
+        registry: GroupId,
+        groups: &[GroupId],
+        output: &mut Output,
+    ) -> Result<Vec<String>, Failure> {
+        let (addresses, path) =
+            (self.ready.iter().map(|(_, address)| address.clone()), self.folder.file(registry));
+        let operator = Operator::over(&self.cluster.transport, addresses).with_timeout(self.cluster.timeout);
+        let exports = async {
+            let mut outcome = self.export_stage(&[registry], groups.len(), output).await;
+            let read = || Feeds::read(&rewrite::state(&ReadOnlyDisk, &path)?);
+            let mut feeds =
+                if outcome.is_ok() { read().map_err(failed("read", &path))? } else { Feeds::default() };
+            // Even an incomplete backup can be restored, so it gets all groups that answer.
+            for stage in feeds.stages(directory, groups.iter().copied().filter(|group| *group != registry)) {
+                outcome = outcome.and(self.export_stage(&stage, groups.len(), output).await);
+            }
+            outcome?;
+            let ends =
+                self.folder.inspect()?.into_iter().map(|(id, file)| (id, file.meta.numbering)).collect();
+            Ok::<_, Failure>((feeds.carry(&operator, directory, &ends).await, feeds))
+        };
+        let (left_out, feeds) = holding(&operator, exports).await?;
+        let bytes = feeds.write().and_then(|state| rewrite::with_state(&ReadOnlyDisk, &path, &state));
+        let mut file = PartialFile::new(&path, IfExists::Replace)?;
+        file.write(&bytes.map_err(failed("write", &path))?)?;
+        file.verify()?;
+        file.finish().map(|()| left_out)
+    }
+
+    async fn export_stage(
+        &self,
+        groups: &[GroupId],
+        total: usize,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        self.insist(async || self.round(groups, total, output).await).await
+    }
+
+    /// Repeats a step until it succeeds, or until the folder has gained no file for the whole timeout.
+    async fn insist<T>(&self, mut step: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+        let timeout = self.cluster.timeout.max(TIMEOUT_MIN);
+        let (mut deadline, mut most) = (Instant::now() + timeout, 0);
+        loop {
+            let failure = match step().await {
+                Err(failure @ Failure::Cluster { error: OperatorError::Unavailable(_), .. }) => failure,
+                ended => return ended,
+            };
+            let done = self.folder.groups()?.len();
+            if done > most {
+                (deadline, most) = (Instant::now() + timeout, done);
+            }
+            if Instant::now() >= deadline {
+                return Err(failure);
+            }
+            runtime::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Tries once each of these groups that the folder lacks. `total` counts the groups of all stages.
+    async fn round(&self, groups: &[GroupId], total: usize, output: &mut Output) -> Result<(), Failure> {
+        let (map, present) = (self.map().await?, self.folder.groups()?);
+        let groups = groups.iter().copied().filter(|group| !present.contains_key(group));
+        // The directory does not count.
+        let (mut done, mut failed, mut first_reason) = (present.len().saturating_sub(1), Vec::new(), None);
         let listed = &map;
         let mut exports = stream::iter(groups)
             .map(|group| async move { (group, self.export(listed, group).await) })
@@ -87,10 +153,9 @@ impl GroupBackup<'_> {
             let json = json!({ "groups_done": done, "groups": total });
             output.progress(&Answer { text: format!("{done} of {total} groups"), json });
         }
-        drop(exports);
-        let Some(reason) = first_reason else { return Ok(map) };
+        let Some(reason) = first_reason else { return Ok(()) };
         Err(self.unavailable(format!(
-            "{} is incomplete, and lacks {} ({reason}); the same command continues it",
+            "{} is incomplete, and lacks {} ({reason})",
             self.folder.path().display(),
             render::first_few(&failed)
         )))

@@ -1,14 +1,13 @@
 //! Backup, restore and rescue of a cluster with many groups.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use lovebird::Read;
 use lovebird_tests::harness::{WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, column};
+use super::nodes::{Nodes, Sum, column};
 use crate::support::{files, json, json_lines, run};
 
 fn import(nodes: &Nodes, backup: &Path) -> String {
@@ -18,11 +17,12 @@ fn import(nodes: &Nodes, backup: &Path) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn an_incomplete_backup_is_continued_and_restores_all_groups() {
+fn a_backup_after_an_incomplete_one_has_the_newest_commands_of_all_groups() {
     let mut nodes = Nodes::start(3, 4, None);
     // Each node has the only replica of one of these groups.
     nodes.tool("groups create single --machine orders --count 3 --replicas 1").done();
-    let (orders, single) = (nodes.fill("orders"), nodes.fill("single"));
+    nodes.fill("orders");
+    let single = nodes.fill("single");
     let add_to_group_0 =
         |nodes: &Nodes| nodes.runtime.block_on(nodes.cluster.node(1).client().propose(7)).unwrap().reply;
     add_to_group_0(&nodes);
@@ -39,13 +39,14 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     });
     assert_eq!(partial.extension().unwrap(), "partial");
     assert!(run(&import(&nodes, &partial)).refused().contains("is incomplete"));
-    let inode = |folder: &Path| fs::metadata(folder.join("group-2.snapshot")).unwrap().ino();
-    let exported_first = inode(&partial);
     nodes.resume(3);
     nodes.wait_until_settled();
     let backup = |nodes: &Nodes| PathBuf::from(nodes.json(&export)["file"].as_str().unwrap());
+    let orders = nodes.fill("orders");
     let first = backup(&nodes);
-    assert_eq!((inode(&first), files(&first).len(), partial.exists()), (exported_first, 10, false));
+    let list: Value = serde_json::from_slice(&fs::read(first.join("backup.json")).unwrap()).unwrap();
+    assert_eq!(column(&list["files"], "index").as_array().unwrap()[2..6], [2, 2, 2, 2]);
+    assert_eq!((files(&first).len(), partial.exists()), (10, false));
 
     let second = backup(&nodes);
     assert!(second.to_str().unwrap().ends_with("Z-2.groups") && files(&backups).len() == 1, "{second:?}");
@@ -73,7 +74,7 @@ fn an_incomplete_backup_is_continued_and_restores_all_groups() {
     }
     assert_eq!(column(&nodes.json("rebalance")["nodes"], "replicas"), json!([5, 5, 5]));
     nodes.stop(1);
-    assert_eq!(nodes.fill("orders"), [2, 4, 6, 8]);
+    assert_eq!(nodes.fill("orders"), [3, 6, 9, 12]);
 }
 
 /// Follows the steps in `docs/recovery.md`.
@@ -167,4 +168,40 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     let kept = rows.iter().zip(sums).map(|(row, sum)| if is_on(row, 2) { sum } else { 0 });
     let expected: Vec<u64> = kept.zip(1..).map(|(sum, added)| sum + added).collect();
     assert_eq!(nodes.fill("orders"), expected);
+}
+
+#[test]
+#[ignore = "slow"]
+fn after_a_restore_a_running_client_finds_its_own_groups_or_fails() {
+    let mut nodes = Nodes::start(1, 1, None);
+    let backup = nodes.json(&format!("export --out {}", nodes.path("backups").display()));
+    let create =
+        |nodes: &Nodes, name| nodes.tool(&format!("groups create {name} --machine orders --count 1")).done();
+    create(&nodes, "alice");
+    let [orders, alice] = ["orders", "alice"].map(|name| {
+        let connecting = lovebird::connect_groups::<Sum>("test", [nodes.cluster.address(1)], name);
+        nodes.runtime.block_on(connecting).unwrap().with_timeout(WAIT_TIMEOUT).group(0)
+    });
+    nodes.runtime.block_on(alice.propose(5)).unwrap();
+    nodes.runtime.block_on(orders.query((), Read::Stale)).unwrap();
+    nodes.stop_all();
+    fs::remove_dir_all(nodes.cluster.data_dir(1)).unwrap();
+    run(&import(&nodes, Path::new(backup["file"].as_str().unwrap()))).done();
+    nodes.resume(1);
+    nodes.wait_until_settled();
+    create(&nodes, "bob");
+    nodes.add("bob", 0, 1000);
+
+    nodes.runtime.block_on(async {
+        for error in [
+            alice.query((), Read::Linearizable).await.unwrap_err().to_string(),
+            alice.query((), Read::AsOf(1)).await.unwrap_err().to_string(),
+            alice.subscribe(1).next().await.unwrap_err().to_string(),
+            alice.propose(7).await.unwrap_err().to_string(),
+        ] {
+            assert!(error.contains(r#"knows as "alice": connect again"#), "{error}");
+        }
+        assert_eq!(orders.propose(3).await.unwrap().reply, 3);
+    });
+    assert_eq!(nodes.sums("bob"), [1000]);
 }

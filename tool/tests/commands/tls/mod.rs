@@ -16,14 +16,14 @@ use crate::support::run;
 use service::{Arithmetic, Command, Operator};
 
 /// A directory that `lovebird certificates` has filled.
-struct Certificates(PathBuf);
+pub(crate) struct Certificates(PathBuf);
 
 impl Certificates {
     fn create(cluster: &Cluster, name: &str) -> Self {
         Certificates::create_in(cluster.directory().join(name))
     }
 
-    fn create_in(out: PathBuf) -> Self {
+    pub(crate) fn create_in(out: PathBuf) -> Self {
         run(&format!(
             "certificates --cluster test --nodes 1,2,3 --clients app --operators admin --out {}",
             out.display()
@@ -32,11 +32,11 @@ impl Certificates {
         Certificates(out)
     }
 
-    fn flags(&self, owner: &str) -> String {
+    pub(crate) fn flags(&self, owner: &str) -> String {
         format!("--tls-ca {0}/ca.pem --tls-cert {0}/{owner}.pem --tls-key {0}/{owner}.key", self.0.display())
     }
 
-    fn tls(&self, owner: &str) -> Tls {
+    pub(crate) fn tls(&self, owner: &str) -> Tls {
         let [certificate, key] = ["pem", "key"].map(|extension| self.0.join(format!("{owner}.{extension}")));
         Tls::from_files(self.0.join("ca.pem"), certificate, key).unwrap()
     }

@@ -1,0 +1,65 @@
+//! Checks an operator's order against the source's logs, and passes it to the registry.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use lovebird_core::error::ProposeError;
+use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::ports::extension::Backlog;
+use lovebird_core::ports::transport::Read;
+
+use super::{Change, decode, encode};
+use crate::Start;
+use crate::place::Place;
+use crate::registry::{Command, Order, Query};
+
+/// A reset asks so many groups at the same time.
+const GROUPS_AT_ONCE: usize = 32;
+
+/// An error makes the operator try again, so a final refusal is an answer.
+pub(crate) async fn obey(place: &Place, change: &[u8]) -> Result<Bytes, String> {
+    let Change { feed, id, order } = decode(change)?;
+    let refuse = |reason: &str| Ok(encode(&Err::<(), _>(reason)));
+    if place.ids(FEEDS_NAME).is_none() {
+        return refuse("the cluster has no feeds that take orders");
+    }
+    tracing::info!(feed, ?order, "an operator changes a feed");
+    let registry = place.registry().await?;
+    match order {
+        // Such a reset would destroy the cursors, and leave the feed lost.
+        Order::Reset { group, start: Start::First } => {
+            if let Some((group, _)) = logs(place, &feed, group).await?.iter().find(|(_, log)| log.is_purged) {
+                return refuse(&format!(
+                    "the log of group {group} no longer has its first record: begin {feed} now, or with a state"
+                ));
+            }
+        }
+        Order::Reset { group, start: Start::Now } => {
+            let ends =
+                logs(place, &feed, group).await?.into_iter().map(|(group, log)| (group, log.end)).collect();
+            match registry.propose(Command::ResetToEnds { feed: feed.clone(), id, group, ends }).await {
+                Ok(committed) => return Ok(encode(&committed.reply.map(drop))),
+                // During an upgrade, the registry has version 1. Then the next pump chooses the position.
+                Err(error @ ProposeError::NotCommitted { .. }) if !error.is_retryable() => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        _ => {}
+    }
+    let committed = registry.propose(Command::Order { feed, id, order }).await;
+    Ok(encode(&committed.map_err(|error| error.to_string())?.reply.map(drop)))
+}
+
+/// The logs that a feed reads, or one of them, with all acknowledged commands. The registry refuses an unknown feed or group later.
+async fn logs(place: &Place, feed: &str, only: Option<u32>) -> Result<Vec<(u32, Backlog)>, String> {
+    let answered = place.registry().await?.query(Query::State, Read::Linearizable).await;
+    let mut registry = answered.map_err(|error| error.to_string())?.answer.state().unwrap_or_default();
+    let Some(entry) = registry.feeds.remove(feed) else { return Ok(Vec::new()) };
+    let source = place.groups(&entry.definition.source).await?;
+    let is_meant = |group: &u32| entry.definition.reads(*group) && only.is_none_or(|only| only == *group);
+    let groups: Vec<u32> = (0..source.count()).filter(is_meant).collect();
+    let describe = |group| {
+        let client = source.client(group);
+        async move { Ok((group, client?.backlog(0, true).await?)) }
+    };
+    stream::iter(groups).map(describe).buffered(GROUPS_AT_ONCE).try_collect().await
+}

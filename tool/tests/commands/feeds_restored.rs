@@ -1,0 +1,209 @@
+//! Feeds continue after the restore of a backup that the tool has made. All of it runs with TLS.
+
+#[path = "../../../tests/library/feeds/shop.rs"]
+#[allow(unreachable_pub, dead_code)]
+mod shop;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lovebird::feeds::{FIRST, FeedOperator};
+use lovebird::{Node, NodeBuilder, Operator, Read, operate_tls};
+use lovebird_tests::harness::ports;
+use lovebird_tests::in_memory::LONG;
+use serde_json::{Value, json};
+
+use crate::support::json;
+use crate::tls::Certificates;
+use shop::*;
+
+/// One node, whose first state machine is linked to `b`, and `b` to `c`.
+struct Site {
+    folder: tempfile::TempDir,
+    address: String,
+    certificates: Certificates,
+    report: Arc<Ledger>,
+}
+
+impl Site {
+    fn new() -> Site {
+        let folder = tempfile::tempdir().unwrap();
+        let certificates = Certificates::create_in(folder.path().join("certs"));
+        Site { folder, address: ports::free_address(), certificates, report: Ledger::new() }
+    }
+
+    fn builder(&self, data: &str) -> NodeBuilder<Shop> {
+        let link = |from: &str, to: &str| {
+            sales(from).link::<Shop, _>(format!("to-{to}"), to, |number| [sell([number])])
+        };
+        let builder = NodeBuilder::new(Shop::default)
+            .cluster("test")
+            .id(1)
+            .member(1, &self.address)
+            .listen(&self.address);
+        builder
+            .tls(self.certificates.tls("node-1"))
+            .data_dir(self.folder.path().join(data))
+            .snapshot_every(20, u64::MAX)
+            .keep_records(1)
+            .groups("b", 2, |_| Shop::default())
+            .groups("c", 1, |_| Shop::default())
+            .feed(link(FIRST, "b"))
+            .feed(link("b", "c"))
+            .feed(sales(FIRST).exactly_once("report", self.report.clone()).batch_records(2))
+    }
+
+    fn operator(&self) -> Operator {
+        operate_tls(self.certificates.tls("operator-admin"), [&self.address])
+    }
+
+    fn export(&self) -> Value {
+        let (out, flags) = (self.folder.path().join("backups"), self.certificates.flags("operator-admin"));
+        json(&format!("export --out {} --node {} {flags}", out.display(), self.address))
+    }
+
+    fn backup(&self) -> PathBuf {
+        let answer = self.export();
+        assert_eq!(answer["feeds_left_out"], json!([]));
+        answer["file"].as_str().unwrap().into()
+    }
+
+    async fn restore(&self, backup: &Path, data: &str) -> Node<Shop> {
+        let (backup, path) = (backup.display(), self.folder.path().join(data));
+        json(&format!(
+            "import {backup} --data {} --cluster test --id 1 --address {}",
+            path.display(),
+            self.address
+        ));
+        self.builder(data).start().await.unwrap()
+    }
+
+    /// Makes one more sale, and checks that all sales are in `b` and `c`, once and in order. Returns them.
+    async fn sell_and_compare(&self, node: &Node<Shop>, number: u64) -> Vec<u64> {
+        let (client, operator) = (node.client().with_timeout(LONG), self.operator());
+        let end = client.propose(sell([number])).await.unwrap().index;
+        until_feed(&operator, "to-b", 0, |at| at.cursor == end).await;
+        for group in 0..2 {
+            until_feed(&operator, "to-c", group, |at| at.lag_records == Some(0) && !at.is_stopped).await;
+        }
+        let numbers =
+            async |name| numbers_in(&node.groups::<Shop>(name).await.unwrap().with_timeout(LONG)).await;
+        let sold = client.query((), Read::Linearizable).await.unwrap().answer;
+        assert_linked(&[(0, sold.clone())].into(), &numbers("b").await);
+        assert_linked(&numbers("b").await, &numbers("c").await);
+        sold
+    }
+
+    /// Starts a node whose report stops at its third record, and whose first link is paused after it.
+    async fn start_behind(&self) -> Node<Shop> {
+        self.report.refuse(|number| number == 3);
+        let node = self.builder("data").start().await.unwrap();
+        for number in 1..=3 {
+            self.sell_and_compare(&node, number).await;
+        }
+        until_feed(&self.operator(), "report", 0, |at| at.failing_record == Some(3)).await;
+        FeedOperator::new(&self.operator()).pause("to-b").await.unwrap();
+        node.shutdown().await;
+        let node = self.builder("data").start().await.unwrap();
+        node.client().with_timeout(LONG).propose_all(&[sell([4, 5]), sell([6]), sell([])]).await.unwrap();
+        node
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_chain_of_links_continues_from_a_backup_under_load_and_a_sink_that_is_ahead_stops() {
+    let site = Site::new();
+    let node = site.builder("data").start().await.unwrap();
+    site.sell_and_compare(&node, 0).await;
+    let client = node.client().with_timeout(LONG);
+    let writer = tokio::spawn(async move {
+        for number in 1..100_000 {
+            client.propose(sell([number])).await.unwrap();
+        }
+    });
+    until_feed(&site.operator(), "to-b", 0, |at| at.cursor > 50).await;
+    let backup = site.backup();
+    writer.abort();
+    let end = node.client().propose(sell([100_000])).await.unwrap().index;
+    until_feed(&site.operator(), "report", 0, |at| at.cursor >= end).await;
+    node.shutdown().await;
+
+    let node = site.restore(&backup, "restored").await;
+    assert!(site.sell_and_compare(&node, 100_001).await.len() > 50);
+    until_feed(&site.operator(), "report", 0, |at| at.is_lost).await;
+    assert!(!site.report.first().contains(&100_001));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn feeds_that_stay_behind_through_two_restores_miss_nothing() {
+    let site = Site::new();
+    let mut node = site.start_behind().await;
+    for (data, number) in [("first", 7), ("second", 8)] {
+        let backup = site.backup();
+        node.shutdown().await;
+        node = site.restore(&backup, data).await;
+        node.client().with_timeout(LONG).propose(sell([number])).await.unwrap();
+        until_feed(&site.operator(), "to-b", 0, |at| at.lag_records.is_some() && !at.is_lost).await;
+    }
+    site.report.refuse(|_| false);
+    for feed in ["to-b", "report"] {
+        FeedOperator::new(&site.operator()).resume(feed).await.unwrap();
+    }
+    assert_eq!(site.sell_and_compare(&node, 9).await, Vec::from_iter(1..=9));
+    until_feed(&site.operator(), "report", 0, |at| at.lag_records == Some(0)).await;
+    assert_eq!(site.report.first(), Vec::from_iter(1..=9));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_backup_warns_of_a_circle_that_another_process_closes() {
+    let site = Site::new();
+    let node = site.builder("data").start().await.unwrap();
+    let link = sales("c").link::<Shop, _>("back", "c", |number| (number == 1).then(|| sell([2])));
+    let process = tokio::spawn(lovebird::feeds::run_tls(
+        site.certificates.tls("client-app"),
+        [site.address.clone()],
+        [link],
+    ));
+    node.client().with_timeout(LONG).propose(sell([1])).await.unwrap();
+    until_feed(&site.operator(), "back", 0, |at| at.cursor == 2).await;
+    assert_eq!(
+        site.export()["feeds_left_out"],
+        json!(["back: links form a circle; pause this one during a backup"])
+    );
+    FeedOperator::new(&site.operator()).pause("back").await.unwrap();
+    site.backup();
+    process.abort();
+    node.shutdown().await;
+}
+
+/// Format 4 adds the carried records to the snapshot of the feeds' own group, and version 2 of that group.
+fn fixture() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/promises/fixtures/format-4")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_continues_from_the_records_in_the_fixture() {
+    let site = Site::new();
+    let node = site.restore(&fixture(), "data").await;
+    until_feed(&site.operator(), "to-b", 0, |at| at.cursor == 3).await;
+    FeedOperator::new(&site.operator()).resume("to-b").await.unwrap();
+    assert_eq!(site.sell_and_compare(&node, 7).await, Vec::from_iter(1..=7));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes the fixture, which must never change"]
+async fn create_the_fixture() {
+    let site = Site::new();
+    let node = site.start_behind().await;
+    std::fs::create_dir(fixture()).unwrap();
+    for file in std::fs::read_dir(site.backup()).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), fixture().join(file.file_name())).unwrap();
+    }
+    node.shutdown().await;
+}
