@@ -10,6 +10,7 @@ mod limits;
 mod moves;
 mod neighbours;
 mod readiness;
+mod reports;
 mod restarts;
 mod sleep;
 mod unread_replies;

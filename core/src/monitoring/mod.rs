@@ -12,6 +12,7 @@
 //!
 //! `spans` follows single commands. Nothing in this folder influences what a node does.
 
+mod load;
 mod telemetry;
 pub(crate) mod metrics;
 pub(crate) mod troubles;

@@ -5,15 +5,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ::metrics::{Counter, Histogram};
+use ::metrics::Counter;
 
 use super::journal::Severity;
+use super::load::Load;
 use super::metrics::{self, Labels};
 use crate::format::identity::NodeId;
 use crate::ports::access::Rejection;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::throttle::Throttle;
-use crate::ports::transport::{Measurements, NodeEvent, ProposeRequest, Timings};
+use crate::ports::transport::{Measurements, NodeEvent, ProposeRequest};
 
 /// Number of events that a node keeps for dashboards.
 const EVENTS_MAX: usize = 64;
@@ -37,11 +38,7 @@ pub(crate) struct Telemetry {
     /// The label of the group, unless this is the node's first group. All groups of a node share their counters and histograms.
     group: Option<String>,
     pub(crate) labels: Labels,
-    pub(crate) replies: Timer,
-    pub(crate) syncs: Timer,
-    /// The start times of the writes that are not durable yet, oldest first.
-    unsynced: Mutex<VecDeque<Instant>>,
-    pub(crate) in_flight_commands: AtomicU64,
+    pub(crate) load: Arc<Load>,
     pub(crate) snapshot_bytes: AtomicU64,
     /// Whether the latest attempt to write a snapshot has failed.
     pub(crate) snapshot_fails: AtomicBool,
@@ -96,11 +93,8 @@ impl Telemetry {
         Telemetry {
             node,
             group: None,
-            replies: Timer::new(labels.histogram(metrics::REPLY_SECONDS)),
-            syncs: Timer::new(labels.histogram(metrics::SYNC_SECONDS)),
+            load: Arc::new(Load::new(&labels)),
             labels,
-            unsynced: Mutex::default(),
-            in_flight_commands: AtomicU64::new(0),
             snapshot_bytes: AtomicU64::new(0),
             snapshot_fails: AtomicBool::new(false),
             free_disk_bytes: Mutex::default(),
@@ -118,26 +112,9 @@ impl Telemetry {
         Telemetry {
             group: Some(label),
             alarms: self.alarms.clone(),
+            load: self.load.clone(),
             ..Telemetry::new(self.node, self.labels.clone())
         }
-    }
-
-    /// Called before entries or a vote are written to the log.
-    pub(crate) fn begin_sync(&self) {
-        lock(&self.unsynced).push_back(Instant::now());
-    }
-
-    /// Called when the oldest write has become durable.
-    pub(crate) fn end_sync(&self) {
-        let began = lock(&self.unsynced).pop_front();
-        if let Some(began) = began {
-            self.syncs.record(began.until(Instant::now()));
-        }
-    }
-
-    /// Age of the oldest write that is not durable yet. A disk that hangs shows only here.
-    pub(crate) fn sync_wait(&self, now: Instant) -> Duration {
-        lock(&self.unsynced).front().map_or(Duration::ZERO, |began| began.until(now))
     }
 
     pub(crate) fn snapshot_written(&self, index: u64, bytes: u64, took: Duration) {
@@ -288,31 +265,6 @@ impl Telemetry {
     }
 }
 
-/// Records durations, both for the metrics and for the monitor.
-#[derive(Debug)]
-pub(crate) struct Timer {
-    histogram: Histogram,
-    recent: Mutex<Timings>,
-}
-
-impl Timer {
-    fn new(histogram: Histogram) -> Self {
-        Timer { histogram, recent: Mutex::default() }
-    }
-
-    fn record(&self, duration: Duration) {
-        self.histogram.record(duration);
-        let us = duration.as_micros() as u64;
-        let mut recent = lock(&self.recent);
-        *recent = recent.merge(Timings { count: 1, total_us: us, longest_us: us });
-    }
-
-    /// Returns the durations since the last call.
-    pub(crate) fn take(&self) -> Timings {
-        std::mem::take(&mut lock(&self.recent))
-    }
-}
-
 /// The commands of one request. They count as in flight until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct InFlightCommands {
@@ -326,7 +278,7 @@ pub(crate) struct InFlightCommands {
 impl InFlightCommands {
     pub(crate) fn new(telemetry: Arc<Telemetry>, request: &ProposeRequest, arrived: Option<Instant>) -> Self {
         let count = request.count.into();
-        telemetry.in_flight_commands.fetch_add(count, Ordering::Relaxed);
+        telemetry.load.in_flight_commands.fetch_add(count, Ordering::Relaxed);
         let _spans = super::spans::replicate(telemetry.node, &request.batch);
         InFlightCommands { telemetry, count, arrived, _spans }
     }
@@ -334,13 +286,13 @@ impl InFlightCommands {
     /// Records the time until the reply.
     pub(crate) fn answered(self) {
         if let Some(arrived) = self.arrived {
-            self.telemetry.replies.record(arrived.until(Instant::now()));
+            self.telemetry.load.replies.record(arrived.until(Instant::now()));
         }
     }
 }
 
 impl Drop for InFlightCommands {
     fn drop(&mut self) {
-        self.telemetry.in_flight_commands.fetch_sub(self.count, Ordering::Relaxed);
+        self.telemetry.load.in_flight_commands.fetch_sub(self.count, Ordering::Relaxed);
     }
 }

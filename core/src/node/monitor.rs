@@ -200,14 +200,14 @@ impl Monitor {
             );
         }
         self.timings.retain(|(at, ..)| at.until(now) < TIMINGS_WINDOW);
-        self.timings.push_back((now, telemetry.replies.take(), telemetry.syncs.take()));
+        self.timings.push_back((now, telemetry.load.replies.take(), telemetry.load.syncs.take()));
         let unfinished =
-            Timings { longest_us: telemetry.sync_wait(now).as_micros() as u64, ..Timings::default() };
+            Timings { longest_us: telemetry.load.sync_wait(now).as_micros() as u64, ..Timings::default() };
         Measurements {
             reply: self.timings.iter().fold(Timings::default(), |all, (_, reply, _)| all.merge(*reply)),
             sync: self.timings.iter().fold(unfinished, |all, (_, _, sync)| all.merge(*sync)),
             queued_commands: self.instance.queue.sum(|proposal| proposal.count.into()),
-            in_flight_commands: telemetry.in_flight_commands.load(Ordering::Relaxed),
+            in_flight_commands: telemetry.load.in_flight_commands.load(Ordering::Relaxed),
             log_bytes: self.instance.log.bytes(),
             free_disk_bytes: *lock(&telemetry.free_disk_bytes),
         }
@@ -263,7 +263,7 @@ impl Monitor {
                 labels.gauge(metric).set(value as f64);
             }
         }
-        labels.gauge(metrics::SYNC_WAIT_SECONDS).set(self.telemetry.sync_wait(now));
+        labels.gauge(metrics::SYNC_WAIT_SECONDS).set(self.telemetry.load.sync_wait(now));
         labels.gauge(metrics::CLOCK_DIFFERENCE_SECONDS).set(sample.clock_ahead_ms as f64 / 1e3);
     }
 

@@ -187,13 +187,12 @@ impl RaftLogStorage<Types> for LogAdapter {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> Result<(), io::Error> {
         let (done, durable) = oneshot::channel();
-        let telemetry = self.telemetry.clone();
-        telemetry.begin_sync();
+        let unsynced = self.telemetry.load.begin_sync();
         self.log.save_vote(
             from_raft_vote(vote),
             Box::new(move |result| {
                 if result.is_ok() {
-                    telemetry.end_sync();
+                    unsynced.end();
                 }
                 // An error only means that openraft is being dropped and no longer waits for the result.
                 let _ = done.send(result);
@@ -240,15 +239,14 @@ impl RaftLogStorage<Types> for LogAdapter {
             return Ok(());
         }
         let (last, durable) = (entries.last().map(Entry::id), self.durable.clone());
-        let telemetry = self.telemetry.clone();
-        telemetry.begin_sync();
+        let unsynced = self.telemetry.load.begin_sync();
         let raft_index = last.map_or(0, |last| last.raft_index);
         trace::mark(Point::Appended, raft_index);
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 trace::mark(Point::Durable, raft_index);
                 *lock(&durable.0) = last;
-                telemetry.end_sync();
+                unsynced.end();
             }
             callback.io_completed(result);
         };

@@ -291,7 +291,7 @@ fn combine(answers: Vec<NodeAnswer>) -> Result<Option<GroupMap>, OperatorError> 
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use lovebird::directory::{ClusterNode, Name, Placement};
     use lovebird::{GroupLimits, Model};
     use lovebird_core::format::identity::RaftId;
@@ -299,7 +299,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Three nodes with `count` sleeping groups of the name `orders`. The nodes take turns to lead.
-    pub(in crate::online::groups) fn quiet_map(count: u32) -> GroupMap {
+    pub(crate) fn quiet_map(count: u32) -> GroupMap {
         let (disk, leader) = (|node| RaftId::new(node, 7), |group: GroupId| u64::from(group + 1) % 3 + 1);
         let limits = GroupLimits { commands_per_second: Some(500), ..GroupLimits::default() };
         let machine = "orders".to_owned();
@@ -331,7 +331,7 @@ pub(super) mod tests {
         GroupMap { directory, nodes: [1, 2, 3].map(node).into() }
     }
 
-    pub(in crate::online::groups) fn replica(
+    pub(crate) fn replica(
         map: &mut GroupMap,
         node: NodeId,
         group: GroupId,

@@ -2,7 +2,7 @@
 //!
 //! `map` asks all nodes for their replicas, and combines the answers with the directory. All other modules work on this map.
 
-mod map;
+pub(super) mod map;
 mod target;
 mod list;
 mod wait;

@@ -5,6 +5,7 @@
 
 mod poller;
 mod grid;
+mod progress;
 mod view;
 mod dashboard;
 mod top;

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::grid::Grid;
 use super::poller::{PolledNode, Poller};
+use super::progress::GroupProgress;
 use crate::failure::Failure;
 use crate::online::groups::GroupMap;
 use crate::online::{Cluster, feeds};
@@ -70,7 +71,7 @@ pub(super) struct Lane {
 pub(super) struct Figures {
     pub(super) term: u64,
     pub(super) applied: u64,
-    /// Committed records that the node has not applied.
+    /// Committed records that the node has not applied, in all its groups.
     pub(super) lag: u64,
     pub(super) sync_us: Option<u64>,
     pub(super) log_bytes: u64,
@@ -108,13 +109,20 @@ pub(super) struct Observer<'a> {
     committed: Option<(Instant, u64)>,
     /// The time for the next map of the groups.
     next_map: Instant,
+    progress: GroupProgress,
 }
 
 impl<'a> Observer<'a> {
     pub(super) async fn start(cluster: &'a Cluster) -> Result<Self, Failure> {
         let (poller, view) = (Poller::new(cluster), View::default());
-        let mut observer =
-            Observer { poller, view, seen: BTreeMap::new(), committed: None, next_map: Instant::now() };
+        let mut observer = Observer {
+            poller,
+            view,
+            seen: BTreeMap::new(),
+            committed: None,
+            next_map: Instant::now(),
+            progress: GroupProgress::default(),
+        };
         observer.update().await;
         observer.poller.check_access(TASK)?;
         Ok(observer)
@@ -141,7 +149,9 @@ impl<'a> Observer<'a> {
         self.next_map =
             Instant::now() + if matches!(map, Ok(None)) { NO_GROUPS_INTERVAL } else { GROUPS_INTERVAL };
         // The lanes show why the nodes have no answer.
-        self.view.groups = map.ok().flatten().map(|map| Grid::of(&map));
+        let map = map.ok().flatten();
+        self.view.groups = map.as_ref().map(Grid::of);
+        self.progress = map.map(|map| self.progress.after(&map, Instant::now())).unwrap_or_default();
         let Some(address) = addresses.into_iter().next() else { return self.view.feeds.clear() };
         let node = Operator::over(&self.poller.cluster.transport, [address]).with_timeout(Duration::ZERO);
         let feeds = runtime::timeout(FEEDS_TIMEOUT, FeedOperator::new(&node).glance()).await;
@@ -160,7 +170,7 @@ impl<'a> Observer<'a> {
         let voters = newest.map(|status| status.voters()).unwrap_or_default();
         (view.time_ms, view.cluster) =
             (time_ms, newest.map(|status| status.cluster.name.clone()).unwrap_or_default());
-        view.set_lanes(nodes.iter().map(|node| lane(node, &voters, committed)).collect());
+        view.set_lanes(nodes.iter().map(|node| lane(node, &voters, committed, &self.progress)).collect());
         view.summarize(&reports, &voters);
         for report in &reports {
             let ids = report.events.iter().map(|event| event.id).collect();
@@ -183,7 +193,7 @@ impl<'a> Observer<'a> {
         }
         view.history.push_back(Point {
             time_ms,
-            commands_per_second: before.map(rate),
+            commands_per_second: before.map(|before| rate(before) + self.progress.rate),
             mean_reply_us: reply.mean_us(),
             longest_reply_us: (reply.count > 0).then_some(reply.longest_us),
             states: view.nodes.iter().filter_map(|lane| Some((lane.node?, lane.state.clone()))).collect(),
@@ -252,7 +262,7 @@ impl View {
     }
 }
 
-fn lane(node: &PolledNode<'_>, voters: &BTreeSet<NodeId>, committed: u64) -> Lane {
+fn lane(node: &PolledNode<'_>, voters: &BTreeSet<NodeId>, committed: u64, groups: &GroupProgress) -> Lane {
     let (state, troubles) = match &node.report {
         Ok(Report { health: Health::Ready, status, troubles, .. }) => {
             (status.role.to_string(), troubles.clone())
@@ -263,7 +273,7 @@ fn lane(node: &PolledNode<'_>, voters: &BTreeSet<NodeId>, committed: u64) -> Lan
     let figures = node.report.as_ref().ok().map(|Report { status, measurements, .. }| Figures {
         term: status.term,
         applied: status.applied,
-        lag: committed.saturating_sub(status.applied),
+        lag: committed.saturating_sub(status.applied) + groups.lags.get(&status.id).unwrap_or(&0),
         // If the disk hangs, no sync has ended.
         sync_us: measurements.sync.mean_us().or(Some(measurements.sync.longest_us).filter(|us| *us > 0)),
         log_bytes: measurements.log_bytes,

@@ -1,0 +1,81 @@
+//! Measures the replies and syncs of a node, over all its groups.
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ::metrics::Histogram;
+
+use super::metrics::{self, Labels};
+use crate::ports::runtime::{Instant, lock};
+use crate::ports::transport::Timings;
+
+#[derive(Debug)]
+pub(crate) struct Load {
+    pub(crate) replies: Timer,
+    pub(crate) syncs: Timer,
+    pub(crate) in_flight_commands: AtomicU64,
+    /// The start times of the writes that are not durable yet, oldest first.
+    unsynced: Mutex<VecDeque<Instant>>,
+}
+
+/// A write that waits for the disk until this value is dropped. So a group that ends leaves no write behind.
+pub(crate) struct Unsynced(Arc<Load>, Instant);
+
+/// Records durations, both for the metrics and for the monitor.
+#[derive(Debug)]
+pub(crate) struct Timer {
+    histogram: Histogram,
+    recent: Mutex<Timings>,
+}
+
+impl Load {
+    pub(super) fn new(labels: &Labels) -> Self {
+        let timer = |metric| Timer { histogram: labels.histogram(metric), recent: Mutex::default() };
+        let (replies, syncs) = (timer(metrics::REPLY_SECONDS), timer(metrics::SYNC_SECONDS));
+        Load { replies, syncs, in_flight_commands: AtomicU64::new(0), unsynced: Mutex::default() }
+    }
+
+    /// Called before entries or a vote are written to the log.
+    pub(crate) fn begin_sync(self: &Arc<Self>) -> Unsynced {
+        let (mut unsynced, now) = (lock(&self.unsynced), Instant::now());
+        unsynced.push_back(now);
+        Unsynced(self.clone(), now)
+    }
+
+    /// Age of the oldest write that is not durable yet. A disk that hangs shows only here.
+    pub(crate) fn sync_wait(&self, now: Instant) -> Duration {
+        lock(&self.unsynced).front().map_or(Duration::ZERO, |began| began.until(now))
+    }
+}
+
+impl Unsynced {
+    pub(crate) fn end(self) {
+        self.0.syncs.record(self.1.until(Instant::now()));
+    }
+}
+
+impl Drop for Unsynced {
+    fn drop(&mut self) {
+        // All groups share one log, so this is nearly always the first.
+        let mut unsynced = lock(&self.0.unsynced);
+        if let Some(place) = unsynced.iter().position(|began| *began == self.1) {
+            unsynced.remove(place);
+        }
+    }
+}
+
+impl Timer {
+    pub(super) fn record(&self, duration: Duration) {
+        self.histogram.record(duration);
+        let us = duration.as_micros() as u64;
+        let mut recent = lock(&self.recent);
+        *recent = recent.merge(Timings { count: 1, total_us: us, longest_us: us });
+    }
+
+    /// Returns the durations since the last call.
+    pub(crate) fn take(&self) -> Timings {
+        std::mem::take(&mut lock(&self.recent))
+    }
+}
