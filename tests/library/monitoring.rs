@@ -106,3 +106,17 @@ async fn slow_copies_of_the_state_are_reported_with_advice() {
         assert!(warning.is_some_and(|event| event.text.contains("persistent")), "{events:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_majority_is_no_leader() {
+    let mut cluster = lovebird::testing::Cluster::start(3, lovebird_tests::in_memory::Sum::default).await;
+    let (leader, transport) = (cluster.leader().await, cluster.network.transport("operator"));
+    assert_eq!(cluster.operator().leader(&transport).await.unwrap().id, leader);
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.kill(id).await;
+    }
+    let time = std::time::Duration::from_secs(3);
+    tokio::time::sleep(time).await;
+    let error = cluster.operator().with_timeout(time).leader(&transport).await.unwrap_err().to_string();
+    assert!(error.starts_with(&format!("node {leader} has led, but no majority answers it")), "{error}");
+}

@@ -14,7 +14,7 @@ use crate::format::link::{LinkCursor, LinkId};
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::transport::calls::{encode, unknown_call};
-use crate::ports::transport::{Replies, Route, TransportError, TransportResult};
+use crate::ports::transport::{Health, Replies, Route, TransportError, TransportResult};
 
 /// Time in which a replica must catch up for a call.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,6 +30,10 @@ impl Handler {
             self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
         }
         Ok(self.instance.backlog(after))
+    }
+
+    async fn has_majority(&self, _: GroupId) -> TransportResult<bool> {
+        Ok(matches!(self.health(), Health::Ready | Health::CatchingUp))
     }
 
     async fn link_cursor(&self, _: GroupId, link: LinkId) -> TransportResult<LinkCursor> {

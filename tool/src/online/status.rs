@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lovebird::{ClusterInfo, NodeId, OperatorError, Role, Status, TransportError};
+use lovebird::{ClusterInfo, NodeId, Operator, OperatorError, Status, TransportError};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -31,17 +31,19 @@ pub(super) async fn run(cluster: &Cluster, output: &mut Output) -> Result<Answer
         answers.iter_mut().flat_map(|(_, status)| status).for_each(|status| status.clock = None);
     }
     let failure = |error| cluster.failure("find the leader", error, "status");
-    let leading =
-        answers.iter().find_map(|(_, status)| status.as_ref().ok().filter(|s| s.role == Role::Leader));
-    let leader = match leading {
-        Some(leader) => Ok(leader.clone()),
+    // A node that has not answered would delay each further round.
+    let running: Vec<String> =
+        answers.iter().filter(|(_, status)| status.is_ok()).map(|(address, _)| address.clone()).collect();
+    let leader = match running.is_empty() {
         // No node answered, so nobody can name the leader.
-        None if answers.iter().all(|(_, status)| status.is_err()) => {
-            Err(denial.unwrap_or(OperatorError::Unavailable(
-                "no node answers: check that they run and that the addresses are right".to_owned(),
-            )))
+        true => Err(denial.unwrap_or(OperatorError::Unavailable(
+            "no node answers: check that they run and that the addresses are right".to_owned(),
+        ))),
+        false => {
+            let group = cluster.target.as_ref().map_or(0, |target| target.group);
+            let operator = Operator::over(&cluster.transport, running).for_group(group);
+            operator.with_timeout(cluster.timeout).leader(&cluster.transport).await
         }
-        None => cluster.leader().await,
     };
     match leader {
         Ok(leader) => Ok(with_groups(cluster, &answers, Some(&leader)).await),
@@ -225,7 +227,7 @@ fn status_json(status: &Status) -> Value {
 #[cfg(test)]
 mod tests {
     use super::super::members::tests::leader;
-    use lovebird::ClockReading;
+    use lovebird::{ClockReading, Role};
 
     use super::*;
 

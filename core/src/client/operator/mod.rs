@@ -18,6 +18,7 @@ mod groups;
 mod history;
 mod feeds;
 
+use std::cmp::Reverse;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,8 +151,8 @@ impl Operator {
         self.ask_all(|node| node.report(self.group)).await
     }
 
-    /// The leader's status. Only the leader knows how much of the log each member holds. If there is no leader, waits for one. Changes
-    /// nothing.
+    /// The leader's status. Only the leader knows how much of the log each member holds. If there is no leader, waits for one. A node that has
+    /// lost its majority is no leader. Changes nothing.
     ///
     /// # Errors
     /// [`OperatorError::Unavailable`] if no leader could be found.
@@ -160,9 +161,21 @@ impl Operator {
         loop {
             let mut reason = "no node knows the leader".to_owned();
             let mut denials = DenialCount::new(self.nodes.len());
-            for (_, status) in self.statuses().await {
+            let mut answers: Vec<_> = self.nodes.iter().zip(self.statuses().await).collect();
+            // A leader that is cut off has not heard of the later term.
+            answers.sort_by_key(|(_, (_, status))| {
+                Reverse(status.as_ref().ok().map(|it| (it.term, it.role == Role::Leader)))
+            });
+            let mut lonely = None;
+            for ((address, node), (_, status)) in answers {
                 let status = match status {
-                    Ok(status) if status.role == Role::Leader => return Ok(status),
+                    Ok(status) if status.role == Role::Leader => {
+                        if self.has_majority(address, &**node).await {
+                            return Ok(status);
+                        }
+                        lonely = Some(status.id);
+                        continue;
+                    }
                     Ok(status) => status,
                     Err(error) => {
                         reason = denials.check(&error)?;
@@ -173,13 +186,23 @@ impl Operator {
                 let Some(leader) = leader else { continue };
                 let endpoint = transport.endpoint(&leader.address);
                 match in_time(&leader.address, endpoint.status(self.group)).await {
-                    Ok(status) if status.role == Role::Leader => return Ok(status),
-                    Ok(_) => {}
+                    Ok(status) if status.role != Role::Leader => {}
+                    Ok(status) if self.has_majority(&leader.address, &*endpoint).await => return Ok(status),
+                    Ok(status) => lonely = Some(status.id),
                     Err(error) => reason = error.to_string(),
                 }
             }
-            pause(deadline, reason).await?;
+            pause(
+                deadline,
+                lonely.map_or(reason, |id| format!("node {id} has led, but no majority answers it")),
+            )
+            .await?;
         }
+    }
+
+    /// A node that lacks the call, or refuses it, gets the benefit of the doubt.
+    async fn has_majority(&self, address: &str, node: &dyn Endpoint) -> bool {
+        in_time(address, calls::has_majority(node, self.group)).await.unwrap_or(true)
     }
 
     /// Changes the members, and waits until the change is committed. Calls `progress` while a node catches up.

@@ -123,6 +123,9 @@ macro_rules! table_of_calls {
                 /// Passes a request of a backup to the node's feeds. The reply may hold records.
                 export_feeds(group: GroupId, request: Bytes) -> Reply<Bytes>,
                     Export, ONCE, "export feeds";
+                /// Whether the replica runs, and has lately heard from a leader or, as the leader, from a majority. Wakes no group.
+                has_majority(group: GroupId) -> Reply<bool>,
+                    Status, REPEATABLE, "has majority";
             }
         }
     };
