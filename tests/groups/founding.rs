@@ -1,4 +1,4 @@
-//! The founder of the directory fails after the others have voted for it, and before they have any entry from it.
+//! The first groups of a cluster: a founder that fails before the others have any entry from it, and nodes that disagree.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -97,4 +97,22 @@ async fn no_running_node_is_removed_while_a_possible_founder_is_down() {
     assert!(refusal.contains("while node 4 is down and the groups are not created yet"), "{refusal}");
     cluster.change(Change::Remove { node: 4 }).await;
     write_to_all(&cluster.counts().await, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_is_created_only_when_the_nodes_agree_on_its_settings() {
+    let mut cluster = defining(3, |id| vec![counts(2, Some(if id == 1 { 1 } else { 3 }))]);
+    cluster.start_all(1..=3).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let names = |cluster: &Cluster| cluster.node(2).groups_report().directory.unwrap().names;
+    assert_eq!(names(&cluster), [].into());
+    let reports = cluster.operator().reports().await;
+    let troubles: String = reports.into_iter().flat_map(|(_, report)| report.unwrap().troubles).collect();
+    assert!(troubles.contains("node 1 wants 2 state-machine groups on 1 of the nodes"), "{troubles}");
+
+    cluster.shut_down(1).await;
+    cluster.define = Box::new(|_| vec![counts(2, Some(3))]);
+    cluster.restart(1).await;
+    cluster.until_in_place().await;
+    assert_eq!(names(&cluster)["counts"].replicas, Some(3));
 }

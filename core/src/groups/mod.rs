@@ -51,6 +51,7 @@ mod pulses;
 mod sleep;
 mod leading;
 mod steward;
+mod agreement;
 mod operating;
 mod arranging;
 mod survey;
@@ -297,6 +298,11 @@ impl Groups {
 
     fn directory(&self) -> Option<Arc<Directory>> {
         self.local.of_cluster(self.first().identity.cluster)
+    }
+
+    /// The settings of a name in this node's program that cannot change later.
+    pub(crate) fn lasting_settings(&self, name: &str) -> Option<agreement::Lasting> {
+        self.definitions.get(name).map(|definition| (definition.count, definition.replicas, definition.model))
     }
 
     /// Says how the program's definitions contradict the directory, if they do.

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::agreement::all_agree;
 use super::directory::Command;
 use super::leading::wanted;
 use super::planner::{Availability, Planner};
@@ -155,8 +156,21 @@ impl Groups {
         let mut missing: Vec<_> = self.definitions.values().filter(is_missing).collect();
         // The program's names get the same group ids with feeds as without.
         missing.sort_by_key(|definition| definition.name == FEEDS_NAME);
+        let is_other = |disk: &RaftId| *disk != self.disk() && self.parts.liveness.is_node_up(*disk);
         for definition in missing {
             let (name, count) = (&definition.name, definition.count);
+            let others: Vec<RaftId> =
+                directory.nodes.values().map(|node| node.disk).filter(is_other).collect();
+            let (own, timeout) =
+                ((count, definition.replicas, definition.model), self.parts.options.election * 4);
+            // The later names wait, too, so that all keep their group ids.
+            if !all_agree(self.first(), &others, name, own, timeout).await {
+                break;
+            }
+            // A node whose first pulse has just arrived was not asked.
+            if directory.nodes.values().any(|node| is_other(&node.disk) && !others.contains(&node.disk)) {
+                break;
+            }
             match self.create(&directory, name, name, count, definition.replicas, definition.limits).await {
                 Ok(_) => return Ok(()),
                 Err(refusal) if refusal.retry => {

@@ -11,6 +11,7 @@ use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::identity::GroupId;
 use crate::format::link::{LinkCursor, LinkId};
+use crate::format::model::Model;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::transport::calls::{encode, unknown_call};
@@ -34,6 +35,10 @@ impl Handler {
 
     async fn has_majority(&self, _: GroupId) -> TransportResult<bool> {
         Ok(matches!(self.health(), Health::Ready | Health::CatchingUp))
+    }
+
+    async fn definition(&self, _: Route, name: String) -> TransportResult<Option<(u32, Option<u32>, Model)>> {
+        Ok(self.groups.upgrade().and_then(|groups| groups.lasting_settings(&name)))
     }
 
     async fn link_cursor(&self, _: GroupId, link: LinkId) -> TransportResult<LinkCursor> {

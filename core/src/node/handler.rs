@@ -1,6 +1,6 @@
 //! Answers all messages from peers and clients.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::format::entry::EntryId;
 use crate::format::identity::{ClusterName, GroupId};
+use crate::groups::Groups;
 use crate::instance::{Instance, Servers};
 use crate::monitoring::{NodeState, Summary};
 use crate::node::permissions::{Origin, Permissions};
@@ -43,6 +44,8 @@ pub(super) struct Handler {
     pub(super) permissions: Permissions,
     /// The monitor's latest sample of the node.
     pub(super) states: watch::Receiver<NodeState>,
+    /// The node's further groups. The router sets them for a member's named call.
+    pub(super) groups: Weak<Groups>,
 }
 
 impl Handler {
@@ -52,7 +55,16 @@ impl Handler {
         let (instance, account) = (servers.instance.clone(), budget.account());
         account.trust();
         let permissions = Permissions::new(instance.replica.telemetry().clone());
-        Handler { instance, servers, budget, operator_budget, account, permissions, states }
+        Handler {
+            instance,
+            servers,
+            budget,
+            operator_budget,
+            account,
+            permissions,
+            states,
+            groups: Weak::new(),
+        }
     }
 
     pub(super) fn admit(&self, route: &Route) -> TransportResult<()> {

@@ -174,7 +174,9 @@ impl Endpoint for Router {
 
     async fn call(&self, name: String, request: Bytes) -> TransportResult<Replies<Bytes>> {
         let handler_for = |receiver| match receiver {
-            Receiver::Member(route) => self.peer_handler(&route),
+            Receiver::Member(route) => {
+                Ok(Handler { groups: Arc::downgrade(&self.groups), ..self.peer_handler(&route)? })
+            }
             Receiver::Group(group) => self.handler(group),
         };
         self.first.serve_call(&name, request, handler_for).await

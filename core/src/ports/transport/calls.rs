@@ -34,6 +34,7 @@ use super::{Endpoint, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
 use crate::format::identity::GroupId;
 use crate::format::link::{LinkCursor, LinkId};
+use crate::format::model::Model;
 use crate::ports::access::Action;
 use crate::ports::extension::Backlog;
 
@@ -126,6 +127,9 @@ macro_rules! table_of_calls {
                 /// Whether the replica runs, and has lately heard from a leader or, as the leader, from a majority. Wakes no group.
                 has_majority(group: GroupId) -> Reply<bool>,
                     Status, REPEATABLE, "has majority";
+                /// The number of groups and of replicas, and the model, with which a member's program defines a name.
+                definition(route: Route, name: String) -> Reply<Option<(u32, Option<u32>, Model)>>,
+                    Replicate, REPEATABLE, "definition";
             }
         }
     };
