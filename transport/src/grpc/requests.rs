@@ -60,7 +60,7 @@ impl Requests {
         let [flag, length @ ..] = self.prefix;
         let (length, max) = (u32::from_be_bytes(length) as usize, self.message_bytes_max);
         if flag != 0 {
-            return Err(Status::internal("the request is compressed, or is no gRPC message"));
+            return Err(Status::invalid_argument("the request is compressed, or is no gRPC message"));
         }
         if length > max {
             return Err(Status::out_of_range(format!(

@@ -59,9 +59,10 @@ impl Service<Request<Body>> for Router {
     }
 }
 
-/// Whether a call has failed because its request is malformed.
+/// Whether a call has failed because its request is malformed. `Internal` says that the request has broken off, which happens to honest
+/// callers in each partition.
 fn blames_the_request(status: &Status) -> bool {
-    matches!(status.code(), Code::InvalidArgument | Code::OutOfRange | Code::Internal)
+    matches!(status.code(), Code::InvalidArgument | Code::OutOfRange)
 }
 
 fn admit(remote: &Arc<Remote>, action: Action) -> TransportResult<Arc<Call>> {
@@ -84,9 +85,12 @@ mod tests {
     async fn a_cancelled_call_is_not_malformed() {
         let node = ScriptedNode::new(Behavior::Answer).0 as Arc<dyn Endpoint>;
         let remote = Registry::new(1).register(&node, Ok(Default::default())).unwrap().remote.clone();
-        for (body, is_malformed) in
-            [("", false), ("\0\0\0\0\u{1}\u{7}", true), ("\0\0\0\0\u{2}\u{7}", true), ("\u{1}\0\0\0\0", true)]
-        {
+        for (body, is_malformed) in [
+            ("", false),
+            ("\0\0\0\0\u{1}\u{7}", true),
+            ("\0\0\0\0\u{2}\u{7}", false),
+            ("\u{1}\0\0\0\0", true),
+        ] {
             let (method, request) =
                 (Method::at("Clients/Status").unwrap(), Request::new(Body::new(body.to_owned())));
             let status = answer(&remote, method, remote.call().unwrap(), request).await.unwrap_err();
