@@ -3,20 +3,21 @@
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::descriptors::with_reserve;
 use super::{Disk, DiskFile, DiskLock, LOST_AND_FOUND};
 
-/// The real disk, for production. Paths are normal paths of the operating system.
+/// The real disk, for production. Paths are normal paths of the operating system. Only their owner can read new files and
+/// directories. Missing parents get the usual permissions, because others may share them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        open_with(path, OpenOptions::new().read(true).write(true).create_new(true))
+        open_with(path, OpenOptions::new().read(true).write(true).create_new(true).mode(0o600))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -61,7 +62,7 @@ impl Disk for RealDisk {
 
     fn lock(&self, path: &Path) -> io::Result<DiskLock> {
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false);
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let file = with_reserve(|| options.open(path)).map_err(|e| at(path, e))?;
         match file.try_lock() {
             Ok(()) => Ok(DiskLock::new(LockedFile(file))),
@@ -94,6 +95,10 @@ fn open_with(path: &Path, options: &OpenOptions) -> io::Result<Arc<dyn DiskFile>
 
 /// Creates a directory and its parents. Calls `sync` for each parent that may contain a new name.
 fn create_dir(dir: &Path, sync: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    create_with_mode(dir, 0o700, sync)
+}
+
+fn create_with_mode(dir: &Path, mode: u32, sync: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     if dir.as_os_str().is_empty() {
         return Ok(());
     }
@@ -106,8 +111,8 @@ fn create_dir(dir: &Path, sync: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<
             _ => Err(e),
         });
     }
-    create_dir(parent, sync)?;
-    match fs::create_dir(dir) {
+    create_with_mode(parent, 0o777, sync)?;
+    match fs::DirBuilder::new().mode(mode).create(dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(at(dir, e)),
         _ => {}
     }
@@ -239,5 +244,15 @@ mod tests {
             error.starts_with(&format!("{}: cannot write 4 bytes at byte 512: ", path.display())),
             "{error}"
         );
+    }
+
+    #[test]
+    fn new_directories_and_files_are_private() {
+        let parent = tempfile::tempdir().unwrap();
+        let (dir, file) = (parent.path().join("data"), parent.path().join("data/identity"));
+        RealDisk.create_dir(&dir).unwrap();
+        RealDisk.create(&file).unwrap();
+        let mode = |path| std::os::unix::fs::MetadataExt::mode(&fs::metadata(path).unwrap()) & 0o777;
+        assert_eq!([dir, file].map(mode), [0o700, 0o600]);
     }
 }
