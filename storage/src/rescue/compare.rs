@@ -1,6 +1,7 @@
 //! Compares the survivors of a cluster. Chooses the survivor for the rescue, and says which data may be lost. This module uses only the
 //! surveys, not the disks.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -31,9 +32,9 @@ pub struct Comparison {
     pub last_index: u64,
     /// The highest committed log index that any undamaged survivor knows.
     pub committed_index: u64,
-    /// Voters whose directory was surveyed and is undamaged. The newest membership in the chosen log says which nodes are voters.
+    /// Voters whose directory was surveyed and is undamaged. The newest membership of any survivor says which nodes are voters.
     pub voters_present: BTreeSet<RaftId>,
-    /// All other voters of the newest membership in the chosen log.
+    /// All other voters of that membership.
     pub voters_missing: BTreeSet<RaftId>,
     /// Nodes that do not count as present. The directory of such a node is an older copy, or its metadata file is damaged.
     pub not_counted: BTreeSet<RaftId>,
@@ -155,9 +156,9 @@ pub enum CompareError {
     },
 }
 
-/// Chooses the survey with the greatest last entry in group 0. Compares the terms first, and then the raft indexes. Among equals, prefers
-/// the survivor that holds the most further groups, and then the one that is behind in the fewest. Ignores directories that cannot be
-/// rescued.
+/// Chooses the survey that lacks the fewest records, counted over group 0 and the groups of all names. Among equals, prefers the greatest
+/// last entry in group 0: compares the terms first, and then the raft indexes. Then prefers the survivor that holds the most further groups,
+/// and then the one that is behind in the fewest. Ignores directories that cannot be rescued.
 ///
 /// # Errors
 /// - If the surveys belong to different clusters or models.
@@ -183,14 +184,21 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
     // If several surveys are equally good, choose the first of them. `max_by_key` would return the last of them, so the iterator is
     // reversed.
     let has_not_diverged = |survey: &Survey| !diverged.contains(&survey.identity.id);
-    let best = ended
-        .rev()
-        .max_by_key(|(at, survey, last)| (*last, survey.groups.len(), newest(*at), has_not_diverged(survey)));
-    let Some((chosen, best, last)) = best else { return Err(CompareError::Nothing) };
-    // The chosen log contains every entry that an undamaged survivor reports as committed. A damaged survivor may report an entry that the
-    // chosen log does not contain, so ignore damaged survivors.
+    let rank = |(at, survey, last): &(usize, &Survey, EntryId)| {
+        (*last, survey.groups.len(), newest(*at), has_not_diverged(survey))
+    };
+    let Some(latest) = ended.clone().rev().max_by_key(rank) else { return Err(CompareError::Nothing) };
+    let (membership, last_index) = (&latest.1.membership, latest.1.last_index);
+    let is_majority = membership.is_majority(|id| here.contains(&id));
+    // Group 0 may be idle. Its longest log then belongs to the node that ran last, which may hold nothing else.
+    let lacking = |survey: &Survey| {
+        last_index.saturating_sub(survey.last_index) + compare_groups::lacking(survey, &groups, surveys)
+    };
+    let fullest = ended.rev().max_by_key(|candidate| (Reverse(lacking(candidate.1)), rank(candidate)));
+    let (chosen, best, last) = fullest.filter(|_| !is_majority).unwrap_or(latest);
+    // A damaged survivor may report an entry that no usable log contains, so ignore damaged survivors.
     let committed_index = sound.clone().map(|(_, survey)| survey.committed_index).max().unwrap_or(0);
-    let voters: BTreeSet<RaftId> = best.membership.voters.iter().flatten().copied().collect();
+    let voters: BTreeSet<RaftId> = membership.voters.iter().flatten().copied().collect();
     Ok(Comparison {
         chosen,
         directory: best.directory.clone(),
@@ -202,7 +210,7 @@ pub fn compare(surveys: &[Survey]) -> Result<Comparison, CompareError> {
         voters_missing: voters.difference(&here).copied().collect(),
         not_counted,
         diverged,
-        is_majority: best.membership.is_majority(|id| here.contains(&id)),
+        is_majority,
         groups,
     })
 }
@@ -290,9 +298,13 @@ impl Comparison {
                  {last} and log index {last_index}"
             )?;
         } else {
+            let merit = match self.groups.is_empty() {
+                true => "Its log is the most up to date. It",
+                false => "It lacks the fewest records of all groups. Its log",
+            };
             write!(
                 f,
-                "continue from {directory}, the directory of {node}. Its log is the most up to date. It ends at entry {last} and log index \
+                "continue from {directory}, the directory of {node}. {merit} ends at entry {last} and log index \
                  {last_index}. Only {here} of {all} voters are here, which is no majority: acknowledged records from log index {} on \
                  may be lost",
                 self.first_uncertain_index()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::{GroupId, RaftId};
 
@@ -62,6 +63,15 @@ pub(super) fn compare(surveys: &[Survey], voting: &BTreeSet<RaftId>) -> BTreeMap
         Some((group, GroupComparison { holders, best, is_majority }))
     };
     groups.into_iter().filter_map(compare_group).collect()
+}
+
+/// Counts the records of named groups that another survivor has, and this one lacks.
+pub(super) fn lacking(survey: &Survey, groups: &BTreeMap<GroupId, GroupComparison>, all: &[Survey]) -> u64 {
+    let held = |survey: &Survey, id| survey.groups.get(id).map_or(0, |group| group.last_index);
+    groups
+        .range(DIRECTORY_GROUP + 1..)
+        .map(|(id, group)| held(&all[group.best], id).saturating_sub(held(survey, id)))
+        .sum()
 }
 
 /// Writes a sentence about the selected groups, unless there are none.

@@ -133,6 +133,17 @@ fn groups_are_not_rescued_without_their_directory_or_their_list() {
 }
 
 #[test]
+fn a_survivor_with_the_data_beats_an_empty_one_whose_first_log_is_newer() {
+    let (_, disk) = new_disk();
+    create(&disk, "/empty", 1, &[(1, 6)], &[]);
+    create(&disk, "/full", 2, &[(1, 4), (2, 7)], &[2]);
+    let mut empty = surveyed(&disk, "/empty");
+    (empty.last, empty.membership) = (Some(id(2, 8)), group_of((1..=5).map(raft_id)));
+    let comparison = compare(&[empty, surveyed(&disk, "/full")]).unwrap();
+    assert_eq!((comparison.chosen, comparison.is_majority), (1, false));
+}
+
+#[test]
 fn comparison_says_where_each_survivor_is_behind() {
     let (_, disk) = new_disk();
     create(&disk, "/a", 1, &[(1, 4), (2, 9), (3, 5)], &[2, 3]);
