@@ -217,7 +217,8 @@ pub enum Stopped {
     /// it still answers `lovebird audit`, until it is shut down. It refuses to start from this directory again, unless the audit only warns.
     #[error(
         "this replica differs from a majority of the replicas at record {index}. The log is not affected. `lovebird audit` shows \
-         the difference until this process ends. Then move the data directory aside, and start the node with --replace \
+         the difference until this process ends. If each group of this node has a running majority without it (`lovebird groups`), \
+         move the data directory aside, and start the node with --replace \
          (`NodeBuilder::replace`). To serve from this directory all the same, start it with `Audit::Warn`"
     )]
     Diverged {

@@ -458,6 +458,7 @@ fn damaged(error: io::Error) -> io::Error {
         return error;
     }
     lovebird_core::sometimes!("a damaged snapshot is refused at open");
-    let advice = "the log before it may be gone, so replace this replica: start it on an empty directory with --replace";
+    let advice = "the log before it may be gone. Only if `lovebird status` shows that all groups have a leader without this node, \
+                  move the directory aside and replace this replica: start it on an empty directory with --replace";
     io::Error::new(error.kind(), format!("{error}; {advice}"))
 }
