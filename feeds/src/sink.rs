@@ -55,6 +55,18 @@ pub struct Batch<T> {
 }
 
 impl<T> Batch<T> {
+    /// For a sink that cannot delete what it has.
+    ///
+    /// # Errors
+    /// If a view begins again with the state by itself. No operator has then accepted that items come twice.
+    #[doc(hidden)]
+    pub fn only_adds(&self) -> Result<(), SinkError> {
+        if self.is_beginning && self.after.is_some_and(|after| after.epoch == self.cursor.epoch) {
+            return Err("the view begins again with the state, so its old rows must go: delete them with the sink's `on_beginning`".into());
+        }
+        Ok(())
+    }
+
     /// Checks the cursor that the sink has stored.
     ///
     /// # Errors

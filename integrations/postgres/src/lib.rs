@@ -6,17 +6,21 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, maybe_done};
 use lovebird_feeds::{Batch, Cursor, CursorMoved, ItemId, Sink, SinkError, SourceId};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub use tokio_postgres;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, NoTls, Statement};
 
 const CONNECTIONS_MAX: usize = 4;
+
+/// A connection whose call was dropped counts for at most this time. Its server may be gone.
+const ABANDONED_MAX: Duration = Duration::from_secs(60);
 
 /// `CREATE TABLE IF NOT EXISTS` can fail beside another one. The number of the lock spells `lovebird`.
 const LOCK: &str = "SELECT pg_advisory_xact_lock(7813594056325952100)";
@@ -24,7 +28,9 @@ const CREATE: &str =
     "CREATE TABLE IF NOT EXISTS lovebird_cursors (source text PRIMARY KEY, cursor text NOT NULL)";
 
 /// A frozen process must not keep the row of its cursor locked. A commit that is not durable would let the cluster purge records too early.
-const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '20s';
+/// A server does not notice a closed connection while it waits for a lock.
+const BEGIN: &str =
+    "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; SET LOCAL lock_timeout = '10s';
     SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
 
 const INSERT: &str = "INSERT INTO lovebird_cursors (source, cursor) VALUES ($1, $2) ON CONFLICT DO NOTHING";
@@ -64,12 +70,26 @@ pub struct Postgres<T> {
     clear: Option<Box<Clear>>,
     apply: Box<Apply<T>>,
     idle: Mutex<Vec<Connection>>,
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
 }
 
 struct Connection {
-    client: Client,
+    client: Arc<Client>,
     prepared: HashMap<&'static str, Statement>,
+    /// Set while a call uses the connection.
+    turn: Option<OwnedSemaphorePermit>,
+}
+
+/// After a timeout, the server may still work for the call. The turn lasts until it is done, or each retry would add a connection.
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let (Some(turn), Ok(runtime)) = (self.turn.take(), tokio::runtime::Handle::try_current()) {
+            let client = self.client.clone();
+            runtime.spawn(async move {
+                drop((tokio::time::timeout(ABANDONED_MAX, client.batch_execute("")).await, turn));
+            });
+        }
+    }
 }
 
 impl<T> Postgres<T> {
@@ -103,7 +123,7 @@ impl<T> Postgres<T> {
             clear: None,
             apply: Box::new(apply),
             idle: Mutex::default(),
-            turns: Semaphore::new(CONNECTIONS_MAX),
+            turns: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
     }
 
@@ -114,6 +134,7 @@ impl<T> Postgres<T> {
     }
 
     /// Calls `clear` with the number of the group when a source [begins](Batch::is_beginning), before the items of that batch.
+    /// A view that starts with a state needs it, and stops without it when it must begin again.
     #[must_use]
     pub fn on_beginning(self, clear: impl Fn(&mut Writes, u32) + Send + Sync + 'static) -> Self {
         Postgres { clear: Some(Box::new(clear)), ..self }
@@ -121,18 +142,31 @@ impl<T> Postgres<T> {
 
     /// Only a call that succeeds gives its connection back. Otherwise the connection is closed, which ends its transaction.
     async fn take(&self) -> Result<Connection, SinkError> {
+        let turn = Some(self.turns.clone().acquire_owned().await?);
         let idle = std::iter::from_fn(|| self.idle().pop()).find(|idle| !idle.client.is_closed());
-        if let Some(connection) = idle {
+        if let Some(mut connection) = idle {
+            connection.turn = turn;
             return Ok(connection);
         }
-        let client = (self.connect)().await?;
+        let connection =
+            Connection { client: Arc::new((self.connect)().await?), prepared: HashMap::new(), turn };
+        let client = &connection.client;
         // With a table that exists, the user needs no right to create one.
         let is_missing: bool =
             client.query_one("SELECT to_regclass('lovebird_cursors') IS NULL", &[]).await?.try_get(0)?;
         client
-            .batch_execute(&format!("{LOCK}; {}; {}", if is_missing { CREATE } else { "" }, self.schema))
+            .batch_execute(&format!(
+                "SET LOCAL lock_timeout = '10s'; {LOCK}; {}; {}",
+                if is_missing { CREATE } else { "" },
+                self.schema
+            ))
             .await?;
-        Ok(Connection { client, prepared: HashMap::new() })
+        Ok(connection)
+    }
+
+    fn give_back(&self, mut connection: Connection) {
+        let _turn = connection.turn.take();
+        self.idle().push(connection);
     }
 
     fn idle(&self) -> std::sync::MutexGuard<'_, Vec<Connection>> {
@@ -170,20 +204,21 @@ impl Connection {
 
 impl<T: Send + 'static> Sink<T> for Postgres<T> {
     async fn cursor(&self, source: &SourceId) -> Result<Option<Cursor>, SinkError> {
-        let (_turn, connection) = (self.turns.acquire().await?, self.take().await?);
+        let connection = self.take().await?;
         let select = "SELECT cursor FROM lovebird_cursors WHERE source = $1";
         let row = connection.client.query_opt(select, &[&source.to_string()]).await?;
-        self.idle().push(connection);
+        self.give_back(connection);
         row.map(|row| Ok(row.try_get::<_, &str>(0)?.parse()?)).transpose()
     }
 
     async fn deliver(&self, batch: Batch<T>) -> Result<(), SinkError> {
         let mut writes = Writes::default();
+        let may_write = if self.clear.is_some() { Ok(()) } else { batch.only_adds() };
         if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
             clear(&mut writes, batch.source.group());
         }
         batch.items.into_iter().for_each(|(id, item)| (self.apply)(&mut writes, id, item));
-        let (_turn, mut connection) = (self.turns.acquire().await?, self.take().await?);
+        let mut connection = self.take().await?;
         connection.client.batch_execute(BEGIN).await?;
         let advance = connection.prepare(if batch.after.is_some() { UPDATE } else { INSERT }).await?;
         let mut params = vec![batch.source.to_string(), batch.cursor.to_string()];
@@ -191,9 +226,10 @@ impl<T: Send + 'static> Sink<T> for Postgres<T> {
         if connection.client.execute_raw(&advance, params).await? != 1 {
             return Err(CursorMoved::default().into());
         }
+        may_write?;
         connection.write(writes).await?;
         connection.client.batch_execute("COMMIT").await?;
-        self.idle().push(connection);
+        self.give_back(connection);
         Ok(())
     }
 }

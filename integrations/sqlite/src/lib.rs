@@ -48,6 +48,7 @@ impl<T> Sqlite<T> {
     }
 
     /// Runs this statement when a source [begins](Batch::is_beginning), in the transaction of that batch. `?1` is the number of the group.
+    /// A view that starts with a state needs it, and stops without it when it must begin again.
     #[must_use]
     pub fn on_beginning(self, statement: impl Into<String>) -> Self {
         Sqlite { clear: Some(statement.into()), ..self }
@@ -88,6 +89,9 @@ impl<T: Send + 'static> Sink<T> for Sqlite<T> {
         self.with(|connection| {
             let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
             batch.follows(stored_cursor(&transaction, &batch.source)?)?;
+            if self.clear.is_none() {
+                batch.only_adds()?;
+            }
             if let Some(clear) = self.clear.as_ref().filter(|_| batch.is_beginning) {
                 let mut clear = transaction.prepare(clear)?;
                 let group = Some(batch.source.group()).filter(|_| clear.parameter_count() > 0);

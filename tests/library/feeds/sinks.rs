@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lovebird::feeds::conformance::{Subject, check};
 use lovebird::feeds::{Batch, Cursor, FIRST, FeedOperator, InMemory, Sink, SinkError, SourceId, Start};
@@ -175,4 +176,56 @@ async fn a_webhook_posts_until_the_status_is_2xx() {
         assert!(Webhook::new(url).unwrap_err().to_string().contains("begins with http://"), "{url}");
     }
     assert!(Webhook::new("HTTPS://a/").unwrap().header("A", "b\r\nC: d").is_err());
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL; `.ci/run` runs it"]
+async fn a_locked_table_costs_postgres_no_further_connections() {
+    let server = PostgresServer::new().await;
+    let feed = sales("a").exactly_once("report", postgres(&server.url())).timeout(Duration::from_secs(1));
+    let cluster =
+        Cluster::new(1, |_| Shop::default()).with_options(steady()).with_groups("a", 4, |_| Shop::default());
+    let cluster = cluster.with_feed(move |_| feed.clone()).started().await;
+    let (a, locker, watcher) =
+        (cluster.groups::<Shop>("a").await, server.client().await, server.client().await);
+    a.propose(sell([9])).await.unwrap();
+    cluster.feeds_delivered().await;
+    locker.batch_execute("BEGIN; LOCK TABLE sales").await.unwrap();
+    for group in 0..4 {
+        a.group(group).propose(sell([group.into()])).await.unwrap();
+    }
+    until_feed(&cluster.operator(), "report", 3, |at| at.is_stopped && at.lag > Duration::from_secs(3)).await;
+    let waiting = watcher
+        .query("SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock'", &[])
+        .await
+        .unwrap()
+        .len();
+    assert!(waiting <= 4, "{waiting} connections wait");
+    locker.batch_execute("COMMIT").await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(in_postgres(&server).await, numbers_in(&a).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_view_that_begins_again_stops_rather_than_double_its_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("sales.db");
+    let view = |sink| {
+        let feed = sales(FIRST).starting_with_state(|sold| sold).view("report", sink).feed();
+        move |_| feed.clone()
+    };
+    let cluster = Cluster::new(1, |_| Shop::default()).with_feed(view(sqlite(&path))).started().await;
+    cluster.client().propose(sell([1, 2])).await.unwrap();
+    cluster.feeds_delivered().await;
+
+    // The file's cursor means nothing to another cluster.
+    let mut other = Cluster::new(1, |_| Shop::default()).with_feed(view(sqlite(&path))).started().await;
+    other.client().propose(sell([3])).await.unwrap();
+    let error = until_feed(&other.operator(), "report", 0, |at| at.is_stopped).await.last_error.unwrap();
+    assert!(error.contains("on_beginning") && in_sqlite(&path)[&0] == [1, 2], "{error}");
+    other.kill(1).await;
+    other.feeds.clear();
+    let other = other.with_feed(view(sqlite(&path).on_beginning("DELETE FROM sales"))).started().await;
+    other.feeds_delivered().await;
+    assert_eq!(in_sqlite(&path)[&0], [3]);
 }

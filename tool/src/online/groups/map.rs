@@ -331,11 +331,7 @@ pub(crate) mod tests {
         GroupMap { directory, nodes: [1, 2, 3].map(node).into() }
     }
 
-    pub(crate) fn replica(
-        map: &mut GroupMap,
-        node: NodeId,
-        group: GroupId,
-    ) -> &mut ReplicaStatus {
+    pub(crate) fn replica(map: &mut GroupMap, node: NodeId, group: GroupId) -> &mut ReplicaStatus {
         map.nodes.get_mut(&node).unwrap().replicas.get_mut(&group).unwrap()
     }
 
