@@ -50,7 +50,8 @@ impl Feed {
         Feed { batch_records: records.clamp(1, REQUEST_RECORDS_MAX as usize), ..self }
     }
 
-    /// Sets the time after which a delivery counts as failed, and is dropped. The default is 60 s.
+    /// Sets the time after which a delivery counts as failed, and is dropped. The default is 60 s. A function that takes single items
+    /// has at least this time for each.
     pub fn timeout(self, timeout: Duration) -> Feed {
         Feed { timeout, ..self }
     }

@@ -75,10 +75,19 @@ impl Isolation {
         &self,
         job: BoxFuture<'static, Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        self.run_while(job, || false).await
+    }
+
+    /// Like [`Isolation::run`], but the timeout starts again if the job `has_advanced` meanwhile.
+    pub(crate) async fn run_while<T: Send + 'static>(
+        &self,
+        job: BoxFuture<'static, Result<T, Failure>>,
+        mut has_advanced: impl FnMut() -> bool,
+    ) -> Result<T, Failure> {
         if self.blocked.count() >= BLOCKED_CALLS_MAX {
             return Err(Failure::Blocked);
         }
-        let ((mut done, result), call) = (oneshot::channel(), Arc::<Call>::default());
+        let ((mut done, mut result), call) = (oneshot::channel(), Arc::<Call>::default());
         let (mut job, watched) = (AssertUnwindSafe(job).catch_unwind(), call.clone());
         let job = poll_fn(move |context| {
             watched.has_begun.store(true, Ordering::Relaxed);
@@ -98,7 +107,13 @@ impl Isolation {
             .threads
             .spawn(job)
             .map_err(|error| Failure::Unreadable(format!("cannot start the feed's thread: {error}")))?;
-        match runtime::timeout(self.timeout, result).await {
+        let ended = loop {
+            let ended = runtime::timeout(self.timeout, &mut result).await;
+            if ended.is_ok() || !has_advanced() {
+                break ended;
+            }
+        };
+        match ended {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(text))) => Err(Failure::Refused(format!("the feed's code panicked: {text}"))),
             Ok(Err(_)) => Err(Failure::Unreadable("the feed's thread has ended".to_owned())),

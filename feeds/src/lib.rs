@@ -13,8 +13,8 @@
 //! # How it works
 //!
 //! One rule gives exactly-once: **the cursor is stored with the effect, and only if the stored cursor is the one that the batch follows.**
-//! So a *pump* needs no state: it reads the cursor, follows the log, and delivers. Two pumps at once do no harm. Choosing the leader of
-//! the source group for this work only saves effort.
+//! So a *pump* needs no state: it reads the cursor, follows the log, and delivers. Two pumps at once break no promise. Choosing the
+//! leader of the source group for this work only saves effort.
 //!
 //! | module | job |
 //! |---|---|

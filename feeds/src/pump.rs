@@ -20,7 +20,7 @@ use crate::outlets::{Failure, Input, Pipe, Surroundings};
 use crate::place::Place;
 use crate::registry::{Checkpoint, Claim, Command, Lane, Trouble};
 use crate::runner::board::Board;
-use crate::{Feed, SourceId, Start};
+use crate::{Feed, Kind, SourceId, Start};
 
 /// The pause after a failure doubles from the first time to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -69,6 +69,8 @@ struct Pump {
     failed_at: u64,
     /// Whether a view is lost, and begins again with the state.
     starts_again: bool,
+    /// The state that is not delivered yet. The items of a newer one would have other ids.
+    state: Option<(Input, Position)>,
 }
 
 impl Task {
@@ -92,6 +94,7 @@ impl Task {
             batch: None,
             failed_at,
             starts_again: false,
+            state: None,
         };
         while let Err(failure) = pump.attempt().await {
             pump.fail(failure);
@@ -224,16 +227,12 @@ impl Pump {
             self.report();
         }
         if after.is_none() && self.lane.start == Start::State {
-            let mut reader = self.task.reader().await?.with_state();
-            let Some(Item::State { index, version, bytes }) = self.next(&mut reader).await? else {
-                return Ok(());
-            };
-            reader.accept_state(index);
-            let end = position_of(&reader)?;
-            self.pipe.deliver(Input::State { index, version, bytes }, end).await?;
+            let Some((state, end)) = self.state().await? else { return Ok(()) };
+            self.pipe.deliver(state, end).await?;
             (after, self.starts_again) = (Some(end), false);
             self.advance(end);
         }
+        self.state = None;
         let mut reader = self.task.feed.definition.follow(self.task.reader().await?, after);
         let Some(connected) = self.task.unless_stopped(reader.connect()).await else { return Ok(()) };
         connected?;
@@ -245,6 +244,20 @@ impl Pump {
             self.deliver(records, position_of(&reader)?).await?;
         }
         Ok(())
+    }
+
+    /// The state with which the lane begins. `None` if the pump is stopped.
+    async fn state(&mut self) -> Result<Option<(Input, Position)>, Failure> {
+        // Only a function may have seen a part of the last state. Other destinations get a fresh one, which needs less of the log.
+        if self.state.is_none() || self.task.feed.definition.kind != Kind::AtLeastOnce {
+            self.state = None;
+            let mut reader = self.task.reader().await?.with_state();
+            if let Some(Item::State { index, version, bytes }) = self.next(&mut reader).await? {
+                reader.accept_state(index);
+                self.state = Some((Input::State { index, version, bytes }, position_of(&reader)?));
+            }
+        }
+        Ok(self.state.clone())
     }
 
     /// Returns `None` if the pump is stopped.

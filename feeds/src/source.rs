@@ -53,7 +53,8 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         Source { start: Start::Now, ..self }
     }
 
-    /// Begins with each group's present state, which `items` turns into one batch. The records after that state follow.
+    /// Begins with each group's present state, which `items` turns into one batch. The records after that state follow. If the feed
+    /// moves or restarts before that batch is delivered, it takes a newer state, whose items have other ids.
     pub fn starting_with_state<I: IntoIterator<Item = T>>(
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
@@ -67,8 +68,8 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         self.feed(name.into(), Kind::ExactlyOnce, |decoder| Arc::new(ExactlyOnce::new(decoder, sink)))
     }
 
-    /// Calls `deliver` **at least once** for each item, in order for each group. After an error it is called again. After a crash, it gets
-    /// the items of about the last second again, with the same ids.
+    /// Calls `deliver` **at least once** for each item, in order for each group. After an error it is called again. When the feed moves
+    /// or restarts, it gets the items of about the last second again, with the same ids.
     pub fn at_least_once<F>(
         self,
         name: impl Into<String>,

@@ -52,7 +52,15 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
         }
     };
     let registered = registry.feeds.iter().map(|(name, entry)| {
-        listed(name, &entry.definition, entry.mode, entry.hold_bytes, &|number| entry.lane(number).clone())
+        let mut feed = listed(name, &entry.definition, entry.mode, entry.hold_bytes, &|number| {
+            entry.lane(number).clone()
+        });
+        // A feed of another process has no node.
+        if feed.lanes.iter().any(|(_, lane)| lane.node.is_some()) && own.iter().all(|own| own.name != *name) {
+            let advice = format!("deploy it again, or end its hold with `lovebird feeds remove {name}`");
+            feed.status.error = Some(format!("this node's program lacks the feed: {advice}"));
+        }
+        feed
     });
     let others = own
         .iter()

@@ -76,7 +76,9 @@ impl<T: Send + 'static> Pipe for FunctionPipe<T> {
             }
             Ok(())
         };
-        self.lane.isolation.run(delivery.boxed()).await
+        let mut seen = *lock(&self.last);
+        let has_advanced = || std::mem::replace(&mut seen, *lock(&self.last)) != seen;
+        self.lane.isolation.run_while(delivery.boxed(), has_advanced).await
     }
 
     fn delivers_singly(&self) -> bool {

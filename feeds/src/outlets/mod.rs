@@ -60,6 +60,7 @@ pub(crate) trait Pipe: Send {
 }
 
 /// What a batch is made of.
+#[derive(Clone)]
 pub(crate) enum Input {
     Records(Vec<RawRecord>),
     State { index: u64, version: u32, bytes: Bytes },

@@ -5,6 +5,7 @@ mod duties;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub struct Runner {
     plan: Plan,
     board: Arc<Board>,
     has_spare: bool,
+    /// Whether the node has the registry, if only from an earlier build. Until its directory is open: whether it may.
+    has_registry: AtomicBool,
     /// Weak, because the node refers to this value.
     place: OnceLock<Weak<Place>>,
 }
@@ -91,12 +94,17 @@ impl Plan {
             && hosting.definitions.iter().all(|definition| definition.name != FEEDS_NAME);
         hosting.definitions.extend(self.has_registry().then(registry));
         // A node that has had feeds keeps their group.
-        let had_groups = || {
-            parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty())
-        };
-        let hosting = (!hosting.definitions.is_empty() || had_groups()).then_some(hosting);
+        let had_groups =
+            parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty());
+        let hosting = (!hosting.definitions.is_empty() || had_groups).then_some(hosting);
         (
-            Arc::new(Runner { plan: self.clone(), board: Arc::default(), has_spare, place: OnceLock::new() }),
+            Arc::new(Runner {
+                plan: self.clone(),
+                board: Arc::default(),
+                has_spare,
+                has_registry: had_groups.into(),
+                place: OnceLock::new(),
+            }),
             hosting,
         )
     }
@@ -118,6 +126,11 @@ impl Plan {
             self.run(Arc::new(Place::outside(transport, addresses, options)), Arc::default()).await;
             std::future::pending().await
         })
+    }
+
+    /// The feeds of a cluster hold its logs even under a build that lacks them, such as after a rollback.
+    fn meets_registry(&self, place: &Place) -> bool {
+        self.has_registry() || place.ids(FEEDS_NAME).is_some()
     }
 
     fn check(&self) -> Result<(), String> {
@@ -162,14 +175,15 @@ impl Plan {
             .iter()
             .map(|feed| duties::supervise(feed.clone(), place.clone(), board.clone()).boxed());
         let mut jobs: Vec<BoxFuture<'_, ()>> = feeds.collect();
-        if self.has_registry() {
+        let has_registry = self.meets_registry(&place);
+        if has_registry {
             jobs.extend([board.follow(&place).boxed(), board.send_reports(&place).boxed()]);
         }
         if let Some(node) = place.node() {
             jobs.extend(
                 self.works.iter().map(|work| on_one_node::supervise(node.clone(), work.clone()).boxed()),
             );
-            if self.has_registry() || !self.feeds.is_empty() {
+            if has_registry || !self.feeds.is_empty() {
                 jobs.push(operators::publish_figures(node, &place, &board, &self.feeds).boxed());
             }
         }
@@ -191,6 +205,7 @@ impl Runner {
     pub fn start(self: Arc<Self>, node: &NodeAccess) {
         let (place, watched) = (Arc::new(Place::Node(node.clone())), node.clone());
         self.place.get_or_init(|| Arc::downgrade(&place));
+        self.has_registry.store(self.plan.meets_registry(&place), Ordering::Relaxed);
         node.attach(runtime::spawn(async move {
             tokio::select! {
                 biased;
@@ -214,7 +229,7 @@ impl Extension for Runner {
     }
 
     fn holds(&self, label: &str) -> Vec<Hold> {
-        let has_registry = self.plan.has_registry();
+        let has_registry = self.plan.has_registry() || self.has_registry.load(Ordering::Relaxed);
         if has_registry || !self.plan.feeds.is_empty() {
             self.board.holds(label, &self.plan.feeds, has_registry)
         } else {

@@ -220,3 +220,25 @@ async fn a_reset_to_now_leaves_out_no_record_after_its_call() {
     cluster.feeds_delivered().await;
     assert_eq!(ledger.first(), [2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_state_that_takes_longer_than_the_timeout_and_fails_once_arrives_once() {
+    let mut cluster = Cluster::start(1, Shop::default).await;
+    cluster.client().propose(sell(0..10)).await.unwrap();
+    cluster.kill(1).await;
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let sink = calls.clone();
+    let feed = sales(FIRST).starting_with_state(|sold| sold).at_least_once("mail", move |_, number| {
+        sink.lock().unwrap().push(number);
+        let fails = sink.lock().unwrap().len() == 8;
+        async move {
+            sleep(Duration::from_millis(700)).await;
+            if fails { Err("the line broke".into()) } else { Ok(()) }
+        }
+    });
+    let cluster = cluster.with_feed(move |_| feed.clone().timeout(Duration::from_secs(1))).started().await;
+    until("the state has begun", || calls.lock().unwrap().first().copied()).await;
+    cluster.client().propose(sell([10])).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(*calls.lock().unwrap(), [0, 1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 10]);
+}

@@ -193,3 +193,25 @@ async fn a_backup_holds_the_log_while_it_runs_and_no_longer() {
     sleep(Duration::from_secs(3)).await;
     assert!(cluster.node(1).status().first > 50);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_build_that_lacks_the_feed_says_so_and_holds_its_log() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let mut cluster =
+        purging(1).with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone())).started().await;
+    write(&cluster.client(), 0..50).await;
+    let feeds = std::mem::take(&mut cluster.feeds);
+    for numbers in [50..130, 130..200] {
+        cluster.kill(1).await;
+        cluster.restart(1).await;
+        write(&cluster.client(), numbers).await;
+    }
+    let error = FeedOperator::new(&cluster.operator()).status().await.unwrap().remove(0).error;
+    assert!(error.unwrap().starts_with("this node's program lacks the feed"));
+    cluster.kill(1).await;
+    cluster.feeds = feeds;
+    cluster.restart(1).await;
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), Vec::from_iter(0..200));
+}
