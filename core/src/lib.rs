@@ -24,7 +24,7 @@
 //! | [`monitoring`] | metrics, log lines about troubles, the watch on a node, and spans |
 //! | [`mod@error`] | the errors that users see, with their HTTP statuses and gRPC codes |
 //!
-//! A folder imports only from folders that come earlier in the list in `tests/rules.rs`. This crate does not use files and sockets itself:
+//! A folder imports only from folders that come earlier in the list in `tests/rules/layers.rs`. This crate does not use files and sockets itself:
 //! see `lovebird-storage` and `lovebird-transport`.
 //!
 //! # The path of a command

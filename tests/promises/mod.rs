@@ -6,7 +6,7 @@
 //! | the public items of all crates | `api/`, a program that uses each of them. `scripts/api.py` type-checks it |
 //! | the release's examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
-//! | no new closed type | `tests/rules.rs` |
+//! | no new closed type | `tests/rules/open_types.rs` |
 //! | data directories and backups | [`data`] opens `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | old and new nodes in one cluster | `.ci/upgrade` |
 //!

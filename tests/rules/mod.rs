@@ -1,0 +1,10 @@
+//! Checks some coding rules of this workspace.
+
+mod determinism;
+mod layers;
+mod open_types;
+mod source;
+
+fn none(faults: &[String]) {
+    assert!(faults.is_empty(), "{} rules are broken:\n{}", faults.len(), faults.join("\n"));
+}
