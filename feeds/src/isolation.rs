@@ -7,12 +7,12 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use lovebird_core::ports::runtime;
+use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::lock;
@@ -24,6 +24,9 @@ const BLOCKED_CALLS_MAX: usize = 16;
 
 /// Maximum number of threads that one feed leaves to blocked calls.
 const BLOCKED_THREADS_MAX: usize = 256;
+
+/// A job waits for its thread for at most so many timeouts.
+const QUEUED_TIMEOUTS_MAX: u32 = 10;
 
 type Job = BoxFuture<'static, ()>;
 type Thread = mpsc::UnboundedSender<Job>;
@@ -44,7 +47,7 @@ pub(crate) struct Isolation {
 
 #[derive(Default)]
 struct Call {
-    has_begun: AtomicBool,
+    began: OnceLock<Instant>,
     holds_thread: AtomicBool,
 }
 
@@ -90,7 +93,7 @@ impl Isolation {
         let ((mut done, mut result), call) = (oneshot::channel(), Arc::<Call>::default());
         let (mut job, watched) = (AssertUnwindSafe(job).catch_unwind(), call.clone());
         let job = poll_fn(move |context| {
-            watched.has_begun.store(true, Ordering::Relaxed);
+            watched.began.get_or_init(Instant::now);
             watched.holds_thread.store(true, Ordering::Relaxed);
             let polled = job.poll_unpin(context);
             watched.holds_thread.store(false, Ordering::Relaxed);
@@ -107,9 +110,18 @@ impl Isolation {
             .threads
             .spawn(job)
             .map_err(|error| Failure::Unreadable(format!("cannot start the feed's thread: {error}")))?;
+        // The time in the thread's queue does not count.
+        let (mut wait, mut queued) = (self.timeout, 0..QUEUED_TIMEOUTS_MAX);
         let ended = loop {
-            let ended = runtime::timeout(self.timeout, &mut result).await;
-            if ended.is_ok() || !has_advanced() {
+            let ended = runtime::timeout(wait, &mut result).await;
+            wait = match call.began.get() {
+                _ if ended.is_ok() => break ended,
+                None if self.threads.is_current(thread.as_ref()) && queued.next().is_some() => self.timeout,
+                None => break ended,
+                Some(_) if has_advanced() => self.timeout,
+                Some(began) => self.timeout.saturating_sub(began.until(Instant::now())),
+            };
+            if wait.is_zero() {
                 break ended;
             }
         };
@@ -117,7 +129,7 @@ impl Isolation {
             Ok(Ok(Ok(result))) => result,
             Ok(Ok(Err(text))) => Err(Failure::Refused(format!("the feed's code panicked: {text}"))),
             Ok(Err(_)) => Err(Failure::Unreadable("the feed's thread has ended".to_owned())),
-            Err(_) if !call.has_begun.load(Ordering::Relaxed) => {
+            Err(_) if call.began.get().is_none() => {
                 Err(Failure::Unreadable("another call of the sink blocks the feed's thread".to_owned()))
             }
             Err(_) => {
@@ -132,6 +144,10 @@ impl Isolation {
 }
 
 impl Threads {
+    fn is_current(&self, thread: Option<&Thread>) -> bool {
+        lock(&self.current).as_ref().zip(thread).is_some_and(|(current, thread)| current.same_channel(thread))
+    }
+
     /// Sends no further job to a thread. It ends when its call returns.
     fn leave(&self, thread: &Thread, call: &Arc<Call>) {
         if self.blocked.count() < BLOCKED_THREADS_MAX {

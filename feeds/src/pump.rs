@@ -32,9 +32,6 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The pump looks at no more records for one batch, even if they have no items.
 const SCANNED_MAX: usize = 1 << 16;
 
-/// If items are delivered singly, a batch should take at most twice this time. That limits what a crash repeats.
-const SINGLY_TIME: Duration = Duration::from_millis(250);
-
 /// Log time and this process's clock may differ by so much. A cluster takes longer to form.
 const AGE_MARGIN: Duration = Duration::from_millis(50);
 
@@ -80,7 +77,7 @@ impl Task {
             (SourceId::new(&self.feed.name, self.group), self.place.clone(), self.isolation.clone());
         let pipe =
             self.feed.outlet.clone().open(Surroundings { source, epoch: lane.epoch, place, isolation });
-        let limit = if pipe.delivers_singly() { 1 } else { self.feed.batch_records };
+        let limit = self.feed.batch_records;
         let failed_at = lane
             .trouble
             .as_ref()
@@ -141,6 +138,10 @@ impl Task {
                 Ok(reply) => {
                     self.board.complain(&feed.name, reply.as_ref().err().cloned());
                     return reply.ok()?;
+                }
+                // No status lists the feed of another process before its first claim.
+                Err(reason) if place.node().is_none() => {
+                    lovebird_core::throttled!(warn, "the feed {} cannot start yet: {reason}", feed.name)
                 }
                 Err(reason) => tracing::debug!(feed = feed.name, group, "a feed cannot start yet: {reason}"),
             }
@@ -287,15 +288,19 @@ impl Pump {
         records
     }
 
-    async fn deliver(&mut self, records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
-        self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
-        if self.batch.is_some() {
-            let (began, count) = (Instant::now(), records.len());
-            self.pipe.deliver(Input::Records(records), end).await?;
-            let is_slow = self.pipe.delivers_singly() && began.until(Instant::now()) > SINGLY_TIME;
-            let wanted = if is_slow { count / 2 } else { self.limit.max(count * 2) };
-            (self.limit, self.batch) = (wanted.clamp(1, self.task.feed.batch_records), None);
+    async fn deliver(&mut self, mut records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
+        let count = records.len();
+        // No checkpoint of a view outlasts its process. So its sink also stores the cursors of records without items.
+        while !records.is_empty() || self.task.feed.view.is_some() {
+            self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
+            let Some((reached, rest)) = self.pipe.deliver(Input::Records(records), end).await? else { break };
+            self.advance(reached);
+            if *self.task.stop.borrow() {
+                return Ok(());
+            }
+            records = rest;
         }
+        (self.limit, self.batch) = (self.limit.max(count * 2).min(self.task.feed.batch_records), None);
         self.advance(end);
         // A local reader with a backlog never has to wait.
         runtime::yield_now().await;

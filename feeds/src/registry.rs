@@ -318,8 +318,13 @@ impl Registry {
             Some(entry) if entry.definition == definition => None,
             Some(entry) if entry.mode == Mode::Removed => Some(self.stamp),
             Some(_) => {
+                let warning = if version >= 2 {
+                    ". Either way, this one begins at once, and may repeat records"
+                } else {
+                    ""
+                };
                 return Err(format!(
-                    "the cluster has a feed {feed} with another source or kind: choose a new name, or remove that feed"
+                    "the cluster has a feed {feed} with another source or kind: choose a new name, or remove that feed{warning}"
                 ));
             }
         };

@@ -50,7 +50,7 @@ pub struct Batch<T> {
     /// Whether the source begins with this batch, perhaps once more: after a reset, or with a state. A sink that mirrors its source should
     /// first delete what it has from that source.
     pub is_beginning: bool,
-    /// The commands or events, in the order of the log.
+    /// The commands or events, in the order of the log. A state, or the batch of a view, may have none.
     pub items: Vec<(ItemId, T)>,
 }
 

@@ -126,8 +126,8 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
 
     /// Delivers each item exactly once into a sink that belongs to this node alone. Every node runs its own view.
     ///
-    /// A new node or an empty sink needs the log from its first record, or [a state](Source::starting_with_state). With a state, a view
-    /// that is lost begins again by itself.
+    /// **Give a view [a state](Source::starting_with_state)**: it then begins again by itself when it is lost. Only its own node holds the
+    /// log for it. So a new disk, an empty sink, a long outage, or a lag in a group of other nodes can lose it.
     pub fn view(self, name: impl Into<String>, sink: impl Sink<T>) -> View {
         View::new(self.feed(name.into(), Kind::View, |decoder| Arc::new(ExactlyOnce::new(decoder, sink))))
     }

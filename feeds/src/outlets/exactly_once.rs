@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use lovebird_core::format::position::Position;
 
 use super::items::Decoder;
-use super::{Failure, Input, Outlet, Pipe, Surroundings};
+use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
 use crate::registry::Checkpoint;
 use crate::{Batch, Cursor, Sink};
 
@@ -61,7 +61,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
         Ok(passed.map(|checkpoint| checkpoint.position).or(self.position()))
     }
 
-    async fn deliver(&mut self, input: Input, end: Position) -> Result<(), Failure> {
+    async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure> {
         let (outlet, source, after) = (self.outlet.clone(), self.lane.source.clone(), self.stored);
         let cursor = Cursor { epoch: self.lane.epoch, position: end };
         let is_beginning = self.position().is_none() || matches!(input, Input::State { .. });
@@ -71,7 +71,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
         };
         self.lane.isolation.run(delivery.boxed()).await?;
         self.stored = Some(cursor);
-        Ok(())
+        Ok(None)
     }
 
     fn mark(&self) -> u64 {

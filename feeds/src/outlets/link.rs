@@ -16,7 +16,7 @@ use lovebird_core::format::position::Position;
 use lovebird_core::format::record::PAYLOAD_BYTES_MAX;
 
 use super::items::Decoder;
-use super::{Failure, Input, Outlet, Pipe, Surroundings};
+use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
 use crate::SourceId;
 use crate::place::{AnyClient, Groups};
 use crate::registry::Checkpoint;
@@ -114,7 +114,7 @@ impl Pipe for LinkPipe {
         check_restored(targets, self.id, self.total).await
     }
 
-    async fn deliver(&mut self, input: Input, _: Position) -> Result<(), Failure> {
+    async fn deliver(&mut self, input: Input, _: Position) -> Result<Option<Rest>, Failure> {
         let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Refused)?;
         let (outlet, source, count) = (self.outlet.clone(), self.lane.source.clone(), targets.count());
         let routed =
@@ -131,7 +131,7 @@ impl Pipe for LinkPipe {
             self.cursors.insert(*number, result.map_err(refused)?);
             self.total += commands.len() as u64;
         }
-        Ok(())
+        Ok(None)
     }
 
     fn mark(&self) -> u64 {

@@ -45,19 +45,17 @@ pub(crate) trait Pipe: Send {
         Ok(())
     }
 
-    /// Delivers everything up to `end`.
-    async fn deliver(&mut self, input: Input, end: Position) -> Result<(), Failure>;
+    /// Delivers everything up to `end`, unless it returns a rest. A state has no rest.
+    async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure>;
 
     /// Describes what the destination has got so far. [`Pipe::resume`] compares it with what the destination says.
     fn mark(&self) -> u64 {
         0
     }
-
-    /// Whether a batch takes as long as its items one by one.
-    fn delivers_singly(&self) -> bool {
-        false
-    }
 }
+
+/// The position that a delivery has reached, and the records after it.
+pub(crate) type Rest = (Position, Vec<RawRecord>);
 
 /// What a batch is made of.
 #[derive(Clone)]
@@ -87,7 +85,8 @@ impl From<SubscribeError> for Failure {
                 Failure::Lost(format!("it needs record {next}, but the log now begins with {first}"))
             }
             SubscribeError::OtherCluster { next } => Failure::Lost(format!(
-                "its cursor after record {} belongs to another log: the source was restored, rescued or created anew",
+                "its cursor after record {} belongs to another log: the source was restored, rescued or created anew, or another \
+                 cluster uses the same sink",
                 next - 1
             )),
             error => Failure::Unreadable(error.to_string()),

@@ -242,3 +242,27 @@ async fn a_state_that_takes_longer_than_the_timeout_and_fails_once_arrives_once(
     cluster.feeds_delivered().await;
     assert_eq!(*calls.lock().unwrap(), [0, 1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 10]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_stops_a_function_within_a_large_batch_and_repeats_nothing() {
+    let mails = Arc::new(Mutex::new(Vec::new()));
+    let sink = mails.clone();
+    let feed = sales(FIRST).at_least_once("mail", move |_, number| {
+        sink.lock().unwrap().push(number);
+        async move {
+            if number >= 600 {
+                sleep(Duration::from_millis(50)).await;
+            }
+            Ok(())
+        }
+    });
+    let cluster = Cluster::new(1, |_| Shop::default()).with_feed(move |_| feed.clone()).started().await;
+    cluster.client().propose_all(&Vec::from_iter((0..900).map(|number| sell([number])))).await.unwrap();
+    until("the function is slow", || mails.lock().unwrap().get(600).copied()).await;
+    FeedOperator::new(&cluster.operator()).pause("mail").await.unwrap();
+    sleep(Duration::from_secs(20)).await;
+    assert!(mails.lock().unwrap().len() < 620);
+    FeedOperator::new(&cluster.operator()).resume("mail").await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(*mails.lock().unwrap(), Vec::from_iter(0..900));
+}

@@ -95,3 +95,25 @@ async fn a_view_that_is_behind_a_purged_log_begins_with_the_state_or_says_that_i
     let behind = plain.wait(0, 40).await.unwrap_err().to_string();
     assert!(behind.contains("the view is lost: it needs record 2") && ledger.first() == [0], "{behind}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_view_whose_last_records_had_no_events_survives_a_restart() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let cluster = Cluster::new(1, |_| Shop::default()).with_options(Options {
+        snapshot_records: 10,
+        keep_records: 2,
+        ..quick()
+    });
+    let mut cluster =
+        cluster.with_feed(move |_| sales(FIRST).view("index", sink.clone()).feed()).started().await;
+    for number in 0..60 {
+        cluster.client().propose(sell(number..1)).await.unwrap();
+    }
+    until("the log is purged", || (cluster.node(1).status().first > 20).then_some(())).await;
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    cluster.client().propose(sell([7])).await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), [0, 7]);
+}

@@ -27,7 +27,7 @@ pub(crate) enum FeedsCommand {
         #[arg(long, value_name = "N", value_parser = group_number)]
         group: Option<u32>,
     },
-    /// Ends a feed, and frees the log that it holds. Only a reset begins it again.
+    /// Ends a feed, and frees the log that it holds. A reset begins it again, and so does a program that gives its name another source.
     Remove { feed: String },
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::future::join_all;
 use lovebird::feeds::{FIRST, FeedOperator, FeedStatus, GroupProgress, Kind, Mode, Start};
+use lovebird_core::ports::runtime;
 use serde::Serialize;
 use serde_json::json;
 
@@ -13,6 +15,9 @@ use crate::output::Answer;
 use crate::render::{self, or_dash};
 
 const HEADING: [&str; 9] = ["feed", "kind", "group", "node", "state", "cursor", "lag", "age", "held"];
+
+/// A node waits up to two seconds for other nodes.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One feed in one group. A feed without groups has one row, too.
 #[derive(Serialize)]
@@ -49,7 +54,7 @@ impl Row {
             _ if group.is_lost => "lost",
             Mode::Paused => "paused",
             _ if group.is_stopped || feed.error.is_some() => "failing",
-            _ if progress.is_none() => "waiting",
+            _ if group.lag_records.is_none() => "waiting",
             _ => "running",
         };
         let kind = match feed.kind {
@@ -105,7 +110,10 @@ impl Row {
         let (feed, group) = (&self.feed, self.group.unwrap_or(0));
         let mark = if self.is_stopped() { "!" } else { "Earlier:" };
         let error = self.last_error.iter().map(|error| format!("{mark} {feed} in group {group}: {error}"));
-        let advice = self.failing_record.filter(|_| self.kind != "view").map(|record| {
+        let advice = self.failing_record.map(|record| {
+            if self.kind == "view" {
+                return "  If the view starts with a state: stop its node, empty its sink, and start it again.".to_owned();
+            }
             format!(
                 "  To give this record up: {}",
                 cluster.command_line(&format!("feeds skip {feed} {record} --group {group}"))
@@ -126,9 +134,39 @@ pub(super) fn rows(feeds: &[FeedStatus]) -> Vec<Row> {
     feeds.iter().flat_map(of_feed).collect()
 }
 
+/// The feeds as each member that answers sees them.
+async fn of_each_member(cluster: &Cluster) -> Vec<FeedStatus> {
+    let statuses = cluster.operator.statuses().await.into_iter().filter_map(|(_, status)| status.ok());
+    let members =
+        statuses.max_by_key(|status| status.version).map(|status| status.members).unwrap_or_default();
+    let answers = members.iter().map(async |member| {
+        let node = cluster.node(&member.address).with_timeout(Duration::ZERO);
+        runtime::timeout(NODE_TIMEOUT, FeedOperator::new(&node).glance()).await.ok()?.ok()
+    });
+    join_all(answers).await.into_iter().flatten().flatten().collect()
+}
+
+/// Adds what only one node knows: its views, and why it cannot start a feed.
+fn merge(feeds: &mut Vec<FeedStatus>, others: Vec<FeedStatus>) {
+    for other in others {
+        let Some(feed) = feeds.iter_mut().find(|feed| feed.name == other.name) else {
+            feeds.push(other);
+            continue;
+        };
+        feed.error = feed.error.take().or(other.error);
+        if other.kind == Kind::View {
+            feed.groups.extend(other.groups);
+            feed.groups.sort_by_key(|at| (at.group, at.node));
+            feed.groups.dedup_by_key(|at| (at.group, at.node));
+        }
+    }
+}
+
 pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
     let feeds = FeedOperator::new(&cluster.operator).status().await;
-    let rows = rows(&feeds.map_err(|error| cluster.failure("list the feeds", error, "status"))?);
+    let mut feeds = feeds.map_err(|error| cluster.failure("list the feeds", error, "status"))?;
+    merge(&mut feeds, of_each_member(cluster).await);
+    let rows = rows(&feeds);
     let mut lines = vec![match rows.is_empty() {
         true => "The cluster has no feeds.".to_owned(),
         false => render::table(&HEADING, &rows.iter().map(Row::cells).collect::<Vec<_>>()),
