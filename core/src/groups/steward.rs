@@ -160,7 +160,9 @@ impl Groups {
             match self.create(&directory, name, name, count, definition.replicas, definition.limits).await {
                 Ok(_) => return Ok(()),
                 Err(refusal) if refusal.retry => {
-                    tracing::debug!(name, reason = refusal.reason, "cannot create the groups yet")
+                    tracing::debug!(name, reason = refusal.reason, "cannot create the groups yet");
+                    // The next name would take the ids of this one.
+                    break;
                 }
                 Err(refusal) => {
                     crate::throttled!(info, name, reason = refusal.reason, "cannot create the groups yet")
