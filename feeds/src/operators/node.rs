@@ -64,10 +64,12 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
     registered.chain(others).collect()
 }
 
-fn progress(group: u32, lane: Lane, backlog: Option<Backlog>) -> GroupProgress {
+fn progress(group: u32, lane: Lane, backlog: Option<Backlog>, hold_bytes: u64) -> GroupProgress {
     // No pump notices this while the feed is paused, or its process is down.
     let needs_records = lane.checkpoint.is_some() || lane.now.is_some() || lane.start == Start::First;
-    let is_purged = needs_records && backlog.is_some_and(|backlog| backlog.is_purged);
+    // A lost feed still holds its cap. With a shorter log, `lane` may just be outdated, as on a node that has no registry yet.
+    let is_purged =
+        needs_records && backlog.is_some_and(|backlog| backlog.is_purged && backlog.bytes >= hold_bytes);
     let (cursor, is_known_lost) =
         (lane.index(), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
     let purged = (is_purged && !is_known_lost)
@@ -111,12 +113,12 @@ pub(crate) async fn answer(
     }
     let (mut feeds, deadline) = (Vec::new(), Instant::now() + ASK_TIMEOUT);
     for Listed { status, lanes } in list(place, board, &registry, own) {
-        let source = &status.source;
+        let (source, hold_bytes) = (&status.source, status.hold_bytes);
         let describe = |(group, lane): (u32, Lane)| async move {
             let backlog =
                 runtime::timeout(Instant::now().until(deadline), place.backlog(source, group, lane.index()))
                     .await;
-            progress(group, lane, backlog.ok().and_then(Result::ok))
+            progress(group, lane, backlog.ok().and_then(Result::ok), hold_bytes)
         };
         let groups = stream::iter(lanes).map(describe).buffered(256).collect().await;
         feeds.push(FeedStatus { groups, ..status });
@@ -149,7 +151,7 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Bo
             };
             for (group, lane) in lanes.into_iter().filter(|(group, _)| is_mine(*group)) {
                 let backlog = node.backlog(first + group, lane.index());
-                let progress = progress(group, lane, backlog);
+                let progress = progress(group, lane, backlog, status.hold_bytes);
                 figures.lag_records += progress.lag_records.unwrap_or(0);
                 figures.lag = figures.lag.max(progress.lag);
                 figures.held_bytes += progress.held_bytes;
