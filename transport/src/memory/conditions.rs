@@ -54,6 +54,11 @@ pub trait Conditions: Send + Sync + 'static {
     /// Resolves at `time`, or at once if `time` has passed. The receiver's task awaits this future, so that the task continues when the
     /// message arrives.
     fn until(&self, time: Duration) -> BoxFuture<'static, ()>;
+
+    /// The windows of a new connection are those of gRPC, divided by this number. With a large one, small messages fill them.
+    fn window_divisor(&self) -> u32 {
+        1
+    }
 }
 
 /// Runs the handlers of a node.

@@ -23,9 +23,10 @@ pub(super) struct Credit {
 pub(super) type Used = [OwnedSemaphorePermit; 2];
 
 impl Window {
-    pub(super) fn new(windows: Windows) -> Self {
-        let free = Arc::new(Semaphore::new(windows.connection as usize));
-        Window { free, stream_bytes: windows.stream }
+    pub(super) fn new(windows: Windows, divisor: u32) -> Self {
+        let divisor = divisor.clamp(1, windows.stream);
+        let free = Arc::new(Semaphore::new((windows.connection / divisor) as usize));
+        Window { free, stream_bytes: windows.stream / divisor }
     }
 }
 
