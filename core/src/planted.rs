@@ -241,6 +241,17 @@ bugs! {
     ReplayDropsEvents = "replay-drops-events",
     /// The audit counts the records that a snapshot has skipped as records without replies. So it accuses a sound replica.
     AuditAcrossSnapshot = "audit-across-snapshot",
+
+    /// A pump moves its checkpoint before it delivers. If the delivery fails, the destination never gets those items.
+    CursorBeforeEffect = "cursor-before-effect",
+    /// A pump drops the record that follows a full batch.
+    GapAfterBatch = "gap-after-batch",
+    /// A sink takes a batch that does not follow its stored cursor. So two pumps deliver the same items.
+    TwoPumps = "two-pumps",
+    /// A reader continues at the index of a position that belongs to another log.
+    CursorOfAnotherLog = "cursor-of-another-log",
+    /// All streams to a node share one connection. Those that nobody reads fill its window, and stop all other calls.
+    ShareOneWindow = "share-one-window",
 }
 
 #[cfg(not(feature = "planted"))]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::ports::limits::REQUEST_RECORDS_MAX;
 
-use crate::outlets::Outlet;
+use crate::outlets::{Input, Outlet};
 use crate::registry::Definition;
 use crate::view::Progress;
 use crate::{FIRST, Kind, Start};
@@ -29,13 +29,16 @@ pub struct Feed {
     pub(crate) timeout: Duration,
     /// Set for a view, which the registry does not know.
     pub(crate) view: Option<Progress>,
+    /// Changes each input before it is decoded. Only the simulator needs that.
+    pub(crate) adapt: Arc<dyn Fn(Input) -> Input + Send + Sync>,
 }
 
 impl Feed {
     pub(crate) fn new(name: String, definition: Definition, start: Start, outlet: Arc<dyn Outlet>) -> Feed {
         let batch_records = if matches!(definition.kind, Kind::Link(_)) { 16_384 } else { 1_000 };
         let timeout = Duration::from_secs(60);
-        Feed { name, definition, start, outlet, hold_bytes: HOLD_BYTES, batch_records, timeout, view: None }
+        let (view, adapt) = (None, Arc::new(|input| input));
+        Feed { name, definition, start, outlet, hold_bytes: HOLD_BYTES, batch_records, timeout, view, adapt }
     }
 
     /// Sets how much undelivered log each group keeps for this feed. The default is 1 GiB. A feed that falls further behind is *lost*: it

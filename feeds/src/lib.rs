@@ -40,6 +40,8 @@ mod pump;
 mod registry;
 #[doc(hidden)]
 pub mod runner;
+#[cfg(madsim)]
+mod simulated;
 mod sink;
 mod source;
 mod view;

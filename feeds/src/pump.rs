@@ -12,6 +12,7 @@ use lovebird_core::error::SubscribeError;
 use lovebird_core::format::entry::EntryKind;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::position::Position;
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant};
 use tokio::sync::watch;
 
@@ -179,7 +180,7 @@ impl Pump {
             };
             reader.accept_state(index);
             let end = position_of(&reader)?;
-            self.pipe.deliver(Input::State { index, version, bytes }, end).await?;
+            self.pipe.deliver((self.task.feed.adapt)(Input::State { index, version, bytes }), end).await?;
             (after, self.starts_again) = (Some(end), false);
             self.advance(end);
         }
@@ -230,14 +231,20 @@ impl Pump {
                 break;
             }
         }
+        if planted::is(Bug::GapAfterBatch) {
+            reader.next_arrived();
+        }
         records
     }
 
     async fn deliver(&mut self, records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
         self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
+        if planted::is(Bug::CursorBeforeEffect) {
+            self.advance(end);
+        }
         if self.batch.is_some() {
             let (began, count) = (Instant::now(), records.len());
-            self.pipe.deliver(Input::Records(records), end).await?;
+            self.pipe.deliver((self.task.feed.adapt)(Input::Records(records)), end).await?;
             let is_slow = self.pipe.delivers_singly() && began.until(Instant::now()) > SINGLY_TIME;
             let wanted = if is_slow { count / 2 } else { self.limit.max(count * 2) };
             (self.limit, self.batch) = (wanted.clamp(1, self.task.feed.batch_records), None);

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use lovebird_core::planted::{self, Bug};
 use thiserror::Error;
 
 use crate::{Cursor, ItemId, SourceId};
@@ -60,7 +61,7 @@ impl<T> Batch<T> {
     /// # Errors
     /// If another pump was faster. Return this error from [`Sink::deliver`], and change nothing.
     pub fn follows(&self, stored: Option<Cursor>) -> Result<(), CursorMoved> {
-        if stored == self.after { Ok(()) } else { Err(CursorMoved) }
+        if stored == self.after || planted::is(Bug::TwoPumps) { Ok(()) } else { Err(CursorMoved) }
     }
 }
 

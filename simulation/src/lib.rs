@@ -118,6 +118,9 @@
 //! checker, so all rules above hold for each group. A group applies only the commands that were sent to it. All nodes have the same
 //! directory at the same index. At the end, `run/group_probe.rs` checks that the groups recover without any request.
 //!
+//! With the option `--feeds`, the nodes also run the workload's `feeds`, or else those of `feeds/standard.rs`. No feed may be lost, and all
+//! must reach the end of the log. In half of these runs the network has small windows, and subscribers leave streams unread.
+//!
 //! # Repeatable runs
 //!
 //! Each run computes a hash of its events ([`trace`]). The same seed gives the same hash in every process. `cargo sim replay` runs a seed
@@ -140,7 +143,8 @@
 //! - **Session commands**: the network never delivers a session command twice. But clients do retry session commands.
 //! - **Limits** that are large in production are never reached: the number of sessions, the size of the stored replies, and the length of
 //!   the command queue.
-//! - **Clients** run outside the nodes. Each node also contains a client, but the simulator does not use this client.
+//! - **Clients** run outside the nodes. Each node also contains a client, but only feeds use it.
+//! - **Feeds** never reach their cap. Operators pause and resume them, but do not skip or reset. No cluster is restored from a backup.
 //! - **An older copy** of a disk is used only while all links work. The node must reach another node with newer data. Otherwise, the node
 //!   cannot detect that its own data is old.
 //! - **The older build** is the newest code, limited to the previous version of the service. All builds have the same version of the
@@ -166,6 +170,8 @@ pub mod service;
 pub mod cluster;
 #[cfg(madsim)]
 mod clients;
+#[cfg(madsim)]
+pub mod feeds;
 #[cfg(madsim)]
 pub mod check;
 pub mod linearizable;

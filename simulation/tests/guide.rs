@@ -11,6 +11,15 @@ fn guide_and_examples_have_the_same_settings() {
     }
 }
 
+#[test]
+fn feed_of_the_guide_is_that_of_the_template() {
+    let guide = include_str!("../../docs/guide/simulator.md");
+    let block = guide[guide.find("fn feeds(").unwrap()..].split("```").next().unwrap();
+    for line in block.lines() {
+        assert!(include_str!("../examples/template/workload.rs").contains(line), "the template lacks {line}");
+    }
+}
+
 #[cfg(madsim)]
 #[allow(unreachable_pub, dead_code)]
 #[path = "../../examples/jobs"]

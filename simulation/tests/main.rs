@@ -8,4 +8,5 @@ mod plans;
 mod command;
 mod cross_check;
 mod faults;
+mod feeds;
 mod mistakes;

@@ -5,10 +5,10 @@
 #[path = "../examples/template/mistakes.rs"]
 mod mistakes;
 #[path = "../examples/template/stock.rs"]
-mod stock;
+pub(crate) mod stock;
 
 #[path = "../examples/template/workload.rs"]
-mod workload;
+pub(crate) mod workload;
 
 use std::io;
 

@@ -11,6 +11,7 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::access::Action;
 use lovebird_core::ports::transport::calls::Method;
 
@@ -67,7 +68,7 @@ impl<C> Lanes<C> {
     pub(crate) fn choose(&self, method: &Method, connect: impl FnOnce(Windows) -> C) -> Ticket<C> {
         let mut open = lock(&self.0);
         open.carries_consensus |= method.action == Action::Replicate;
-        let is_bulk = method.is_bulk();
+        let is_bulk = method.is_bulk() && !planted::is(Bug::ShareOneWindow);
         if !is_bulk || (!open.carries_consensus && Arc::strong_count(&open.guests) <= MAIN_BULK_STREAMS_MAX) {
             let connection = open.main.get_or_insert_with(|| Arc::new(connect(MAIN))).clone();
             return Ticket { connection, _guest: is_bulk.then(|| open.guests.clone()) };

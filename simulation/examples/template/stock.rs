@@ -36,6 +36,12 @@ pub(crate) enum Receipt {
     OutOfStock,
 }
 
+/// The event of a sale.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Sold {
+    pub(crate) count: u64,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Stock {
     counts: BTreeMap<u64, u64>,
@@ -56,11 +62,12 @@ impl Stock {
         self.sold
     }
 
-    fn sell(&mut self, item: u64, count: u64) -> Receipt {
+    fn sell(&mut self, context: &Context, item: u64, count: u64) -> Receipt {
         let available = self.counts.entry(item).or_default();
         let Some(left) = available.checked_sub(count) else { return Receipt::OutOfStock };
         *available = left;
         self.sold += count;
+        context.emit(&Sold { count });
         Receipt::Left { item, count: left }
     }
 }
@@ -72,7 +79,7 @@ impl StateMachine for Stock {
     type Answer = u64;
     type Snapshot = Stock;
 
-    fn apply(&mut self, _context: &Context, order: Order) -> Receipt {
+    fn apply(&mut self, context: &Context, order: Order) -> Receipt {
         match order {
             Order::Deliver { item, count } => {
                 let available = self.counts.entry(item).or_default();
@@ -80,11 +87,11 @@ impl StateMachine for Stock {
                 self.delivered += count;
                 Receipt::Left { item, count: *available }
             }
-            Order::Sell { item, count } => self.sell(item, count),
+            Order::Sell { item, count } => self.sell(context, item, count),
             Order::SellAnything { count } => {
                 let found =
                     self.counts.iter().find(|(_, available)| **available >= count).map(|(item, _)| *item);
-                found.map_or(Receipt::OutOfStock, |item| self.sell(item, count))
+                found.map_or(Receipt::OutOfStock, |item| self.sell(context, item, count))
             }
         }
     }

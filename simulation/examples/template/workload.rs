@@ -1,9 +1,11 @@
 //! Connects the service to the simulator.
 
+use lovebird::feeds::{InMemory, events};
+use lovebird_simulation::feeds::Feeds;
 use lovebird_simulation::plan::Rng;
 use lovebird_simulation::workload::{CheckInput, Workload};
 
-use super::stock::{ITEMS, Order, Stock};
+use super::stock::{ITEMS, Order, Sold, Stock};
 
 /// Clients deliver and buy items.
 pub(crate) struct Shop;
@@ -33,6 +35,18 @@ impl Workload for Shop {
         } else {
             Err(format!("the shop has {available} items, but should have {expected}"))
         }
+    }
+
+    fn feeds(feeds: &mut Feeds<Stock>) {
+        let report = InMemory::new(|sum: &mut u64, _, sold: Sold| *sum += sold.count);
+        let sink = feeds.outside().sink(report.clone());
+        let feed = events::<Stock, Sold>(feeds.source()).exactly_once("report", sink);
+        feeds.add(move |_node| feed.clone());
+        feeds.check(move |stocks| {
+            let sold: u64 = stocks.iter().map(Stock::sold).sum();
+            let reported: u64 = report.read_all(|sums| sums.sum());
+            if reported == sold { Ok(()) } else { Err(format!("sold {sold}, but reported {reported}")) }
+        });
     }
 }
 

@@ -36,7 +36,8 @@ pub enum Invariant {
     /// A read that names a log index sees the state at this log index or at a later log index. Reads through a monotonic handle never
     /// return an older state than before.
     ReadsNeverGoBack,
-    /// Subscribers get every record once and in order. Each record is the same as the one that the replicas applied.
+    /// Subscribers get every record once and in order. Each record is the same as the one that the replicas applied. Feeds keep
+    /// their promises, too.
     Subscription,
     /// In the primary-backup model, the primary executes a request, and the replicas apply the resulting command. The state and context
     /// must be the same in both cases.

@@ -19,6 +19,7 @@ mod replay;
 mod log_time;
 mod groups;
 mod history;
+mod feeds;
 #[cfg(test)]
 mod tests;
 
@@ -42,10 +43,11 @@ use crate::trace::{Event, EventKind, Transition};
 
 pub(crate) use commands::Result as ProposeResult;
 pub use commands::{ProposeMode, Session, Wait};
+pub(crate) use feeds::{Destination, Promise};
 pub(crate) use history::ReceivedOutput;
 pub use invariant::{Invariant, Violation};
 pub use reads::ReadRequest;
-pub(crate) use replay::replay;
+pub(crate) use replay::{final_state, replay};
 pub(crate) use subscribers::SubscriberRecord;
 
 use log_time::LogTime;

@@ -36,6 +36,14 @@ pub(crate) fn replay<W: Workload>(checker: &Checker) {
     }
 }
 
+/// The state after the last record.
+pub(crate) fn final_state<W: Workload>(checker: &Checker) -> W::Machine {
+    let mut replay = Replay::<W> { machine: W::machine(), checker, reported: 0 };
+    let records: Vec<ApplyResult> = checker.state().records.values().cloned().collect();
+    records.iter().for_each(|record| replay.apply(record));
+    replay.machine
+}
+
 struct Replay<'a, W: Workload> {
     machine: W::Machine,
     checker: &'a Checker,

@@ -12,7 +12,7 @@ use lovebird_core::ports::transport::Read;
 
 use crate::check::{Checker, Invariant, ReceivedOutput};
 use crate::plan::Rng;
-use crate::service::{Answer, Query, Subject, encode, nanos};
+use crate::service::{Answer, Query, Subject, encode, faults, nanos};
 
 /// Timeout for one answer or output.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,7 +35,12 @@ impl<S: Subject> Historian<S> {
         while !self.stop.load(Ordering::Relaxed) {
             runtime::sleep(Duration::from_millis(self.rng.between(200, 3000))).await;
             let index = self.checker.highest_observed().saturating_sub(self.rng.below(REACH));
-            if self.rng.coin_flip() { self.read_around(index).await } else { self.follow(index + 1).await }
+            // Only the user's feeds know the type of the user's events.
+            if self.rng.coin_flip() || faults::emits_user_events() {
+                self.read_around(index).await
+            } else {
+                self.follow(index + 1).await
+            }
         }
     }
 

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::join3;
 use lovebird_core::client::subscription::{Event, Subscription};
 use lovebird_core::client::{Client, ClientOptions};
 use lovebird_core::error::SubscribeError;
 use lovebird_core::ports::runtime;
+use lovebird_core::service::Service;
 use lovebird_transport::MemoryNetwork;
 use madsim::runtime::Handle;
 use madsim::task::JoinHandle;
@@ -27,6 +28,9 @@ const RECORD_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Pause of a subscriber after it was told that its next record is purged. After this pause, it subscribes again.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// The windows of so many streams are twice that of a connection.
+const UNREAD_STREAMS: usize = 16;
 
 /// The running subscribers.
 pub(crate) struct Subscribers {
@@ -57,6 +61,7 @@ impl Subscribers {
             let nodes: Vec<u64> =
                 only_node.map_or_else(|| plan.all_nodes().into_iter().collect(), |node| vec![node]);
             let may_lose_all = plan.flips_bits() && (plan.beyond || nodes.len() == 1);
+            let unread = if plan.has_small_windows() { UNREAD_STREAMS } else { 0 };
             let transport = network.transport(&address(id));
             let (checker, catch_up) = (checker.of_group(group), catch_up.clone());
             checker.on_subscribe(id);
@@ -81,9 +86,10 @@ impl Subscribers {
                     rng: Rng::new(seed, 1),
                     may_lose_all,
                 };
+                let neglecting = leave_unread(client.clone(), unread);
                 let subscriber =
                     Subscriber::<S> { id, client, checker, catch_up, rng, last_index, is_new, is_behind };
-                join(subscriber.run(), historian.run()).await;
+                join3(subscriber.run(), historian.run(), neglecting).await;
             }));
         }
         Subscribers { catch_up, tasks }
@@ -100,6 +106,17 @@ impl Subscribers {
             task.abort();
         }
     }
+}
+
+/// Opens streams on a subscriber's connections, and never reads them again. They must hold up nothing else.
+async fn leave_unread<S: Service>(client: Client<S>, count: usize) {
+    let mut subscriptions = Vec::new();
+    for _ in 0..count {
+        let mut subscription = client.subscribe(1).or_state();
+        drop(subscription.next().await);
+        subscriptions.push(subscription);
+    }
+    std::future::pending().await
 }
 
 impl<S: Subject> Subscriber<S> {

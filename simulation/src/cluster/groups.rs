@@ -32,7 +32,7 @@ use crate::plan::{FIRST_NAMED_GROUP, Fault, Groups, UnsyncedData};
 use crate::service::{self, Build, Subject, Wrapper};
 
 /// The name of the further groups.
-const NAME: &str = "shards";
+pub(crate) const NAME: &str = "shards";
 
 /// Timeout for a change of the directory.
 const ARRANGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -215,8 +215,9 @@ impl<S: Subject> Cluster<S> {
             ..Placement::default()
         };
         self.has_members(DIRECTORY_GROUP, &own).map_err(|text| (DIRECTORY_GROUP, text))?;
-        let wanted = own.voters.len().min(groups.replicas.map_or(usize::MAX, |replicas| replicas as usize));
-        for group in groups.ids() {
+        for group in groups.ids().chain(self.env.feeds.iter().flat_map(|feeds| feeds.ids.clone())) {
+            let replicas = groups.replicas.filter(|_| groups.ids().contains(&group));
+            let wanted = own.voters.len().min(replicas.map_or(usize::MAX, |replicas| replicas as usize));
             let Some(placement) = directory.placements.get(&group) else {
                 return lacks("the cluster has not created its groups".to_owned());
             };

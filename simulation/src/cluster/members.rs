@@ -20,7 +20,7 @@ use crate::plan::{Fault, Request};
 use crate::service::{Build, Subject};
 
 /// The operators' address on the network.
-pub(super) const OPERATOR: u64 = 99;
+pub(crate) const OPERATOR: u64 = 99;
 
 /// Minimum number of voters. The simulator skips each request that would leave fewer voters than this.
 const VOTERS_MIN: usize = 3;

@@ -31,10 +31,12 @@ use madsim::task::NodeId;
 use tokio::sync::{Notify, mpsc};
 
 use crate::check::Checker;
+pub(crate) use crate::cluster::members::OPERATOR;
 use crate::cluster::network::Links;
 pub(crate) use crate::cluster::network::address;
 use crate::cluster::node_disk::NodeDisk;
 use crate::cluster::sync_latency::{SyncEvent, SyncLatency};
+use crate::feeds::Setup;
 use crate::lock;
 use crate::plan::{Groups, Plan, Target, UnsyncedData};
 use crate::service::{self, Build, Subject};
@@ -65,6 +67,7 @@ struct Environment {
     /// does not know any other node contacts these nodes.
     contacts: Vec<u64>,
     groups: Option<Groups>,
+    feeds: Option<Setup>,
     checker: Checker,
 }
 
@@ -266,16 +269,24 @@ fn certify(network: &MemoryNetwork, plan: &Plan) {
 
 impl<S: Subject> Cluster<S> {
     /// Starts all nodes of a plan. Must be called in the run's main task.
-    pub(crate) fn start(plan: &Plan, checker: Checker) -> Arc<Cluster<S>> {
+    pub(crate) fn start(plan: &Plan, checker: Checker, feeds: Option<Setup>) -> Arc<Cluster<S>> {
         let (seed, nodes) = (plan.seed, plan.nodes);
         let members = (1..=nodes).map(|id| (id, address(id))).collect();
-        let links = Links::new();
+        let links = if plan.has_small_windows() { Links::with_small_windows() } else { Links::new() };
         let network = MemoryNetwork::with_conditions(Arc::new(links.clone()));
         certify(&network, plan);
         let changes = plan.has_changes();
         let contacts = if changes { plan.all_nodes().into_iter().collect() } else { Vec::new() };
-        let env =
-            Arc::new(Environment { seed, links, network, members, contacts, groups: plan.groups, checker });
+        let env = Arc::new(Environment {
+            seed,
+            links,
+            network,
+            members,
+            contacts,
+            groups: plan.groups,
+            feeds,
+            checker,
+        });
         let machines = plan
             .all_nodes()
             .into_iter()

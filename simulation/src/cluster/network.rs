@@ -69,12 +69,18 @@ struct Inner {
     /// The links whose condition is not the default.
     conditions: Mutex<BTreeMap<(u64, u64), Condition>>,
     observer: OnceLock<Observer>,
+    has_small_windows: bool,
 }
 
 impl Links {
     /// Creates links without faults. They only delay messages.
     pub fn new() -> Links {
         Links::default()
+    }
+
+    /// Like [`Links::new`], but a stream's window has at most 1 KiB.
+    pub(crate) fn with_small_windows() -> Links {
+        Links(Arc::new(Inner { has_small_windows: true, ..Inner::default() }))
     }
 
     /// The condition of a link.
@@ -200,6 +206,10 @@ impl Conditions for Links {
             observer(&MessageEvent { from, to, kind, bytes, sent: now, fate });
         }
         fate
+    }
+
+    fn window_divisor(&self) -> u32 {
+        if self.0.has_small_windows { 4096 } else { 1 }
     }
 
     fn until(&self, time: Duration) -> BoxFuture<'static, ()> {

@@ -268,9 +268,22 @@ async fn start<S: Subject>(
         .groups
         .zip(files.as_ref())
         .map(|(groups, files)| hosting::<S>(groups, files, &env.checker, replica, build));
-    let node = Node::open_with(service, parts, options::<S>(env, state.id, run), hosting).await?;
+    let (runner, hosting) = match (&env.feeds, hosting) {
+        (Some(feeds), Some(mut hosting)) => {
+            hosting.definitions.extend(feeds.targets.iter().map(|(definition, _)| definition.clone()));
+            let plan = feeds.plan(state.id);
+            plan.check_on_node(&hosting.definitions)?;
+            let (runner, hosting) = plan.prepare(&parts, hosting);
+            (Some(runner), hosting)
+        }
+        (_, hosting) => (None, hosting),
+    };
+    let extras = runner.as_ref().map(|runner| runner.extras()).unwrap_or_default();
+    let node =
+        Node::open_with_extras(service, parts, options::<S>(env, state.id, run), hosting, extras).await?;
     let checker = env.checker.clone();
     node.replay_with(move || S::service(Wrapper::for_replay(checker.clone(), replica), build));
+    runner.into_iter().for_each(|runner| runner.start(&node.access()));
     let host_node = Handle::current().get_node(madsim::plugin::node()).unwrap_or_else(|| {
         panic!("the task of node {} runs on no node", state.id);
     });

@@ -62,6 +62,15 @@ const IN_GROUPS: &[Bug] = &[
     Bug::SleepThroughDemand,
 ];
 
+/// Bugs that show only in a run with feeds.
+const WITH_FEEDS: &[Bug] = &[
+    Bug::CursorBeforeEffect,
+    Bug::GapAfterBatch,
+    Bug::TwoPumps,
+    Bug::CursorOfAnotherLog,
+    Bug::ShareOneWindow,
+];
+
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
     /// Searches only for the bugs with these names.
@@ -110,7 +119,13 @@ fn run_options(bug: Bug) -> RunOptions {
 fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<Search, Failure> {
     for tried in 1..=seeds {
         let seed = sample * SEED_STRIDE + tried;
-        let plan = generate_plan(seed, scenario_of_seed(scenarios, seed), false, IN_GROUPS.contains(&bug));
+        let plan = generate_plan(
+            seed,
+            scenario_of_seed(scenarios, seed),
+            false,
+            IN_GROUPS.contains(&bug),
+            WITH_FEEDS.contains(&bug),
+        );
         let report = run_in_subprocess(&plan, &run_options(bug))?;
         if let Some(violation) = report.outcome.stats.violations.into_iter().next() {
             return Ok(Search { bug, found: Some((tried, plan, violation)) });

@@ -72,8 +72,11 @@ struct PlanSelector {
     /// Runs several groups of the service on the same nodes and disks.
     #[arg(long, conflicts_with = "beyond")]
     groups: bool,
+    /// Runs feeds, links and views, with sinks that fail.
+    #[arg(long, conflicts_with = "beyond")]
+    feeds: bool,
     /// A file with a saved plan, which is used instead of a seed.
-    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups"])]
+    #[arg(long, conflicts_with_all = ["seed", "scenario", "beyond", "groups", "feeds"])]
     plan: Option<PathBuf>,
 }
 
@@ -86,6 +89,7 @@ impl PlanSelector {
                 by_name(scenarios, self.scenario.as_deref(), seed)?,
                 self.beyond,
                 self.groups,
+                self.feeds,
             )),
             (None, None) => Err("missing run: give a seed, or a plan with --plan".into()),
         }
@@ -93,12 +97,23 @@ impl PlanSelector {
 }
 
 /// Creates the random plan that belongs to a seed.
-fn generate_plan(seed: u64, scenario: &Scenario, beyond: bool, groups: bool) -> Plan {
-    if groups {
-        return Plan::with_groups(seed, scenario.name());
-    }
-    let plan = Plan::of(seed, scenario.name());
+fn generate_plan(seed: u64, scenario: &Scenario, beyond: bool, groups: bool, feeds: bool) -> Plan {
+    let generate = match (groups, feeds) {
+        (false, false) => Plan::of,
+        (true, false) => Plan::with_groups,
+        (false, true) => Plan::with_feeds,
+        (true, true) => Plan::with_groups_and_feeds,
+    };
+    let plan = generate(seed, scenario.name());
     if beyond { plan.beyond() } else { plan }
+}
+
+/// The arguments that select a generated plan.
+fn arguments_of(plan: &Plan) -> String {
+    let has_groups = plan.groups.is_some_and(|groups| groups.count > 0);
+    let flags = [(plan.beyond, " --beyond"), (has_groups, " --groups"), (plan.has_feeds(), " --feeds")];
+    let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag).collect();
+    format!("{} --scenario {}{flags}", plan.seed, plan.scenario_name())
 }
 
 /// Returns the scenario with this name. If no name is given, the seed selects the scenario.

@@ -10,7 +10,7 @@ use indicatif::ProgressBar;
 use super::delta_debugging::reduce;
 use super::saved_plan::SavedPlan;
 use super::subprocess::{Report, RunOptions, Until, cores, in_parallel, run_in_subprocess};
-use super::{Failure, PlanSelector, Verdict, program};
+use super::{Failure, PlanSelector, Verdict, arguments_of, program};
 use crate::check::{Invariant, Violation};
 use crate::lock;
 use crate::plan::Plan;
@@ -128,12 +128,10 @@ pub(super) fn shrink(scenarios: &[Scenario], options: &Options) -> Result<Verdic
     let left = left.ok_or_else(|| {
         format!(
             "the reduced plan broke [{}] in one run but not in the next, so it is not kept. Find the difference between two runs with \
-             `{} replay {} --scenario {}{}`",
+             `{} replay {}`",
             broken.invariant,
             program(),
-            plan.seed,
-            plan.scenario,
-            if plan.groups.is_some() { " --groups" } else { "" }
+            arguments_of(&plan)
         )
     })?;
     println!("{left}\nwith {}, after {runs} runs", size(&reduced));

@@ -68,7 +68,7 @@ pub(super) fn child_main(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
     let mut text = String::new();
     std::io::stdin().read_to_string(&mut text)?;
     let Job { plan, keep_events, until, bug } = serde_json::from_str(&text)?;
-    let scenario = super::by_name(scenarios, Some(&plan.scenario), plan.seed)?.clone();
+    let scenario = super::by_name(scenarios, Some(plan.scenario_name()), plan.seed)?.clone();
     let until = match until {
         None => run::Until::End,
         Some(Until::Broken) => run::Until::Broken(None),

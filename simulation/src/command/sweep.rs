@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::saved_plan::SavedPlan;
 use super::subprocess::{Report, RunOptions, cores, run_parallel};
-use super::{Failure, Verdict, by_name, generate_plan, program};
+use super::{Failure, Verdict, arguments_of, by_name, generate_plan, program};
 use crate::check::Stats;
 use crate::plan::Plan;
 use crate::run::{Outcome, Scenario};
@@ -33,6 +33,9 @@ pub(super) struct Options {
     /// Runs several groups of the service on the same nodes and disks.
     #[arg(long, conflicts_with = "beyond")]
     pub(super) groups: bool,
+    /// Runs feeds, links and views, with sinks that fail.
+    #[arg(long, conflicts_with = "beyond")]
+    pub(super) feeds: bool,
     /// Number of parallel runs. By default, this is one run for each core.
     #[arg(long)]
     pub(super) jobs: Option<usize>,
@@ -107,6 +110,7 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
                 by_name(scenarios, options.scenario.as_deref(), seed).ok()?,
                 options.beyond,
                 options.groups,
+                options.feeds,
             ))
         }),
     );
@@ -115,16 +119,10 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
     let next = || if stop.load(std::sync::atomic::Ordering::Relaxed) { None } else { plans.next() };
     let selector = |plan: &Plan| {
         let path = kept.iter().find(|(_, kept)| kept.plan == *plan).map(|(path, _)| path);
-        let mut selector = match path {
+        let selector = match path {
             Some(path) => format!("--plan {}", path.display()),
-            None => format!("{} --scenario {}", plan.seed, plan.scenario),
+            None => arguments_of(plan),
         };
-        if path.is_none() && options.beyond {
-            selector += " --beyond";
-        }
-        if path.is_none() && options.groups {
-            selector += " --groups";
-        }
         selector + &options.run_options.bug.as_ref().map_or(String::new(), |bug| format!(" --bug {bug}"))
     };
     let on_report = |plan: Plan, report: Report| {

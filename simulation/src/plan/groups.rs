@@ -44,9 +44,7 @@ impl Plan {
             false => &[Class::RestartedVoters, Class::Damage, Class::OlderCopy],
         };
         let mut plan = Plan { groups: Some(groups), ..Plan::generate(seed, scenario, Some(nodes), omitted) };
-        // Two damaged nodes could be the majority of a group.
-        let damaged = plan.steps.iter().find_map(|step| step.fault.damaged_node());
-        plan.steps.retain(|step| step.fault.damaged_node().is_none_or(|node| Some(node) == damaged));
+        let damaged = plan.damage_only_one_node();
         if rng.once_in(3) {
             let group = rng.between(1, groups.ids().end.into()) as u32;
             let loses_disk = damaged.is_none() && rng.coin_flip();
@@ -66,6 +64,13 @@ impl Plan {
         }
         plan.steps.sort_by_key(|step| step.at_ms);
         plan
+    }
+
+    /// Two damaged nodes could be the majority of a group. Returns the one that is left.
+    pub(super) fn damage_only_one_node(&mut self) -> Option<u64> {
+        let damaged = self.steps.iter().find_map(|step| step.fault.damaged_node());
+        self.steps.retain(|step| step.fault.damaged_node().is_none_or(|node| Some(node) == damaged));
+        damaged
     }
 
     /// The first client and the subscriber that knows only one node stay in group 0.

@@ -13,6 +13,7 @@ mod members;
 mod rare_faults;
 mod operations;
 mod groups;
+mod feeds;
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +28,7 @@ pub use rng::Rng;
 pub struct Plan {
     /// The seed for all random choices that are made during the run.
     pub seed: u64,
-    /// The name of the scenario, which selects the service.
+    /// The name of the scenario, which selects the service. With the suffix `+feeds` and with `groups`, the nodes also run feeds.
     pub scenario: String,
     /// The number of nodes at the start. Their ids are 1, 2, 3 and so on.
     pub nodes: u64,

@@ -32,8 +32,10 @@ type Missing = (GroupId, String);
 pub(super) struct GroupProbe<S: Subject> {
     cluster: Arc<Cluster<S>>,
     checker: Checker,
-    /// One probe for each group with a name. Empty after a wait has failed, because all later checks would fail for the same reason.
+    /// One probe for each further group of the service.
     probes: Vec<Probe<S>>,
+    /// Turns false, and `probes` empty, after a wait has failed, because all later checks would fail for the same reason.
+    is_on: bool,
     survive_a_loss: bool,
     /// The duration of the faults.
     faults: Duration,
@@ -48,6 +50,7 @@ impl<S: Subject> GroupProbe<S> {
             cluster,
             checker,
             probes,
+            is_on: plan.groups.is_some(),
             survive_a_loss: plan.groups.is_some_and(|groups| groups.survive_a_loss()),
             faults: Duration::from_millis(plan.length_ms),
             rng: Rng::new(plan.seed, 12),
@@ -57,7 +60,7 @@ impl<S: Subject> GroupProbe<S> {
     /// Checks that each group comes to rest without any request, and that each of its replicas then serves a command.
     pub(super) async fn check_serving(&mut self, since: &str) {
         let is_held = |group| self.cluster.statuses_of(group).iter().any(|status| status.hold.is_some());
-        if !self.probes.is_empty() && is_held(0) && self.cluster.leader_of(DIRECTORY_GROUP).is_none() {
+        if self.is_on && is_held(0) && self.cluster.leader_of(DIRECTORY_GROUP).is_none() {
             // A cluster founds no directory during a hold.
             self.cluster.release_hold().await;
         }
@@ -105,7 +108,7 @@ impl<S: Subject> GroupProbe<S> {
     /// the groups cannot do without their leaders.
     async fn sleeping_leader(&mut self) -> Option<(usize, u64)> {
         self.wait(SLEEP_TIMEOUT, "the last command", Cluster::all_asleep).await?;
-        if !self.survive_a_loss {
+        if !self.survive_a_loss || self.probes.is_empty() {
             return None;
         }
         let position = self.rng.below(self.probes.len() as u64) as usize;
@@ -131,7 +134,7 @@ impl<S: Subject> GroupProbe<S> {
         since: &str,
         look: impl Fn(&Cluster<S>) -> Result<T, Missing>,
     ) -> Option<T> {
-        if self.probes.is_empty() {
+        if !self.is_on {
             return None;
         }
         let deadline = Instant::now() + timeout;
@@ -144,7 +147,7 @@ impl<S: Subject> GroupProbe<S> {
                     let message =
                         format!("{timeout:?} after {since}, {missing}{}", statuses.collect::<String>());
                     self.checker.of_group(group).violation(Invariant::Liveness, message);
-                    self.probes.clear();
+                    (self.is_on, self.probes) = (false, Vec::new());
                     return None;
                 }
                 Err(_) => {

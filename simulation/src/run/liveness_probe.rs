@@ -38,7 +38,7 @@ const WAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The probe's address on the network.
-const ADDRESS: u64 = 100;
+pub(super) const ADDRESS: u64 = 100;
 
 /// Probes the group of its checker.
 pub(super) struct Probe<S: Subject> {
@@ -341,7 +341,7 @@ mod tests {
         let plan = Plan { nodes: 4, steps, ..Plan::of(1, "register") };
         Simulation::new(1).block_on(async {
             checker.start();
-            let cluster = Cluster::start(&plan, checker.clone());
+            let cluster = Cluster::start(&plan, checker.clone(), None);
             let mut probe = Probe::new(&plan, cluster.clone(), checker.clone());
             probe.check_serving("the start").await;
             assert_eq!(probe.required, [1, 2, 3, 4]);

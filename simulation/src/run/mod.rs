@@ -4,6 +4,7 @@ mod scenario;
 mod observer;
 mod liveness_probe;
 mod group_probe;
+mod feed_probe;
 mod outcome;
 
 use std::pin::pin;
@@ -21,6 +22,7 @@ use crate::cluster::Cluster;
 use crate::plan::{Fault, Groups, Plan, UnsyncedData};
 use crate::service::{Formatters, Subject};
 use crate::workload::Workload;
+use feed_probe::FeedProbe;
 use group_probe::GroupProbe;
 use liveness_probe::Probe;
 use observer::{observe, observe_links};
@@ -138,7 +140,9 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
         .iter()
         .flat_map(|groups| DIRECTORY_GROUP..groups.ids().end)
         .for_each(|group| checker.add_group(group));
-    let cluster = Cluster::<S>::start(&plan, checker.clone());
+    let feeds = crate::feeds::declare::<S>(&plan, &checker);
+    let cluster =
+        Cluster::<S>::start(&plan, checker.clone(), feeds.as_ref().map(|feeds| feeds.setup.clone()));
     let network = cluster.network();
     if checker.keeps_events() {
         observe_links(cluster.links(), &checker);
@@ -157,6 +161,7 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     let clients = Clients::start::<S>(&plan, &network, &checker);
     let subscribers = Subscribers::start::<S>(&plan, &network, &checker);
     let observer = runtime::spawn(observe(cluster.clone(), checker.clone()));
+    let feeds = feeds.map(|feeds| FeedProbe::start(&plan, cluster.clone(), checker.clone(), feeds));
     let (start, length) = (Instant::now(), Duration::from_millis(plan.length_ms));
     for step in &plan.steps {
         sleep_until(start, Duration::from_millis(step.at_ms).min(length)).await;
@@ -175,6 +180,7 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     let mut groups = GroupProbe::new(&plan, cluster.clone(), checker.clone());
     cluster.replace_damaged_disks();
     cluster.heal();
+    feeds.iter().for_each(FeedProbe::heal);
     probe.check_serving("the faults were healed").await;
     clients.stop().await;
     groups.check_serving("the faults were healed").await;
@@ -186,10 +192,17 @@ async fn simulate<S: Subject>(plan: Plan, checker: Checker) {
     groups.check_serving("all nodes lost power").await;
     probe.check_timers().await;
     groups.check_timers().await;
+    if let Some(feeds) = &feeds {
+        // After that, the feeds must let all groups sleep.
+        feeds.wait_for_delivery(&probe.required).await;
+    }
     groups.check_failover().await;
     groups.check_deaf_leader().await;
     groups.check_convergence().await;
     probe.check_convergence().await;
+    if let Some(feeds) = &feeds {
+        feeds.check_destinations(&probe.required).await;
+    }
     subscribers.end();
     observer.abort();
     cluster.end();

@@ -5,9 +5,9 @@
 //! is in a thread-local variable. This works because each run uses only one thread. Each node has its own entry, which the tasks of this
 //! node use.
 //!
-//! This module also stores the log index at which the timers of each group end.
+//! This module also stores the log index at which the timers of each group end, and whose events the service emits.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use lovebird_core::format::identity::GroupId;
@@ -18,6 +18,7 @@ use madsim::task::NodeId;
 thread_local! {
     static SERVICE_FAULTS: RefCell<BTreeMap<NodeId, ServiceFaults>> = const { RefCell::new(BTreeMap::new()) };
     static TIMERS_END: RefCell<BTreeMap<GroupId, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static EMITS_USER_EVENTS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The build of the service that a node runs.
@@ -84,6 +85,16 @@ pub(crate) fn end_timers(group: GroupId, index: u64) {
 /// Whether the state at the log index `index` asks for no more wakes.
 pub(crate) fn timers_have_ended(group: GroupId, index: u64) -> bool {
     TIMERS_END.with_borrow(|ends| ends.get(&group).is_some_and(|end| index >= *end))
+}
+
+/// Lets the service emit the events of the user's state machine in place of the wrapper's, because the user's feeds read them.
+pub(crate) fn emit_user_events() {
+    EMITS_USER_EVENTS.set(true);
+}
+
+/// See [`emit_user_events`].
+pub(crate) fn emits_user_events() -> bool {
+    EMITS_USER_EVENTS.get()
 }
 
 fn with_current_node<T: Default>(access: impl FnOnce(&mut ServiceFaults) -> T) -> T {

@@ -69,6 +69,6 @@ where
 }
 
 /// Panics like user code, but prints nothing, because many runs cause such panics on purpose.
-fn panic_silently(text: &str) -> ! {
+pub(crate) fn panic_silently(text: &str) -> ! {
     std::panic::resume_unwind(Box::new(text.to_owned()))
 }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 
+use bytes::Bytes;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
 use super::{faults, panic_silently};
@@ -17,6 +18,13 @@ pub struct IndexedSnapshot<M: StateMachine> {
     pub version: u32,
     /// The user's snapshot.
     pub inner: M::Snapshot,
+}
+
+impl<M: StateMachine> IndexedSnapshot<M> {
+    /// The version and the bytes of the user's snapshot within an encoded one.
+    pub(crate) fn user_part(version: u32, bytes: &Bytes) -> (u32, Bytes) {
+        (version.min(M::VERSION), bytes.slice(2 * size_of::<u64>() + size_of::<u32>()..))
+    }
 }
 
 impl<M: StateMachine> Snapshot for IndexedSnapshot<M> {

@@ -107,7 +107,9 @@ impl<W: Workload> Wrapper<W> {
     /// Describes the next record before it is applied. The result has no command yet, like a wake.
     fn begin(&self, context: &Context) -> ApplyResult {
         self.checker.check_build(self.replica, context.version());
-        Stamp::of(context).events().for_each(|event| context.emit(&event));
+        if !faults::emits_user_events() {
+            Stamp::of(context).events().for_each(|event| context.emit(&event));
+        }
         ApplyResult {
             name: None,
             context: user_context::<W>(context),
@@ -195,8 +197,8 @@ impl<W: Workload> StateMachine for Wrapper<W> {
         let mut applied = self.begin(context);
         self.check(applied.stamp, &command);
         (applied.name, applied.command) = (Some(command.name), encode(&command));
+        let reply = self.machine.apply(&emitting_context::<W>(context), command.content);
         let context = &applied.context.clone();
-        let reply = self.machine.apply(context, command.content);
         applied.reply = encode(&reply);
         if self.finish(applied) {
             self.check_workload(context, Some(command.name), |notes, sent, now| {
@@ -212,8 +214,8 @@ impl<W: Workload> StateMachine for Wrapper<W> {
 
     fn wake(&mut self, context: &Context) {
         let applied = self.begin(context);
+        self.machine.wake(&emitting_context::<W>(context));
         let context = &applied.context.clone();
-        self.machine.wake(context);
         if self.finish(applied) {
             self.check_workload(context, None, |notes, _, now| {
                 W::check_wake(&WakeInput { machine: &self.machine, context, now }, notes)
@@ -277,6 +279,12 @@ where
         let content = self.machine.execute(&user_context::<W>(context), content);
         TaggedCommand { mark, name, content, pre_state: Some(PreState { stamp, digest: self.digest }) }
     }
+}
+
+/// Like [`user_context`], but keeps the events if the workload's feeds read them.
+fn emitting_context<W: Workload>(context: &Context) -> Context {
+    let silent = user_context::<W>(context);
+    if faults::emits_user_events() { context.clone().with_version(silent.version()) } else { silent }
 }
 
 /// Creates the context for the workload's own state machine. The simulator adds one version that this state machine does not know. So the

@@ -17,6 +17,7 @@ use lovebird_core::format::codec::Data;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
+use crate::feeds::Feeds;
 use crate::plan::Rng;
 use crate::run::Scenario;
 
@@ -100,6 +101,12 @@ pub trait Workload: Send + Sync + 'static {
     fn check_wake(input: &WakeInput<'_, Self>, notes: &mut Self::Notes) -> Result<(), String> {
         let _ = (input, notes);
         Ok(())
+    }
+
+    /// Declares your feeds, and checks of their destinations. This function is called once in each run with `--feeds`, so create the
+    /// sinks here. If it adds no feed, the simulator runs its own.
+    fn feeds(feeds: &mut Feeds<Self::Machine>) {
+        let _ = feeds;
     }
 
     /// Reads a snapshot of `version` as the build of that version did. The simulator calls this function for each snapshot. It reports an

@@ -390,7 +390,7 @@ impl Reader {
                 _ => return Ok(false),
             }
         }
-        if !continues {
+        if !continues && !planted::is(Bug::CursorOfAnotherLog) {
             return Err(SubscribeError::OtherCluster { next: self.next });
         }
         self.unconfirmed = None;

@@ -1,0 +1,142 @@
+//! The feeds of a run with `--feeds`. A workload declares its own in [`Workload::feeds`]. If it has none, the simulator runs one of each
+//! kind, and compares their items with the log.
+
+mod outside;
+pub(crate) mod standard;
+mod target;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lovebird_core::format::codec::{Bincode, Codec};
+use lovebird_core::format::identity::GroupId;
+use lovebird_core::node::groups::GroupDefinition;
+use lovebird_core::service::Service;
+use lovebird_core::service::state_machine::StateMachine;
+use lovebird_feeds::{FIRST, Feed, runner};
+
+use crate::check::Checker;
+use crate::cluster::groups::NAME;
+use crate::plan::Plan;
+use crate::service::{self, IndexedSnapshot, Subject, TaggedCommand, encode};
+use crate::workload::Workload;
+pub use outside::Outside;
+use standard::Standard;
+pub use target::LinkTarget;
+
+type Check<M> = Box<dyn Fn(&[M]) -> Result<(), String> + Send + Sync>;
+
+/// The feeds of one run, whose source is the state machine `M`.
+pub struct Feeds<M> {
+    pub(crate) setup: Setup,
+    pub(crate) checks: Vec<Check<M>>,
+    pub(crate) standard: Option<Standard>,
+}
+
+/// What the cluster needs to run the feeds.
+#[derive(Clone)]
+pub(crate) struct Setup {
+    pub(crate) source: &'static str,
+    /// The checkers of the source's groups.
+    pub(crate) sources: Vec<Checker>,
+    pub(crate) outside: Outside,
+    pub(crate) targets: Vec<(GroupDefinition, target::Fetch)>,
+    /// The ids of the targets' groups and of the registry. They follow those of the service.
+    pub(crate) ids: Range<GroupId>,
+    makers: Vec<Arc<dyn Fn(u64) -> Feed + Send + Sync>>,
+}
+
+impl<M: StateMachine> Feeds<M> {
+    /// The name to pass to `commands` or `events`: [`FIRST`], or with `--groups` that of the further groups.
+    pub fn source(&self) -> &'static str {
+        self.setup.source
+    }
+
+    /// The unreliable world outside the nodes. Put your sinks there.
+    pub fn outside(&self) -> Outside {
+        self.setup.outside.clone()
+    }
+
+    /// Adds a feed, a link or a view. Each node calls `make` with its id, at each of its starts. The feed must read [`Feeds::source`] or a
+    /// [target](Feeds::target), and a link must lead to a target.
+    pub fn add(&mut self, make: impl Fn(u64) -> Feed + Send + Sync + 'static) {
+        let source = self.source();
+        self.setup.add(move |node| match make(node) {
+            feed if feed.source() == source => {
+                feed.unwrapping(user_command::<M>, IndexedSnapshot::<M>::user_part)
+            }
+            feed => feed,
+        });
+    }
+
+    /// Adds `count` groups of another service, as the target of links.
+    pub fn target<G: Service>(
+        &mut self,
+        count: u32,
+        make: impl Fn() -> G + Send + Sync + 'static,
+    ) -> LinkTarget<G> {
+        self.setup.target(count, make)
+    }
+
+    /// Adds a check that runs at the end, when all feeds have delivered everything. It gets the final state of each source group. Its
+    /// error is a sentence that says what is wrong.
+    pub fn check(&mut self, check: impl Fn(&[M]) -> Result<(), String> + Send + Sync + 'static) {
+        self.checks.push(Box::new(check));
+    }
+}
+
+impl Setup {
+    fn add(&mut self, make: impl Fn(u64) -> Feed + Send + Sync + 'static) {
+        self.makers.push(Arc::new(make));
+    }
+
+    fn target<G: Service>(
+        &mut self,
+        count: u32,
+        make: impl Fn() -> G + Send + Sync + 'static,
+    ) -> LinkTarget<G> {
+        // The cluster creates its names in alphabetical order, and plans expect the service's groups first.
+        let target = LinkTarget::new(format!("target-{}", self.targets.len()));
+        self.targets.push((GroupDefinition::new(target.name(), count, move |_| make()), target.fetch()));
+        self.ids.end += count;
+        target
+    }
+
+    /// The feeds for one start of a node.
+    pub(crate) fn plan(&self, node: u64) -> runner::Plan {
+        let mut plan = runner::Plan::default();
+        // The registry then exists even if there are only views.
+        plan.allow_others();
+        self.makers.iter().for_each(|make| plan.add(make(node)));
+        plan
+    }
+}
+
+/// Collects the feeds of a run, if its plan has feeds.
+pub(crate) fn declare<S: Subject>(
+    plan: &Plan,
+    checker: &Checker,
+) -> Option<Feeds<<S::Load as Workload>::Machine>> {
+    let named = plan.groups.filter(|_| plan.has_feeds())?.ids();
+    let ids = named.end..named.end + 1;
+    let (source, groups) = if named.is_empty() { (FIRST, 0..1) } else { (NAME, named) };
+    let sources = groups.map(|group| checker.of_group(group)).collect();
+    let outside = Outside::new(plan.seed, checker.clone());
+    let setup = Setup { source, sources, outside, targets: Vec::new(), ids, makers: Vec::new() };
+    let mut feeds = Feeds { setup, checks: Vec::new(), standard: None };
+    S::Load::feeds(&mut feeds);
+    match feeds.setup.makers.is_empty() {
+        true => feeds.standard = Some(Standard::declare::<S>(&mut feeds.setup, plan.seed)),
+        false => service::faults::emit_user_events(),
+    }
+    feeds.setup.ids.clone().for_each(|group| checker.add_group(group));
+    Some(feeds)
+}
+
+/// Takes the tag off an encoded command. A wake has no bytes.
+fn user_command<M: StateMachine>(tagged: &Bytes) -> Bytes {
+    Bincode::decode::<TaggedCommand<M::Command>>(tagged)
+        .map(|command| encode(&command.content))
+        .unwrap_or_default()
+}
