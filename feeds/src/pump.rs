@@ -90,6 +90,15 @@ impl Task {
             starts_again: false,
         };
         while let Err(failure) = pump.attempt().await {
+            // Another pump may have reported a later checkpoint, and the nodes hold the log only for that one.
+            if matches!(failure, Failure::Lost(_)) && pump.failed_at != u64::MAX {
+                let Some(lane) = pump.task.claim().await else { return pump.task.stopped().await };
+                if lane.epoch == pump.lane.epoch && lane.index() > pump.lane.index() {
+                    lovebird_core::sometimes!("a pump continues at the checkpoint of another one");
+                    pump.lane.checkpoint = lane.checkpoint;
+                    continue;
+                }
+            }
             pump.fail(failure);
             let pause = pump.pause;
             pump.pause = PAUSE_MAX.min(pause * 2);
