@@ -113,8 +113,8 @@ impl Place {
     }
 
     /// The next records that a backup has carried for a lane, if any.
-    pub(crate) async fn carried(&self, next: NextCarried, read: Read) -> Result<Option<Piece>, String> {
-        let answered = self.registry().await?.query(Query::Carried(next), read).await;
+    pub(crate) async fn carried(&self, next: NextCarried) -> Result<Option<Piece>, String> {
+        let answered = self.registry().await?.query(Query::Carried(next), Read::Linearizable).await;
         let answer = answered.map_err(|error| error.to_string())?.answer;
         Ok(if let Answer::Carried(piece) = answer { Some(piece) } else { None })
     }

@@ -10,8 +10,8 @@ use futures_util::FutureExt;
 use lovebird_core::client::subscription::reader::{Item, RawRecord, Reader};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::position::Position;
+use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::Read;
 use tokio::sync::watch;
 
 use crate::backup::tails::{Carried, NextCarried};
@@ -94,6 +94,15 @@ impl Task {
             state: None,
         };
         while let Err(failure) = pump.attempt().await {
+            // Another pump may have reported a later checkpoint, and the nodes hold the log only for that one.
+            if matches!(failure, Failure::Lost(_)) && pump.failed_at != u64::MAX {
+                let Some(lane) = pump.task.claim().await else { return pump.task.stopped().await };
+                if lane.epoch == pump.lane.epoch && lane.index() > pump.lane.index() {
+                    lovebird_core::sometimes!("a pump continues at the checkpoint of another one");
+                    pump.lane.checkpoint = lane.checkpoint;
+                    continue;
+                }
+            }
             pump.fail(failure);
             let pause = pump.pause;
             pump.pause = PAUSE_MAX.min(pause * 2);
@@ -190,8 +199,7 @@ impl Pump {
         let (mut after, place) = (resumed, self.task.place.clone());
         loop {
             let (feed, group) = (self.task.feed.name.clone(), self.task.group);
-            let next = place
-                .carried(NextCarried { feed, group, after, records_max: self.limit }, Read::Linearizable);
+            let next = place.carried(NextCarried { feed, group, after, records_max: self.limit });
             let piece = self.task.unless_stopped(next).await.transpose().map_err(Failure::Unreadable)?;
             let Some(piece) = piece.flatten() else { return Ok(after != resumed) };
             let records = piece.records.into_iter().map(Carried::into_record);
@@ -229,7 +237,7 @@ impl Pump {
         }
         if after.is_none() && self.lane.start == Start::State {
             let Some((state, end)) = self.state().await? else { return Ok(()) };
-            self.pipe.deliver(state, end).await?;
+            self.pipe.deliver((self.task.feed.adapt)(state), end).await?;
             (after, self.starts_again) = (Some(end), false);
             self.advance(end);
         }
@@ -285,20 +293,29 @@ impl Pump {
                 break;
             }
         }
+        if planted::is(Bug::GapAfterBatch) {
+            reader.next_arrived();
+        }
         records
     }
 
-    async fn deliver(&mut self, mut records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
+    async fn deliver(&mut self, records: Vec<RawRecord>, end: Position) -> Result<(), Failure> {
         let count = records.len();
+        let mut input = (self.task.feed.adapt)(Input::Records(records));
+        if planted::is(Bug::CursorBeforeEffect) {
+            self.advance(end);
+        }
         // No checkpoint of a view outlasts its process. So its sink also stores the cursors of records without items.
-        while !records.is_empty() || self.task.feed.view.is_some() {
+        while let Input::Records(records) = &input
+            && (count > 0 || self.task.feed.view.is_some())
+        {
             self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
-            let Some((reached, rest)) = self.pipe.deliver(Input::Records(records), end).await? else { break };
+            let Some((reached, rest)) = self.pipe.deliver(input, end).await? else { break };
             self.advance(reached);
             if *self.task.stop.borrow() {
                 return Ok(());
             }
-            records = rest;
+            input = Input::Records(rest);
         }
         (self.limit, self.batch) = (self.limit.max(count * 2).min(self.task.feed.batch_records), None);
         self.advance(end);

@@ -12,7 +12,6 @@ use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
 use super::{FeedStatus, GroupProgress, Question, decode, encode};
-use crate::backup::tails::NextCarried;
 use crate::place::Place;
 use crate::registry::{Definition, Lane, Query, Registry};
 use crate::runner::board::Board;
@@ -73,18 +72,13 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
     registered.chain(others).collect()
 }
 
-async fn progress(
-    place: &Place,
-    feed: &FeedStatus,
-    group: u32,
-    lane: Lane,
-    backlog: Option<Backlog>,
-) -> GroupProgress {
+fn progress(group: u32, lane: Lane, backlog: Option<Backlog>, hold_bytes: u64) -> GroupProgress {
     // No pump notices this while the feed is paused, or its process is down.
     let needs_records = lane.checkpoint.is_some() || lane.now.is_some() || lane.start == Start::First;
-    let is_purged = needs_records
-        && backlog.is_some_and(|backlog| backlog.is_purged)
-        && !is_carried(place, feed, group, &lane).await;
+    // A lost feed still holds its cap. With a shorter log, `lane` may just be outdated, as on a node that has no registry yet.
+    // Or a backup has carried its records.
+    let is_purged =
+        needs_records && backlog.is_some_and(|backlog| backlog.is_purged && backlog.bytes >= hold_bytes);
     let (cursor, is_known_lost) =
         (lane.index(), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
     let purged = (is_purged && !is_known_lost)
@@ -108,13 +102,6 @@ async fn progress(
     }
 }
 
-/// Whether a backup has carried the records that a lane needs next.
-async fn is_carried(place: &Place, feed: &FeedStatus, group: u32, lane: &Lane) -> bool {
-    let next = NextCarried { feed: feed.name.clone(), group, after: lane.position(), records_max: 1 };
-    feed.kind != crate::Kind::View
-        && matches!(runtime::timeout(ASK_TIMEOUT, place.carried(next, Read::Stale)).await, Ok(Ok(Some(_))))
-}
-
 pub(crate) async fn answer(
     place: &Place,
     board: &Board,
@@ -135,12 +122,12 @@ pub(crate) async fn answer(
     }
     let (mut feeds, deadline) = (Vec::new(), Instant::now() + ASK_TIMEOUT);
     for Listed { status, lanes } in list(place, board, &registry, own) {
-        let (feed, source) = (&status, &status.source);
+        let (source, hold_bytes) = (&status.source, status.hold_bytes);
         let describe = |(group, lane): (u32, Lane)| async move {
             let backlog =
                 runtime::timeout(Instant::now().until(deadline), place.backlog(source, group, lane.index()))
                     .await;
-            progress(place, feed, group, lane, backlog.ok().and_then(Result::ok)).await
+            progress(group, lane, backlog.ok().and_then(Result::ok), hold_bytes)
         };
         let groups = stream::iter(lanes).map(describe).buffered(256).collect().await;
         feeds.push(FeedStatus { groups, ..status });
@@ -163,7 +150,7 @@ pub(crate) async fn publish_figures(node: &NodeAccess, place: &Place, board: &Bo
             };
             for (group, lane) in lanes.into_iter().filter(|(group, _)| is_mine(*group)) {
                 let backlog = node.backlog(first + group, lane.index());
-                let progress = progress(place, &status, group, lane, backlog).await;
+                let progress = progress(group, lane, backlog, status.hold_bytes);
                 figures.lag_records += progress.lag_records.unwrap_or(0);
                 figures.lag = figures.lag.max(progress.lag);
                 figures.held_bytes += progress.held_bytes;
