@@ -70,6 +70,7 @@ async fn begin() -> ExitCode {
     let outcome = match options.child {
         Some(Child::Node(node)) => systems::run_node(node).await,
         Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
+        Some(Child::Feed(feed)) => systems::feeds::run(feed).await,
         Some(Child::Echo(echo)) => limits::run_echo(echo).await,
         Some(Child::Probe(probe)) => limits::run_probe(probe).await,
         None => run(&options).await,
@@ -122,6 +123,9 @@ async fn run(options: &Options) -> Outcome<()> {
     }
     if options.wants(PartName::Groups) {
         report.add(parts::groups::measure(&dir.path().join("groups"), &scale, &options.rows).await?)?;
+    }
+    if options.wants(PartName::Feeds) {
+        report.add(parts::feeds::measure(&dir.path().join("feeds"), &scale, &options.feed_rows).await?)?;
     }
     report.end(options)?;
     // Closes the directory explicitly, so that an error is reported.

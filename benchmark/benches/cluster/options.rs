@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::limits::{EchoOptions, ProbeOptions};
+use crate::parts::feeds::FeedsRow;
 use crate::parts::groups::GroupsRow;
 use crate::scale::Scale;
 use crate::system::is_named;
+use crate::systems::feeds::FeedOptions;
 use crate::systems::{GroupNodeOptions, NodeOptions};
 
 /// A part of the benchmark that can be selected.
@@ -43,6 +45,8 @@ pub(crate) enum PartName {
     History,
     /// Many groups on one cluster.
     Groups,
+    /// Feeds, links, and readers that never read.
+    Feeds,
 }
 
 /// Measures a cluster of three nodes, compares it with other systems and with the machine's limits, and prints Markdown.
@@ -60,6 +64,10 @@ pub(crate) struct Options {
     /// Measures only these rows of the part `groups`, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) rows: Vec<GroupsRow>,
+
+    /// Measures only these rows of the part `feeds`, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) feed_rows: Vec<FeedsRow>,
 
     /// Measures only these systems, separated by commas. Use the first word of each name.
     #[arg(long, value_delimiter = ',')]
@@ -107,6 +115,10 @@ pub(crate) enum Child {
     /// A Lovebird node with many groups.
     #[command(hide = true)]
     GroupNode(GroupNodeOptions),
+
+    /// A feed in a process that is no node.
+    #[command(hide = true)]
+    Feed(FeedOptions),
 
     /// The echo process.
     #[command(hide = true)]

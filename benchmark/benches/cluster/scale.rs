@@ -36,7 +36,7 @@ pub(crate) struct Scale {
     pub(crate) many_groups: u32,
     /// Commands a second that a limited name may write.
     pub(crate) group_limit: u64,
-    /// Number of rows of the part `groups` that run at the same time. They mostly wait for elections, but disturb each other.
+    /// Number of rows of the parts `groups` and `feeds` that run at the same time. They mostly wait for elections, but disturb each other.
     pub(crate) rows_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
@@ -46,6 +46,30 @@ pub(crate) struct Scale {
     pub(crate) warm_up: Duration,
     /// Duration of each measurement in a round.
     pub(crate) slice: Duration,
+    pub(crate) feeds: FeedsScale,
+}
+
+/// The sizes of the part `feeds`.
+#[derive(Clone, Debug)]
+pub(crate) struct FeedsScale {
+    /// Number of records that a feed and a subscription read in each round.
+    pub(crate) read_records: u64,
+    /// Number of records that a link and a client write in each round.
+    pub(crate) link_records: u64,
+    /// The rate at which the delay of deliveries is measured.
+    pub(crate) writes_per_second: f64,
+    /// Number of subscribers that never read.
+    pub(crate) readers: usize,
+    /// The backlogs with which memory is measured, the smallest first.
+    pub(crate) backlogs_bytes: Vec<u64>,
+    /// Time for the pumps to follow an order, and for the nodes to finish earlier work.
+    pub(crate) rest: Duration,
+    /// Time for which idle feeds are watched. A subscription's slowest timer fires after 30 s.
+    pub(crate) idle: Duration,
+    /// Whether all groups must sleep before that time begins. A busy machine may keep waking them.
+    pub(crate) awaits_sleep: bool,
+    /// Batches are faster without a session, but then an election on a busy machine fails them.
+    pub(crate) batches_have_session: bool,
 }
 
 impl Scale {
@@ -73,6 +97,17 @@ impl Scale {
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
             slice: Duration::from_millis(700),
+            feeds: FeedsScale {
+                read_records: 3_000_000,
+                link_records: 500_000,
+                writes_per_second: 10_000.0,
+                readers: 100,
+                backlogs_bytes: vec![100_000_000, 1_000_000_000],
+                rest: Duration::from_millis(700),
+                idle: Duration::from_secs(35),
+                awaits_sleep: true,
+                batches_have_session: false,
+            },
         }
     }
 
@@ -100,6 +135,17 @@ impl Scale {
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
             slice: Duration::from_millis(100),
+            feeds: FeedsScale {
+                read_records: 2_000,
+                link_records: 2_000,
+                writes_per_second: 200.0,
+                readers: 3,
+                backlogs_bytes: vec![1_000_000],
+                rest: Duration::ZERO,
+                idle: Duration::from_millis(100),
+                awaits_sleep: false,
+                batches_have_session: true,
+            },
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The measured service. Like the other systems, the service stores values by key.
 
 use bytes::Bytes;
-use lovebird::{Context, StateMachine};
+use lovebird::{Context, Keyed, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Stores a value under a key.
@@ -9,6 +9,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Put {
     pub(crate) key: u32,
     pub(crate) value: Bytes,
+}
+
+/// A link needs this. Its target has only one group, so all commands have the same key.
+impl Keyed for Put {
+    fn key(&self) -> &[u8] {
+        &[]
+    }
 }
 
 /// The highest possible key. Callers count their keys from 0.

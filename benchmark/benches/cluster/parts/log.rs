@@ -22,10 +22,10 @@ use crate::system::{Outcome, System, Target};
 use crate::systems::{Lovebird, Settings};
 
 /// Records per batch.
-const BATCH: u64 = 1_000;
+pub(super) const BATCH: u64 = 1_000;
 
 /// Number of the producer's batches in flight.
-const IN_FLIGHT: usize = 8;
+pub(super) const IN_FLIGHT: usize = 8;
 
 /// Goals for the producer and for each reader, in records per second.
 const APPEND_GOAL: f64 = 1_000_000.0;

@@ -4,6 +4,7 @@ mod goals;
 
 pub(crate) mod connections;
 pub(crate) mod failover;
+pub(crate) mod feeds;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod limits;
@@ -28,4 +29,17 @@ pub(crate) struct Part {
     pub(crate) goals: Vec<Goal>,
     /// The values of the tables in full precision.
     pub(crate) figures: Value,
+}
+
+impl Part {
+    /// Joins the results of a part's rows.
+    fn of_rows(name: &'static str, rows: Vec<Part>) -> Part {
+        let mut all = Part { name, tables: Vec::new(), goals: Vec::new(), figures: serde_json::json!({}) };
+        for row in rows {
+            all.tables.extend(row.tables);
+            all.goals.extend(row.goals);
+            all.figures[row.name] = row.figures;
+        }
+        all
+    }
 }

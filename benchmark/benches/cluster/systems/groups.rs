@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lovebird::{
     Change, GroupClient, GroupId, GroupsReport, NodeBuilder, NodeId, Operator, Read, ReplicaActivity,
-    ReplicaStatus, Role, Standing,
+    ReplicaStatus, Role, Service, Standing,
 };
 
-use super::until_input_ends;
+use super::{feeds, until_input_ends};
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 
-const CLUSTER: &str = "benchmark";
+pub(super) const CLUSTER: &str = "benchmark";
 
 /// The name that every cluster has.
 pub(crate) const VALUES: &str = "values";
@@ -44,6 +44,9 @@ pub(crate) struct GroupNodeOptions {
     /// Number of groups of the name `values`.
     #[arg(long)]
     groups: u32,
+    /// The names of the feeds.
+    #[arg(long = "feed")]
+    feeds: Vec<String>,
 }
 
 /// Three nodes or more. Each group is on three of them.
@@ -51,6 +54,7 @@ pub(crate) struct GroupNodeOptions {
 pub(crate) struct GroupCluster {
     dir: PathBuf,
     groups: u32,
+    feeds: Vec<String>,
     addresses: Vec<String>,
     /// The running nodes.
     nodes: BTreeMap<NodeId, Process>,
@@ -59,9 +63,16 @@ pub(crate) struct GroupCluster {
 impl GroupCluster {
     /// Starts three nodes below `dir`, and waits until each group has its planned leader.
     pub(crate) async fn start(dir: &Path, groups: u32) -> Outcome<Self> {
+        Self::start_with_feeds(dir, groups, &[]).await
+    }
+
+    /// Like [`GroupCluster::start`], with the [`feeds`] of these names on each node.
+    pub(crate) async fn start_with_feeds(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
+        let feeds = feeds.iter().map(ToString::to_string).collect();
         let addresses = free_ports::<{ FOUNDERS as usize }>()?.map(address).to_vec();
-        let mut cluster = GroupCluster { dir: dir.to_owned(), groups, addresses, nodes: BTreeMap::new() };
+        let mut cluster =
+            GroupCluster { dir: dir.to_owned(), groups, feeds, addresses, nodes: BTreeMap::new() };
         (1..=FOUNDERS).try_for_each(|id| cluster.start_node(id))?;
         cluster.settle().await?;
         Ok(cluster)
@@ -73,6 +84,7 @@ impl GroupCluster {
         command.args(["group-node", "--id", &id.to_string(), "--groups", &self.groups.to_string()]);
         command.arg("--data").arg(self.dir.join(id.to_string()));
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
+        command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
         self.nodes.insert(id, Process::start(&format!("node {id}"), command, &self.log(id))?);
         Ok(())
     }
@@ -102,6 +114,16 @@ impl GroupCluster {
     pub(crate) fn operator(&self) -> Operator {
         let running = self.nodes.keys().map(|id| &self.addresses[*id as usize - 1]);
         lovebird::operate(running).with_timeout(WAIT_MAX)
+    }
+
+    /// A new client of the groups of `name`.
+    pub(crate) async fn client<S: Service>(&self, name: &str) -> Outcome<GroupClient<S>> {
+        connect(&self.addresses, name).await
+    }
+
+    /// The directory with the data of all nodes.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// The addresses of all nodes.
@@ -141,6 +163,10 @@ impl GroupCluster {
         let sleeps = |replica: &ReplicaStatus| replica.activity == ReplicaActivity::Asleep;
         self.until("all groups sleep", |reports| reports.iter().flat_map(replicas).all(sleeps)).await
     }
+}
+
+async fn connect<S: Service>(addresses: &[String], name: &str) -> Outcome<GroupClient<S>> {
+    Ok(lovebird::connect_groups(CLUSTER, addresses, name).await?.with_timeout(WAIT_MAX))
 }
 
 fn address(port: u16) -> String {
@@ -195,7 +221,7 @@ pub(crate) struct GroupHandle(pub(crate) GroupClient<Values>);
 
 impl GroupHandle {
     pub(crate) async fn connect(addresses: &[String], name: &str) -> Outcome<Self> {
-        Ok(GroupHandle(lovebird::connect_groups(CLUSTER, addresses, name).await?.with_timeout(WAIT_MAX)))
+        connect(addresses, name).await.map(GroupHandle)
     }
 }
 
@@ -220,7 +246,9 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
         .cluster(CLUSTER)
         .id(options.id)
         .listen(options.addresses[usize::try_from(options.id - 1)?].clone())
-        .data_dir(options.data);
+        .data_dir(options.data.clone());
+    let dir = options.data.parent().ok_or("the data directory has no parent")?;
+    builder = options.feeds.iter().fold(builder, |builder, name| feeds::add(builder, name, dir, options.id));
     if options.id > FOUNDERS {
         builder = builder.join(founders);
     } else {

@@ -2,6 +2,7 @@
 
 mod lovebird;
 mod groups;
+pub(crate) mod feeds;
 
 // The other measured systems, and the code that starts their processes.
 #[cfg(feature = "peers")]

@@ -41,8 +41,6 @@ pub(crate) enum GroupsRow {
 
 /// Measures these rows, or all rows if `rows` is empty.
 pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Outcome<Part> {
-    let mut all =
-        Part { name: "groups", tables: Vec::new(), goals: Vec::new(), figures: serde_json::json!({}) };
     let wanted = GroupsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
     let parts = stream::iter(wanted).map(|row| async move {
         eprintln!("groups: {row:?}");
@@ -56,12 +54,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Ou
         };
         part.map_err(|error| format!("groups, {row:?}: {error}"))
     });
-    for part in parts.buffered(scale.rows_at_once).try_collect::<Vec<Part>>().await? {
-        all.tables.extend(part.tables);
-        all.goals.extend(part.goals);
-        all.figures[part.name] = part.figures;
-    }
-    Ok(all)
+    Ok(Part::of_rows("groups", parts.buffered(scale.rows_at_once).try_collect().await?))
 }
 
 /// Writes `value` to the group with this number. Returns the log index.
