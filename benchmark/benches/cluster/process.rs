@@ -1,11 +1,15 @@
 //! Starts processes, measures them from outside, and ends them.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
+
+use lovebird_benchmark::lock;
 
 use crate::system::Outcome;
 
@@ -69,14 +73,21 @@ impl Drop for Process {
     }
 }
 
-/// Finds `N` different ports that are free on the loopback interface at the moment.
+/// Finds `N` different ports that are free on the loopback interface at the moment. Never returns a port twice, because a
+/// node of another cluster may be about to bind it.
 pub(crate) fn free_ports<const N: usize>() -> Outcome<[u16; N]> {
+    static RETURNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut ports = [0; N];
     let mut held = Vec::with_capacity(N);
     for port in &mut ports {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        *port = listener.local_addr()?.port();
-        held.push(listener);
+        loop {
+            let listener = TcpListener::bind("127.0.0.1:0")?;
+            *port = listener.local_addr()?.port();
+            held.push(listener);
+            if lock(&RETURNED).insert(*port) {
+                break;
+            }
+        }
     }
     Ok(ports)
 }
