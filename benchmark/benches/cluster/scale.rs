@@ -60,6 +60,8 @@ pub(crate) struct FeedsScale {
     pub(crate) writes_per_second: f64,
     /// Number of subscribers that never read.
     pub(crate) readers: usize,
+    /// Number of writes after which their buffers are full: twice the window of a stream.
+    pub(crate) filling_writes: f64,
     /// The backlogs with which memory is measured, the smallest first.
     pub(crate) backlogs_bytes: Vec<u64>,
     /// Time for the pumps to follow an order, and for the nodes to finish earlier work.
@@ -102,6 +104,7 @@ impl Scale {
                 link_records: 500_000,
                 writes_per_second: 10_000.0,
                 readers: 100,
+                filling_writes: 80_000.0,
                 backlogs_bytes: vec![100_000_000, 1_000_000_000],
                 rest: Duration::from_millis(700),
                 idle: Duration::from_secs(35),
@@ -130,7 +133,7 @@ impl Scale {
             more_groups: 4,
             many_groups: 6,
             group_limit: 50,
-            rows_at_once: 5,
+            rows_at_once: 7,
             idle: Duration::from_millis(300),
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
@@ -140,6 +143,7 @@ impl Scale {
                 link_records: 2_000,
                 writes_per_second: 200.0,
                 readers: 3,
+                filling_writes: 0.0,
                 backlogs_bytes: vec![1_000_000],
                 rest: Duration::ZERO,
                 idle: Duration::from_millis(100),

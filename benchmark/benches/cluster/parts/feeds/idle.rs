@@ -65,7 +65,6 @@ async fn watch(dir: &Path, outside: Option<&str>, scale: &Scale) -> Outcome<Acti
             let awake = replicas(&report).filter(|replica| replica.activity != ReplicaActivity::Asleep);
             woken.extend(awake.map(|replica| replica.group));
         }
-        // A group that wakes stays awake far longer than this.
         tokio::time::sleep(5 * control::POLL_INTERVAL).await;
     }
     // A node that has died writes nothing either.

@@ -34,6 +34,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         direct.push(rate);
 
         let values = source.append(count, VALUE_BYTES, scale).await?;
+        tokio::time::sleep(scale.feeds.rest).await;
         control::resume(&cluster, LINK).await?;
         linked.push(watch(&target, expected.records, count).await?);
         expected.extend(values);

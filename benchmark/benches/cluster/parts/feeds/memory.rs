@@ -46,7 +46,11 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     };
     let goal = |what: &str, of: fn(&Peaks) -> u64| Goal {
         figure: format!("{what}, backlog of {}", backlogs.join(" and ")),
-        goal: format!("the same, and under {}", mebibytes(BYTES_MAX as f64)),
+        goal: format!(
+            "the same within {}, and under {}",
+            mebibytes(NOISE_BYTES as f64),
+            mebibytes(BYTES_MAX as f64)
+        ),
         measured: list(of),
         met: all.iter().all(|peaks| of(peaks) < BYTES_MAX.min(of(&all[0]) + NOISE_BYTES)),
     };

@@ -4,6 +4,7 @@
 //! subscribe has a figure of its own.
 
 use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use lovebird::{Client, Subscription};
@@ -36,11 +37,18 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let first_term = term(&system).await?;
     let (mut alone, mut filling, mut full) = (Vec::new(), Vec::new(), Vec::new());
     // The goal is close to 1, so this row needs more rounds than the others.
-    for _ in 1..2 * scale.rounds {
+    for _ in 2..3 * scale.rounds {
         alone.push(write(scale.warm_up).await?);
-        let _readers = try_join_all((0..scale.feeds.readers).map(|_| subscribe(&system, leader))).await?;
-        filling.push(write(std::time::Duration::ZERO).await?);
+        let readers = try_join_all((0..scale.feeds.readers).map(|_| subscribe(&system, leader))).await?;
+        let mut rates = vec![write(Duration::ZERO).await?];
+        while rates.iter().sum::<f64>() * scale.slice.as_secs_f64() < scale.feeds.filling_writes {
+            rates.push(write(Duration::ZERO).await?);
+        }
+        filling.push(rates);
         full.push(write(scale.warm_up).await?);
+        // Freeing the buffers must not slow down the writes without readers.
+        drop(readers);
+        write(Duration::ZERO).await?;
     }
     let elections = term(&system).await?.saturating_sub(first_term);
 
@@ -55,7 +63,7 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         )
     };
     let goals = vec![
-        goal("while their buffers fill", &filling),
+        goal("while their buffers fill", &filling.iter().map(|rates| rates[0]).collect::<Vec<_>>()),
         goal("afterwards", &full),
         Goal {
             figure: format!("elections {beside}"),
