@@ -101,7 +101,7 @@ fn saved_plans_pass() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept");
     let scenarios = all();
     for (path, saved) in SavedPlan::all(&folder).unwrap() {
-        let named = |scenario: &&Scenario| scenario.name() == saved.plan.scenario;
+        let named = |scenario: &&Scenario| scenario.name() == saved.plan.scenario_name();
         let scenario = scenarios.iter().find(named).unwrap_or_else(|| panic!("{}", path.display()));
         let outcome = scenario.plan(saved.plan.clone()).run();
         assert!(outcome.broken().is_none(), "{}: {}\n{outcome}", path.display(), saved.description);
