@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use lovebird_core::client::ClientOptions;
+use lovebird_core::client::operator::Operator;
 use lovebird_core::error::StartError;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::groups::{GroupDefinition, Hosting};
@@ -123,8 +124,15 @@ impl Plan {
             if let Some(reason) = self.check().err().or(has_no_address) {
                 return StartError::Config(reason);
             }
-            self.run(Arc::new(Place::outside(transport, addresses, options)), Arc::default()).await;
-            std::future::pending().await
+            let nodes = Operator::over(&*transport, addresses.clone());
+            loop {
+                let place = Arc::new(Place::outside(transport.clone(), addresses.clone(), options));
+                tokio::select! {
+                    biased;
+                    () = until_replaced(&nodes) => tracing::warn!("the cluster was restored or formed anew: the feeds start again from its cursors"),
+                    () = self.run(place, Arc::default()).then(|()| std::future::pending()) => {}
+                }
+            }
         })
     }
 
@@ -188,6 +196,21 @@ impl Plan {
             }
         }
         join_all(jobs).await;
+    }
+}
+
+/// Returns when only another cluster answers than the one that has answered first.
+async fn until_replaced(nodes: &Operator) {
+    let mut first = None;
+    loop {
+        let clusters =
+            nodes.statuses().await.into_iter().filter_map(|(_, status)| Some(status.ok()?.cluster));
+        let met: Vec<_> =
+            clusters.filter(|cluster| cluster.key != 0).map(|cluster| (cluster.id, cluster.key)).collect();
+        if met.first().is_some_and(|one| !met.contains(first.get_or_insert(*one))) {
+            return;
+        }
+        runtime::sleep(POLL_INTERVAL * if first.is_some() { 5 } else { 1 }).await;
     }
 }
 

@@ -146,7 +146,7 @@ async fn feeds_that_stay_behind_through_two_restores_miss_nothing() {
         node.shutdown().await;
         node = site.restore(&backup, data).await;
         node.client().with_timeout(LONG).propose(sell([number])).await.unwrap();
-        until_feed(&site.operator(), "to-b", 0, |at| at.lag_records.is_some() && !at.is_lost).await;
+        until_feed(&site.operator(), "to-b", 0, |at| !at.lag.is_zero() && !at.is_lost).await;
     }
     site.report.refuse(|_| false);
     for feed in ["to-b", "report"] {
@@ -177,6 +177,33 @@ async fn a_backup_warns_of_a_circle_that_another_process_closes() {
     );
     FeedOperator::new(&site.operator()).pause("back").await.unwrap();
     site.backup();
+    process.abort();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_process_that_outlives_a_restore_continues_from_the_restored_cursor() {
+    let (site, mails) = (Site::new(), Ledger::new());
+    let node = site.builder("data").start().await.unwrap();
+    let feed = mails.at_least_once("mail", sales(FIRST));
+    let process = tokio::spawn(lovebird::feeds::run_tls(
+        site.certificates.tls("client-app"),
+        [site.address.clone()],
+        [feed],
+    ));
+    let mail = async |node: &Node<Shop>, number| {
+        let end = node.client().with_timeout(LONG).propose(sell([number])).await.unwrap().index;
+        until_feed(&site.operator(), "mail", 0, |at| at.cursor == end && !at.is_stopped).await;
+    };
+    mail(&node, 1).await;
+    let backup = site.backup();
+    mail(&node, 2).await;
+    mail(&node, 3).await;
+    node.shutdown().await;
+    let node = site.restore(&backup, "restored").await;
+    mail(&node, 4).await;
+    assert_eq!(mails.first(), [1, 2, 3, 4]);
     process.abort();
     node.shutdown().await;
 }

@@ -17,7 +17,7 @@ use futures_util::future::{BoxFuture, join_all};
 use crate::client::nodes::{KnownNode, NameCheck, Nodes, discover};
 use crate::client::{ClientOptions, Core};
 use crate::error::GroupsError;
-use crate::format::directory::Directory;
+use crate::format::directory::{Directory, FEEDS_NAME};
 use crate::format::identity::{ClusterId, GroupId, NodeId};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, lock};
@@ -232,8 +232,12 @@ impl NameCheck for Routes {
             }
             let request = GroupsRequest { cluster: self.nodes.cluster, ..GroupsRequest::default() };
             let directory = node.groups(request).await?.directory.unwrap_or_default();
+            // The cursors that a process reports count the records of one cluster. They would overwrite those of a restored one.
+            let is_other =
+                |(id, key)| id != cluster.id || (key != cluster.key && key != 0 && cluster.key != 0);
+            let is_bound = self.name == FEEDS_NAME && checked.is_some_and(is_other);
             match directory.names.get(&self.name) {
-                Some(name) if name.groups() == self.groups => {
+                Some(name) if name.groups() == self.groups && !is_bound => {
                     (*checked, *lock(&self.directory)) =
                         (Some((cluster.id, cluster.key)), Arc::new(directory));
                     Ok(())
