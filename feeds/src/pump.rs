@@ -370,7 +370,7 @@ impl Pump {
             }
             (Failure::Refused(reason) | Failure::Unreadable(reason), _) => (reason, None, false),
         };
-        let failed_at = if is_lost { u64::MAX } else { self.batch.map_or(0, |(first, _)| first) };
+        let failed_at = if is_lost { u64::MAX } else { self.batch.map_or(0, |(_, last)| last) };
         (self.failed_at, self.limit) = (failed_at, if self.batch.is_some() { 1 } else { self.limit });
         let text: String =
             text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
@@ -397,7 +397,7 @@ impl Pump {
 }
 
 /// Names the group, because a reset of the other groups would repeat or skip their records, too.
-pub(crate) fn advice_for_lost(feed: &str, group: u32) -> String {
+fn advice_for_lost(feed: &str, group: u32) -> String {
     format!("`lovebird feeds reset {feed} --group {group} --from now` (or `state`) begins it again")
 }
 

@@ -189,11 +189,9 @@ pub(crate) enum Command {
         id: u64,
         order: Order,
     },
-    /// A reset to [`Start::Now`], with the end of each source group's log. New in version 2.
-    ResetToEnds {
+    /// Gives the ends of the source's logs to the lanes that begin [now](Start::Now), unless a pump has done so. New in version 2.
+    Ends {
         feed: String,
-        id: u64,
-        group: Option<u32>,
         ends: Vec<(u32, Position)>,
     },
 }
@@ -301,6 +299,12 @@ impl Entry {
         Ok(())
     }
 
+    fn begin(&mut self, group: u32, now: Position) -> &mut Lane {
+        let lane = self.lanes.entry(group).or_insert_with(|| self.unbegun.clone());
+        lane.now = lane.now.or((lane.start == Start::Now).then_some(now));
+        lane
+    }
+
     fn begun(&mut self, name: &str, group: u32) -> Result<&mut Lane, String> {
         self.lanes.get_mut(&group).ok_or_else(|| format!("{name} has not begun in a group {group}"))
     }
@@ -351,12 +355,12 @@ impl Registry {
         if entry.mode != Mode::Running {
             return Ok(None);
         }
-        let lane = entry.lanes.entry(group).or_insert_with(|| entry.unbegun.clone());
-        (lane.node, lane.now) = (node, lane.now.or((lane.start == Start::Now).then_some(now)));
+        let lane = entry.begin(group, now);
+        lane.node = node;
         Ok(Some(lane.clone()))
     }
 
-    fn order(&mut self, name: &str, id: u64, order: Order, ends: &[(u32, Position)]) -> Result<(), String> {
+    fn order(&mut self, name: &str, id: u64, order: Order) -> Result<(), String> {
         let Some(entry) = self.feeds.get_mut(name) else {
             return Err(format!(
                 "there is no feed {name:?} that takes orders; there are {:?}",
@@ -365,9 +369,6 @@ impl Registry {
         };
         if entry.last_order != id {
             entry.obey(name, order, self.stamp)?;
-            for (group, end) in ends {
-                entry.lanes.entry(*group).or_insert_with(|| entry.unbegun.clone()).now = Some(*end);
-            }
             (entry.last_order, entry.revision) = (id, self.stamp);
         }
         Ok(())
@@ -384,7 +385,7 @@ impl StateMachine for Registry {
     const VERSION: u32 = 2;
 
     fn version_needed(command: &Command) -> u32 {
-        if matches!(command, Command::ResetToEnds { .. }) { 2 } else { 1 }
+        if matches!(command, Command::Ends { .. }) { 2 } else { 1 }
     }
 
     fn apply(&mut self, context: &Context, command: Command) -> Self::Reply {
@@ -392,10 +393,10 @@ impl StateMachine for Registry {
         self.stamp = (time.as_nanos() as u64).max(self.stamp + 1);
         match command {
             Command::Claim(claim) => return self.claim(claim, context.version()),
-            Command::Order { feed, id, order } => self.order(&feed, id, order, &[])?,
-            Command::ResetToEnds { feed, id, group, ends } => {
-                self.order(&feed, id, Order::Reset { group, start: Start::Now }, &ends)?
-            }
+            Command::Order { feed, id, order } => self.order(&feed, id, order)?,
+            Command::Ends { feed, ends } => self.feeds.get_mut(&feed).into_iter().for_each(|entry| {
+                ends.iter().for_each(|(group, end)| _ = entry.begin(*group, *end));
+            }),
             Command::Reports(reports) => {
                 for (feed, group, report) in reports {
                     let lane = self.feeds.get_mut(&feed).and_then(|entry| entry.lanes.get_mut(&group));

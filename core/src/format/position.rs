@@ -51,7 +51,9 @@ impl Position {
         mix(mix(self.index) ^ self.log)
     }
 
-    pub(crate) fn time_ns(self) -> u64 {
+    /// See [`Position::new`].
+    #[doc(hidden)]
+    pub fn time_ns(self) -> u64 {
         self.time_ns
     }
 }

@@ -83,12 +83,20 @@ fn progress(group: u32, lane: Lane, backlog: Option<Backlog>, hold_bytes: u64) -
         (lane.index(), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
     let purged = (is_purged && !is_known_lost)
         .then(|| format!("the feed is lost: the log no longer has record {}", cursor + 1));
+    // The log does not know the age of a purged or carried record. It is at most that of the cursor.
+    let cursor_ns = lane
+        .position()
+        .map(|at| at.time_ns())
+        .filter(|time| *time > 0 && backlog.is_some_and(|log| log.is_purged));
+    let age_ns = cursor_ns
+        .map(|time| runtime::unix_time().saturating_sub(time))
+        .or(backlog.and_then(|log| log.age_ns));
     GroupProgress {
         group,
         node: lane.node,
         cursor,
         lag_records: backlog.map(|backlog| backlog.end.index().saturating_sub(cursor)),
-        lag: Duration::from_nanos(backlog.and_then(|backlog| backlog.age_ns).unwrap_or(0)),
+        lag: Duration::from_nanos(age_ns.unwrap_or(0)),
         held_bytes: backlog.map_or(0, |backlog| backlog.bytes),
         is_stopped: is_purged || lane.trouble.is_some(),
         is_lost: is_purged || is_known_lost,

@@ -5,12 +5,14 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use lovebird_core::error::ProposeError;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::ports::extension::Backlog;
+use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Read;
 
 use super::{Change, decode, encode};
 use crate::Start;
 use crate::place::Place;
 use crate::registry::{Command, Order, Query};
+use crate::runner::POLL_INTERVAL;
 
 /// A reset asks so many groups at the same time.
 const GROUPS_AT_ONCE: usize = 32;
@@ -24,29 +26,28 @@ pub(crate) async fn obey(place: &Place, change: &[u8]) -> Result<Bytes, String> 
     }
     tracing::info!(feed, ?order, "an operator changes a feed");
     let registry = place.registry().await?;
-    match order {
-        // Such a reset would destroy the cursors, and leave the feed lost.
-        Order::Reset { group, start: Start::First } => {
-            if let Some((group, _)) = logs(place, &feed, group).await?.iter().find(|(_, log)| log.is_purged) {
-                return refuse(&format!(
-                    "the log of group {group} no longer has its first record: begin {feed} now, or with a state"
-                ));
-            }
-        }
-        Order::Reset { group, start: Start::Now } => {
-            let ends =
-                logs(place, &feed, group).await?.into_iter().map(|(group, log)| (group, log.end)).collect();
-            match registry.propose(Command::ResetToEnds { feed: feed.clone(), id, group, ends }).await {
-                Ok(committed) => return Ok(encode(&committed.reply.map(drop))),
-                // During an upgrade, the registry has version 1. Then the next pump chooses the position.
-                Err(error @ ProposeError::NotCommitted { .. }) if !error.is_retryable() => {}
-                Err(error) => return Err(error.to_string()),
-            }
-        }
-        _ => {}
+    // Such a reset would destroy the cursors, and leave the feed lost.
+    if let Order::Reset { group, start: Start::First } = order
+        && let Some((group, _)) = logs(place, &feed, group).await?.iter().find(|(_, log)| log.is_purged)
+    {
+        return refuse(&format!(
+            "the log of group {group} no longer has its first record: begin {feed} now, or with a state"
+        ));
     }
-    let committed = registry.propose(Command::Order { feed, id, order }).await;
-    Ok(encode(&committed.map_err(|error| error.to_string())?.reply.map(drop)))
+    let committed = registry.propose(Command::Order { feed: feed.clone(), id, order }).await;
+    let reply = committed.map_err(|error| error.to_string())?.reply.map(drop);
+    if let (Ok(()), Order::Reset { group, start: Start::Now }) = (&reply, order) {
+        // "Now" must come after the last delivery of the old pumps, and before this call returns, even if no new pump starts.
+        runtime::sleep(5 * POLL_INTERVAL).await;
+        let ends =
+            logs(place, &feed, group).await?.into_iter().map(|(group, log)| (group, log.end)).collect();
+        match registry.propose(Command::Ends { feed, ends }).await {
+            // During an upgrade, the registry has version 1. Then only the pumps choose.
+            Err(error @ ProposeError::NotCommitted { .. }) if !error.is_retryable() => {}
+            stored => _ = stored.map_err(|error| error.to_string())?,
+        }
+    }
+    Ok(encode(&reply))
 }
 
 /// The logs that a feed reads, or one of them, with all acknowledged commands. The registry refuses an unknown feed or group later.

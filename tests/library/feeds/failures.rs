@@ -202,7 +202,7 @@ async fn a_call_that_blocks_for_good_stops_only_its_group_and_can_be_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reset_to_now_leaves_out_no_record_after_its_call() {
+async fn a_reset_to_now_leaves_out_no_record_after_its_call_and_repeats_none() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
     let cluster = Cluster::new(3, |_| Shop::default())
@@ -219,6 +219,20 @@ async fn a_reset_to_now_leaves_out_no_record_after_its_call() {
     feeds.resume("report").await.unwrap();
     cluster.feeds_delivered().await;
     assert_eq!(ledger.first(), [2]);
+
+    let writer = async {
+        for number in 3..200 {
+            cluster.client().propose(sell([number])).await.unwrap();
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::join!(feeds.reset("report", None, Start::Now), writer).0.unwrap();
+    cluster.feeds_delivered().await;
+    let numbers = ledger.first();
+    assert!(
+        numbers.is_sorted_by(|a, b| a < b) && numbers.ends_with(&Vec::from_iter(150..200)),
+        "{numbers:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
