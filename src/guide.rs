@@ -33,6 +33,7 @@ macro_rules! page {
             "[connection-limits]: mod@crate::limits\n",
             "[audit]: crate::guide#other-pages\n",
             "[benchmarks]: crate::guide#other-pages\n",
+            "[backups]: crate::guide#other-pages\n",
             "[guarantees]: crate::guide#other-pages\n",
             "[operate-groups]: crate::guide#other-pages\n",
             "[operations]: crate::guide#other-pages\n",

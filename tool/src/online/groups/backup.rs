@@ -1,7 +1,7 @@
 //! Fills a [`BackupFolder`] with the snapshots of all groups.
 //!
 //! The directory comes first, and the list of groups is taken after that. So the backup has a file for each group that its directory
-//! names. The other groups follow in the stages that [feeds](lovebird_feeds::backup) need. A group that fails does not hold up the others
+//! names. The other groups follow in the stages that `lovebird_feeds::backup` needs. A group that fails does not hold up the others
 //! of its stage, and is tried again in the next round.
 
 use std::time::Duration;
