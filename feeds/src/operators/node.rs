@@ -56,8 +56,8 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
         });
         // A feed of another process has no node.
         if feed.lanes.iter().any(|(_, lane)| lane.node.is_some()) && own.iter().all(|own| own.name != *name) {
-            let advice = format!("deploy it again, or end its hold with `lovebird feeds remove {name}`");
-            feed.status.error = Some(format!("this node's program lacks the feed: {advice}"));
+            let advice = format!("deploy it there. If the feed is gone for good, end its hold with `lovebird feeds remove {name}`");
+            feed.status.error = Some(format!("the program of node {} lacks the feed: {advice}", place.id().unwrap_or_default()));
         }
         feed
     });

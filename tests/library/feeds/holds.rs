@@ -208,7 +208,7 @@ async fn a_build_that_lacks_the_feed_says_so_and_holds_its_log() {
         write(&cluster.client(), numbers).await;
     }
     let error = FeedOperator::new(&cluster.operator()).status().await.unwrap().remove(0).error;
-    assert!(error.unwrap().starts_with("this node's program lacks the feed"));
+    assert!(error.unwrap().starts_with("the program of node 1 lacks the feed"));
     cluster.kill(1).await;
     cluster.feeds = feeds;
     cluster.restart(1).await;
