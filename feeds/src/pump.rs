@@ -247,6 +247,9 @@ impl Pump {
         connected?;
         if after.is_some_and(|position| reader.is_from_before_restore(position)) {
             self.enter_restored_log(position_of(&reader)?).await?;
+        } else if let Some(position) = after.filter(|position| Some(*position) != self.lane.position()) {
+            // The sink has a batch that no pump has reported. No further record may come to do that.
+            self.advance(position);
         }
         while let Some(Item::Record(first)) = self.next(&mut reader).await? {
             let records = self.gather(first, &mut reader);

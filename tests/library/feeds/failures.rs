@@ -280,3 +280,17 @@ async fn a_pause_stops_a_function_within_a_large_batch_and_repeats_nothing() {
     cluster.feeds_delivered().await;
     assert_eq!(*mails.lock().unwrap(), Vec::from_iter(0..900));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_shows_no_lag_if_its_last_batch_was_stored_without_an_answer() {
+    let ledger = Ledger::new();
+    ledger.stored().after = Some(Box::new(|_| Err("the line broke".into())));
+    let sink = ledger.clone();
+    let cluster = Cluster::new(1, |_| Shop::default())
+        .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()))
+        .started()
+        .await;
+    cluster.client().propose(sell([1])).await.unwrap();
+    until_feed(&cluster.operator(), "report", 0, |at| at.cursor == 1 && !at.is_stopped).await;
+    assert_eq!(ledger.first(), [1]);
+}
