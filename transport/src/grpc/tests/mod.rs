@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -61,8 +62,14 @@ impl Sockets {
 #[async_trait]
 impl Fixture for Sockets {
     async fn start(&mut self, endpoint: Arc<dyn Endpoint>) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        self.serve(listener, endpoint)
+        // The system never gives out these ports by itself. So no other test takes the port of a stopped server.
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        loop {
+            let port = 10_000 + (std::process::id() * 97 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
+            if let Ok(listener) = TcpListener::bind(("127.0.0.1", port as u16)).await {
+                return self.serve(listener, endpoint);
+            }
+        }
     }
 
     async fn stop(&mut self, address: &str) {
