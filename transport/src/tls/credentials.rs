@@ -42,7 +42,9 @@ impl Files {
         };
         let provider = Arc::new(ring::default_provider());
         let mut roots = RootCertStore::empty();
-        for ca in read_certificates(&self.ca)? {
+        let authorities = read_certificates(&self.ca)?;
+        let first_ca_expiry_s = authorities.iter().filter_map(expiry_s).min().unwrap_or(u64::MAX);
+        for ca in authorities {
             roots.add(ca).map_err(|error| unusable(&self.ca, error))?;
         }
         let chain = read_certificates(&self.certificate)?;
@@ -70,6 +72,8 @@ impl Files {
             .with_cert_resolver(own.clone());
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.send_tls13_tickets = 0;
+        // TLS does not check the dates of a CA, and refusing it here would stop a working cluster. So an old CA causes the warning.
+        let expiry_s = expiry_s.min(first_ca_expiry_s);
         let credentials = Credentials { owner, expiry_s, provider, own, server: Arc::new(server), roots };
         // If this node would refuse its own certificate, so would its peers.
         if credentials.owner.caller.role == CallerRole::Node {
