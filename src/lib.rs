@@ -114,7 +114,7 @@ pub use limits::Limits;
 pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
 pub use lovebird_core::client::subscription::{Event, Logged, Output, Outputs, Subscription};
 pub use lovebird_core::client::{
-    Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed,
+    Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed, OnceKey,
 };
 pub use lovebird_core::error::{
     Cause, GroupsError, ProposeError, QueryError, StartError, Stopped, SubscribeError,

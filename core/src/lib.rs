@@ -17,7 +17,8 @@
 //! | `raft` | the adapters for openraft; log time; taking, fetching and receiving snapshots |
 //! | `members` | changes of the members and of the versions, and handing over leadership |
 //! | [`formation`] | how nodes form a cluster, and the checks before a node may take part |
-//! | `audit` | replicas compare their replies and events, and a replica that a majority outvotes stops |
+//! | `repair` | mends damaged files with copies from the other nodes |
+//! | `audit` | replicas compare their replies and events, and replays judge a difference |
 //! | `instance` | one group as it runs on one node: builds its parts, supervises them, and ends them |
 //! | [`groups`] | many groups on one node: the directory, moves, pulses and sleep |
 //! | [`node`] | the handle of a node. Opens and stops its instances, answers its calls, and takes its samples |
@@ -91,6 +92,8 @@ pub mod history;
 mod raft;
 mod members;
 pub mod formation;
+#[doc(hidden)]
+pub mod repair;
 mod audit;
 mod instance;
 pub mod groups;

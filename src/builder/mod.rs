@@ -4,9 +4,10 @@ mod checks;
 mod feeds;
 mod groups;
 mod history;
+mod repair;
 mod storage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::node::access::Extras;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::Hosting;
 use lovebird_core::node::{Node, Options, Parts};
@@ -24,8 +26,10 @@ use lovebird_core::ports::access::{Action, Authorizer, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Endpoint, Health};
+use lovebird_core::repair::Repairs;
 use lovebird_core::service::{Model, Service};
 use lovebird_feeds::runner::{Plan, Runner};
+use lovebird_storage::repair::{known_addresses, was_emptied};
 use lovebird_storage::{Compression, DataDirectory, ExpectedIdentity, Origin, RealDisk, SnapshotOptions};
 use lovebird_transport::{GrpcTransport, Security, Tls, serve};
 use tokio::net::TcpListener;
@@ -71,6 +75,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(1);
 /// | form a new cluster | [`NodeBuilder::member`] for each initial member |
 /// | add a node to a running cluster | [`NodeBuilder::join`], then [`Operator::change`](crate::Operator::change) |
 /// | replace a lost disk | [`NodeBuilder::replace`] |
+/// | mend damaged files without an operator | [`NodeBuilder::repair_automatically`] |
 /// | split a service into many logs | [`NodeBuilder::groups`] |
 /// | pass the log on to other systems | [`NodeBuilder::feed`] |
 ///
@@ -98,12 +103,16 @@ struct Settings {
     options: Options,
     groups: GroupSettings,
     feeds: Plan,
+    repairs: bool,
+    /// The repairs after a failed attempt to start, and the members' addresses that the damaged directory has shown.
+    mended: Option<Vec<String>>,
+    remembered: BTreeSet<String>,
 }
 
 impl<S: Service> NodeBuilder<S> {
     /// Creates a builder. The function `make` creates the service in its initial state, before any command. The initial state must be the
     /// same on all nodes. The node calls `make` again for each replay of a [past state](crate::guide::history). So two services that it
-    /// creates must share no state.
+    /// creates must share no state. If the node notices that they do, it refuses replays.
     ///
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
@@ -297,7 +306,7 @@ impl<S: Service> NodeBuilder<S> {
         let (done, started) = oneshot::channel();
         let (confirm, confirmed) = oneshot::channel();
         runtime::spawn(async move {
-            let result = self.start_here().await;
+            let result = self.start_or_repair().await;
             let node = result.as_ref().ok().cloned();
             let is_taken = done.send(result).is_ok() && confirmed.await.is_ok();
             if let Some(unwanted) = node.filter(|_| !is_taken) {
@@ -316,12 +325,13 @@ impl<S: Service> NodeBuilder<S> {
             options.build = runtime::blocking(history::build_of_executable).await;
         }
         let security = self.settings.security();
-        let (parts, hosting, feeds, listener) = self.settings.open(S::MODEL).await?;
+        let (parts, hosting, feeds, repairs, listener) = self.settings.open(S::MODEL).await?;
         let names =
             hosting.iter().flat_map(|hosting| &hosting.definitions).filter(|name| name.name != FEEDS_NAME);
         let groups = names.map(|name| u64::from(name.count.max(1)));
         options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
-        let node = Node::open_with_extras((self.make)(), parts, options, hosting, feeds.extras()).await?;
+        let extras = Extras { repairs: Some(repairs), ..feeds.extras() };
+        let node = Node::open_with_extras((self.make)(), parts, options, hosting, extras).await?;
         node.replay_with(move || (self.make)());
         feeds.start(&node.access());
         let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
@@ -351,7 +361,7 @@ impl<S: Service> NodeBuilder<S> {
 }
 
 /// What a node needs to start, and its socket.
-type Opened = (Parts, Option<Hosting>, Arc<Runner>, TcpListener);
+type Opened = (Parts, Option<Hosting>, Arc<Runner>, Repairs, TcpListener);
 
 impl Settings {
     fn security(&self) -> Security {
@@ -370,7 +380,7 @@ impl Settings {
             check(&cluster, &data_dir, id, &members, &contacts)?;
             let definitions = self.groups.definitions()?;
             self.feeds.check_on_node(&definitions)?;
-            let if_empty = match (replaces, contacts.is_empty()) {
+            let mut if_empty = match (replaces, contacts.is_empty()) {
                 (true, _) => IfEmpty::Replace,
                 (false, true) => IfEmpty::Form,
                 (false, false) => IfEmpty::Wait,
@@ -398,8 +408,21 @@ impl Settings {
                 );
             }
             let path = data_dir.clone();
-            let is_new = !runtime::blocking(move || DataDirectory::exists(&RealDisk, &path)).await?;
-            let told = match is_new && if_empty != IfEmpty::Form {
+            let look = move || {
+                Ok::<_, StartError>((
+                    was_emptied(&RealDisk, &path)?,
+                    !DataDirectory::exists(&RealDisk, &path)?,
+                ))
+            };
+            let (was_emptied, is_new) = runtime::blocking(look).await?;
+            let path = data_dir.clone();
+            let remember = move || known_addresses(&RealDisk, &path, id);
+            contacts.extend(if was_emptied && is_new {
+                runtime::blocking(remember.clone()).await
+            } else {
+                self.remembered
+            });
+            let told = match is_new && (was_emptied || if_empty != IfEmpty::Form) {
                 true => Some(contacts::ask(&*transport, &contacts, GROUP).await?),
                 false => None,
             };
@@ -415,7 +438,15 @@ impl Settings {
             let incarnation = runtime::random_u64();
             let storage =
                 move || open_storage(&data_dir, &expected, incarnation, cluster_key, self.snapshot_options);
-            let (directory, log, snapshots, stores) = runtime::blocking(storage).await?;
+            let (directory, log, snapshots, stores, medium) = runtime::blocking(storage).await?;
+            // A repair has moved this node's data aside, perhaps in an earlier run.
+            if was_emptied && log.group(GROUP).state().last.is_none() {
+                if_empty = IfEmpty::Replace;
+                if !is_new {
+                    contacts.extend(runtime::blocking(remember).await);
+                }
+            }
+            let repairs = Repairs { medium, is_automatic: self.repairs, mended: self.mended };
             let rebalances = self.groups.rebalances;
             let parts = Parts {
                 identity: directory.identity().clone(),
@@ -430,7 +461,7 @@ impl Settings {
                 guard: Box::new(directory),
             };
             let (feeds, hosting) = self.feeds.prepare(&parts, Hosting { definitions, stores, rebalances });
-            Ok((parts, hosting, feeds, listener))
+            Ok((parts, hosting, feeds, repairs, listener))
         })
     }
 }

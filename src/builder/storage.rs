@@ -7,6 +7,7 @@ use lovebird_core::error::StartError;
 use lovebird_core::ports::group_stores::GroupStores;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::snapshot_store::SnapshotStore;
+use lovebird_storage::repair::OpenFiles;
 use lovebird_storage::{
     DataDirectory, ExpectedIdentity, GroupFiles, Log, LogOptions, RealDisk, SnapshotDirectory,
     SnapshotOptions,
@@ -14,7 +15,7 @@ use lovebird_storage::{
 
 use super::GROUP;
 
-type Storage = (DataDirectory, Log, Arc<dyn SnapshotStore>, Arc<dyn GroupStores>);
+type Storage = (DataDirectory, Log, Arc<dyn SnapshotStore>, Arc<dyn GroupStores>, Arc<OpenFiles>);
 
 pub(super) fn open_storage(
     path: &Path,
@@ -35,6 +36,7 @@ pub(super) fn open_storage(
     let snapshots = SnapshotDirectory::open(disk.clone(), &path.join("snapshots"), GROUP, snapshot_options)
         .map_err(StartError::Storage)?;
     directory.count_start()?;
+    let medium = OpenFiles::new(disk.clone(), path, Some(directory.identity().clone()), log.clone());
     let groups = GroupFiles::new(log.clone(), disk, &path.join("snapshots"), snapshot_options);
-    Ok((directory, log, snapshots, Arc::new(groups)))
+    Ok((directory, log, snapshots, Arc::new(groups), Arc::new(medium)))
 }

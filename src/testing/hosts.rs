@@ -10,6 +10,7 @@ use lovebird_core::error::StartError;
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::identity::{ClusterId, GroupId, NodeId, RaftId};
 use lovebird_core::format::record::{Record, records};
+use lovebird_core::node::access::Extras;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::node::groups::Hosting;
 use lovebird_core::node::{Node, Options};
@@ -17,6 +18,7 @@ use lovebird_core::ports::group_stores::GroupStores;
 use lovebird_core::ports::log_store::LogStore;
 use lovebird_core::ports::metadata_store::MetadataStore;
 use lovebird_core::ports::runtime;
+use lovebird_core::repair::Repairs;
 use lovebird_core::service::Service;
 use lovebird_storage::log::{IfMissing, Prepare};
 use lovebird_storage::{GroupFiles, LogOptions, MemoryDisk, MetadataFile};
@@ -137,7 +139,8 @@ impl<S: Service> Cluster<S> {
         }
         let (members, contacts) = self.members_and_contacts(id);
         let (disk, id_in_raft) = (Arc::new(host.disk.mount()), RaftId::new(id, host.incarnation));
-        let (mut parts, stores) = parts_with_groups(&self.network, disk, id_in_raft, members, &log_options);
+        let (mut parts, stores, medium) =
+            parts_with_groups(&self.network, disk, id_in_raft, members, &log_options);
         parts.identity.initial_members = self.initial_members.clone();
         parts.identity.cluster = ClusterId::of("in memory", &self.initial_members);
         parts.identity.model = S::MODEL;
@@ -150,7 +153,10 @@ impl<S: Service> Cluster<S> {
         let wall_clock = self.clocks.get(&id).copied().unwrap_or(self.options.wall_clock);
         let options = Options { wall_clock, ..self.options };
         let make = self.make.clone();
-        let node = Node::open_with_extras(make(id), parts, options, hosting, feeds.extras()).await?;
+        let repairs = Some(Repairs { medium: Arc::new(medium), is_automatic: self.repairs, mended: None });
+        let node =
+            Node::open_with_extras(make(id), parts, options, hosting, Extras { repairs, ..feeds.extras() })
+                .await?;
         node.replay_with(move || make(id));
         feeds.start(&node.access());
         if let time @ 1.. = self.advanced_time_ns.load(Ordering::Relaxed) {
@@ -211,6 +217,13 @@ impl<S: Service> Cluster<S> {
 
     fn host_mut(&mut self, id: NodeId) -> &mut Host {
         self.hosts.get_mut(&id).unwrap_or_else(|| panic!("there is no node {id}"))
+    }
+
+    /// Lets the nodes in memory scrub their files, and repair themselves while they run.
+    #[doc(hidden)]
+    pub fn with_automatic_repairs(mut self) -> Self {
+        self.repairs = true;
+        self
     }
 
     /// Gives a stopped node a new, empty disk.

@@ -133,6 +133,7 @@ pub struct Cluster<S> {
     /// Wall clocks of the nodes that do not use the system clock.
     clocks: BTreeMap<NodeId, fn() -> u64>,
     starts: u32,
+    repairs: bool,
     /// The log time after the last [`Cluster::advance_time`], or 0.
     advanced_time_ns: AtomicU64,
     /// Whether the nodes have started in virtual time.
@@ -193,6 +194,7 @@ impl<S: Service> Cluster<S> {
             machine: None,
             clocks: BTreeMap::new(),
             starts: 0,
+            repairs: false,
             advanced_time_ns: AtomicU64::new(0),
             is_virtual: false,
         }

@@ -11,6 +11,7 @@ use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Model;
 use lovebird_storage::log::NextStep;
+use lovebird_storage::repair::OpenFiles;
 use lovebird_storage::{Disk, GroupFiles, Log, LogOptions, MetadataFile, SnapshotDirectory, SnapshotOptions};
 use lovebird_transport::MemoryNetwork;
 use tokio::sync::Notify;
@@ -30,14 +31,14 @@ pub fn parts(
     parts_with_groups(network, disk, id, members, log_options).0
 }
 
-/// Like [`parts`], but also returns the storage for further groups.
+/// Like [`parts`], but also returns the storage for further groups, and for repairs.
 pub(super) fn parts_with_groups(
     network: &MemoryNetwork,
     disk: Arc<dyn Disk>,
     id: RaftId,
     members: BTreeMap<NodeId, String>,
     log_options: &LogOptions,
-) -> (Parts, GroupFiles) {
+) -> (Parts, GroupFiles, OpenFiles) {
     let initial_members: BTreeSet<NodeId> = members.keys().copied().collect();
     let log = open_log(disk.clone(), log_options).expect("the log can be opened");
     let metadata = Path::new("metadata");
@@ -45,6 +46,7 @@ pub(super) fn parts_with_groups(
     let (snapshots, options) = (Path::new("snapshots"), SnapshotOptions::default());
     let groups = GroupFiles::new(log.clone(), disk.clone(), snapshots, options);
     let snapshots = SnapshotDirectory::open(disk.clone(), snapshots, 0, options);
+    let medium = OpenFiles::new(disk.clone(), Path::new(""), None, log.clone());
     let parts = Parts {
         identity: Identity {
             cluster: ClusterId::of("in memory", &initial_members),
@@ -64,7 +66,7 @@ pub(super) fn parts_with_groups(
         if_empty: IfEmpty::Form,
         guard: Box::new(log),
     };
-    (parts, groups)
+    (parts, groups, medium)
 }
 
 /// Opens the log. In virtual time, a task writes the log, because the clock would not wait for a thread.

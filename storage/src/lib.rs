@@ -40,7 +40,7 @@
 //!
 //! Each row of the table below describes a fault and its result. The tests in `tests/faults` simulate all of these faults, and fail if the
 //! table is wrong. *Refused* means that the log does not open. If acknowledged data is lost, the error text ends with advice for the
-//! operator: do not cut or delete any file, and replace this replica. The table omits this advice.
+//! operator: do not cut or delete any file, and run `lovebird repair`. The table omits this advice.
 //!
 #![doc = include_str!("faults.md")]
 //!
@@ -67,6 +67,9 @@ mod group_files;
 mod directory;
 
 pub mod rescue;
+
+#[doc(hidden)]
+pub mod repair;
 
 mod memory;
 

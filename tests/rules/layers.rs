@@ -4,7 +4,7 @@ use super::none;
 use super::source::sources;
 
 /// The folders of core, in order. Each folder may import only from earlier folders.
-const FOLDERS: [&str; 19] = [
+const FOLDERS: [&str; 20] = [
     "format",
     "session",
     "ports",
@@ -20,6 +20,7 @@ const FOLDERS: [&str; 19] = [
     "client",
     "read",
     "formation",
+    "repair",
     "audit",
     "instance",
     "groups",

@@ -1,18 +1,15 @@
 //! What a replica does when another one has a different digest: it finds the first record that differs, and who is wrong.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, select};
 
-use super::verdict::{Ballot, Verdict, verdict};
+use super::verdict::{Ballot, Poll, Verdict};
 use super::{Audit, Audited, Auditor, Finding, alarm_subject};
-use crate::error::Stopped;
-use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::entry::EntryKind;
 use crate::format::identity::{NodeId, RaftId};
 use crate::format::record::records_in;
@@ -39,7 +36,7 @@ impl Auditor {
         let Audited { replica, stop, .. } = &**audited;
         replica.telemetry().labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
         let is_recent = |at: Instant| at.until(Instant::now()) < self.election * PAUSE_ELECTIONS;
-        if stop.get().is_some()
+        if stop.refusal().is_some()
             || audited.with_cursor(found.to, |cursor| cursor.inquired.is_some_and(is_recent))
         {
             return audited.with_cursor(found.to, |cursor| cursor.pass(found.probe));
@@ -72,69 +69,44 @@ impl Auditor {
     async fn judge(&self, audited: &Arc<Audited>, found: Comparison, mut divergence: Divergence) -> bool {
         let Audited { id, group, .. } = &**audited;
         audited.replica.digests().inspect(|digests| digests.pin(found.probe));
-        let Some((mut verdict, other_counts)) = self.poll(audited, found, divergence.first).await else {
-            return false;
+        let Some(poll) = self.poll(audited, found).await else { return false };
+        let (earlier, is_pardoned) = {
+            let state = lock(&audited.state);
+            (
+                state.findings.iter().find(|known| known.comparison == found).and_then(|known| known.verdict),
+                state.is_pardoned,
+            )
         };
-        if verdict.stops && self.mode == Audit::Stop {
-            divergence.has_stopped = self.may_stop(audited, found, divergence.first).await;
-            verdict.is_complete = false;
+        // While a voter is missing, each round polls again. Only the last poll is worth new replays.
+        let verdict = match earlier.filter(|_| !poll.is_complete()) {
+            None => self.hold_trial(audited, &poll, found.probe).await,
+            earlier => earlier,
+        };
+        // A repair has replaced the state during the trial.
+        if audited.replica.digests().and_then(|digests| digests.digest(found.probe)).is_none() {
+            return true;
         }
-        divergence.outvoted = verdict.outvoted.iter().map(|id| id.node).collect();
+        let outvoted = poll.outvoted_by(match verdict {
+            Some(Verdict::NotDeterministic) => None,
+            Some(Verdict::DamagedMemory) => poll.majority(|_| true),
+            _ => poll.majority(|ballot| !ballot.may_be_copy),
+        });
+        divergence.outvoted = outvoted.iter().map(|id| id.node).collect();
+        divergence.has_stopped =
+            verdict.is_some_and(Verdict::stops) && self.mode == Audit::Stop && !is_pardoned;
         if divergence.has_stopped {
             let (group, stopped) = (*group, (id.incarnation, divergence.first));
-            self.store(move |metadata| _ = metadata.diverged.insert(group, stopped)).await;
+            let storing = self.metadata.change(move |metadata| metadata.diverged.insert(group, stopped));
+            // A slow disk must not delay the suspension, so the write may continue after this.
+            if let Ok(Err(error)) = runtime::timeout(self.election, storing).await {
+                crate::throttled!(error, %error, "cannot store a result of the audit, so a restart of this node would forget it");
+            }
         } else {
             distrust_fetched_snapshots(audited);
-            if verdict.outvoted.is_empty() && other_counts {
-                self.store_dispute(audited, found.to, divergence.first).await;
-            }
-            self.end_dispute(audited, |other| verdict.outvoted.contains(&other)).await;
         }
-        let is_final =
-            verdict.is_complete || (!verdict.outvoted.is_empty() && !verdict.outvoted.contains(id));
-        publish(audited, Finding { comparison: found, divergence, is_open: !is_final });
+        let is_final = poll.is_complete() || (!outvoted.is_empty() && !outvoted.contains(id));
+        publish(audited, Finding { comparison: found, divergence, is_open: !is_final, verdict });
         is_final
-    }
-
-    /// Marks this replica as accused, and polls again. If its stop would end the node, also checks that all other groups can spare it.
-    async fn may_stop(&self, audited: &Arc<Audited>, found: Comparison, index: u64) -> bool {
-        let ends_node = [self.first.group, DIRECTORY_GROUP].contains(&audited.group);
-        let mut accused = if ends_node { (self.replicas)() } else { vec![audited.clone()] };
-        accused.retain(|replica| replica.stop.get().is_none());
-        let accuse = |is_accused| {
-            accused.iter().for_each(|replica| replica.is_accused.store(is_accused, Ordering::SeqCst))
-        };
-        accuse(true);
-        let stops = self.poll(audited, found, index).await.is_some_and(|(again, _)| again.stops)
-            && (accused.len() == 1 || self.keep_their_majorities(&accused).await);
-        accuse(stops);
-        stops
-    }
-
-    /// Whether each of these groups has a majority of other replicas that run and are not accused.
-    async fn keep_their_majorities(&self, own: &[Arc<Audited>]) -> bool {
-        let mut batches: BTreeMap<RaftId, Vec<Comparison>> = BTreeMap::new();
-        for audited in own {
-            for to in audited.consensus.membership().members.into_keys().filter(|id| *id != audited.id) {
-                // Only the testimony matters, not its proof.
-                let comparison = Comparison { group: audited.group, to, probe: Probe::State(0) };
-                self.disk_of(to)
-                    .into_iter()
-                    .for_each(|disk| batches.entry(disk).or_default().push(comparison));
-            }
-        }
-        let staying = batches.into_iter().map(|(disk, batch)| async move {
-            let testimonies = self.ask(disk, batch.clone()).await.map(|(_, all)| all).unwrap_or_default();
-            batch
-                .into_iter()
-                .zip(testimonies)
-                .filter(|(_, testimony)| testimony.counts_for_stop)
-                .map(|(asked, _)| (asked.group, asked.to))
-        });
-        let staying: BTreeSet<_> = join_all(staying).await.into_iter().flatten().collect();
-        own.iter().all(|audited| {
-            audited.consensus.membership().is_majority(|id| staying.contains(&(audited.group, id)))
-        })
     }
 
     async fn ask_replica(&self, comparison: Comparison) -> Option<(u64, Testimony)> {
@@ -164,13 +136,12 @@ impl Auditor {
         Comparison { probe: Probe::Outcomes { after, last }, ..found }
     }
 
-    /// Asks all voters and `found.to` for their digests. `index` is the log index of the difference.
-    /// Returns the verdict, and whether the ballot of `found.to` counts for a stop. `None` if this replica has forgotten its digest.
-    async fn poll(&self, audited: &Audited, found: Comparison, index: u64) -> Option<(Verdict, bool)> {
+    /// Asks all voters and `found.to` for their digests. `None` if this replica has forgotten its own.
+    async fn poll(&self, audited: &Audited, found: Comparison) -> Option<Poll> {
         let (own, membership) = (audited.id, audited.consensus.membership());
         let digests = audited.replica.digests()?;
         let proof = Proof::Digest(found.probe, digests.digest(found.probe)?);
-        let testimony = Testimony { proof, counts_for_stop: false, received_at: digests.received_at() };
+        let testimony = Testimony { proof, counts_for_stop: true, received_at: digests.received_at() };
         let others: BTreeSet<RaftId> =
             membership.voters.iter().flatten().copied().chain([found.to]).filter(|id| *id != own).collect();
         let asked = others
@@ -178,24 +149,27 @@ impl Auditor {
             .map(|to| async move { Some((to, self.ask_replica(Comparison { to, ..found }).await?)) });
         let answers: Vec<_> =
             join_all(asked).await.into_iter().flatten().chain([(own, (audited.build, testimony))]).collect();
-        let mut state = lock(&audited.state);
-        // A replica without the digest may have noted a snapshot that it will install only later.
-        let applied =
-            answers.iter().filter(|(_, (_, testimony))| digest_in(testimony, found.probe).is_some());
-        state.note_difference(index, applied.map(|(id, (_, testimony))| (*id, testimony)));
+        let cursors = &lock(&audited.state).cursors;
+        // This replica is a copy, too, unless it has agreed with the other one since its last snapshot.
+        let own_harmless_until = cursors.get(&found.to).map_or(0, |cursor| cursor.agreed);
         let ballot = |(id, (build, testimony)): &(RaftId, (u64, Testimony))| {
-            let digest = digest_in(testimony, found.probe)?;
-            let counts_for_stop = testimony.counts_for_stop && *build == audited.build;
+            let harmless_until = if *id == own {
+                own_harmless_until
+            } else {
+                cursors.get(id).map_or(0, |cursor| cursor.harmless_until)
+            };
+            let (digest, serves) = (digest_in(testimony, found.probe)?, testimony.counts_for_stop);
             Some((
                 *id,
-                Ballot { digest, counts_for_stop, may_be_copy: state.may_be_copy(own, *id, testimony) },
+                Ballot {
+                    digest,
+                    serves,
+                    has_same_build: *build == audited.build,
+                    may_be_copy: testimony.received_at > harmless_until,
+                },
             ))
         };
-        let ballots: BTreeMap<RaftId, Ballot> = answers.iter().filter_map(ballot).collect();
-        Some((
-            verdict(&membership, own, &ballots),
-            ballots.get(&found.to).is_some_and(|ballot| ballot.counts_for_stop),
-        ))
+        Some(Poll { membership, own, ballots: answers.iter().filter_map(ballot).collect() })
     }
 
     /// Describes a difference. If both replicas still have the replies and events of its entry, finds the exact record.
@@ -243,6 +217,11 @@ impl Auditor {
             texts
         })
         .await;
+        // A decoded `HashSet` may come out in the same order for both.
+        let outcomes = outcomes.map(|[own, other]: [String; 2]| match own == other {
+            true => [own, other + " (in other bytes, such as another order)"],
+            false => [own, other],
+        });
         Divergence { first: index, last: index, command, outcomes, ..rough }
     }
 }
@@ -333,7 +312,7 @@ fn outcome_text(audited: &Audited, (reply, events): &Outcome) -> String {
 fn publish(audited: &Audited, finding: Finding) {
     let (found, Divergence { first, has_stopped, .. }) = (finding.comparison, &finding.divergence);
     let (first, has_stopped) = (*first, *has_stopped);
-    let (telemetry, text) = (audited.replica.telemetry(), warning(&finding.divergence));
+    let (telemetry, text) = (audited.replica.telemetry(), warning(&finding));
     {
         let known = &mut lock(&audited.state).findings;
         // A later difference must not take the place of the first one in the warning.
@@ -348,15 +327,13 @@ fn publish(audited: &Audited, finding: Finding) {
         }
     }
     if has_stopped {
-        telemetry.labels.gauge(metrics::DIVERGED).set(1);
-        telemetry.raise_alarm("audit", text, Duration::MAX);
-        audited.stop.set(Stopped::Diverged { index: first });
+        audited.suspend(first, text);
     } else {
         telemetry.raise_alarm(&alarm_subject(found.to), text, WARNING_TIME);
     }
 }
 
-fn warning(divergence: &Divergence) -> String {
+fn warning(Finding { divergence, verdict, .. }: &Finding) -> String {
     let Divergence { node, other, first, last, is_of_state, outvoted, has_stopped, .. } = divergence;
     let place = match (is_of_state, first == last) {
         (true, _) => format!("in the state at log index {last}"),
@@ -365,6 +342,10 @@ fn warning(divergence: &Divergence) -> String {
     };
     let nodes = |ids: &[NodeId]| ids.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(" and ");
     let finding = match outvoted.as_slice() {
+        _ if *verdict == Some(Verdict::NotDeterministic) => format!(
+            "replays give different results {place}, so the program is not deterministic: look for a `HashMap` or `HashSet`, a clock or \
+             a random number. All replicas go on"
+        ),
         _ if *has_stopped => {
             format!("this node's replica differs from a majority {place}, and has stopped serving")
         }

@@ -4,37 +4,41 @@
 //! applied since the last message, for all groups together ([`crate::replica::digests`]). A node without new records sends nothing. If a
 //! digest differs, the node finds the first record that differs, and asks all voters about it ([`inquiry`]).
 //!
+//! A replica that a serving majority outvotes replays the disputed records from its snapshot, and so does a node of the majority:
+//!
+//! | the replays | meaning | action |
+//! |---|---|---|
+//! | differ among themselves, or from what they should repeat | the program is not deterministic | all go on, and warn |
+//! | agree with the majority | this replica's memory was damaged | it is [suspended](crate::replica::stop), and may repair itself |
+//! | agree with this replica, or are impossible | another build, or a wrong snapshot, here or there | it is suspended if the majority has its build, and needs no *copy* |
+//!
+//! A snapshot copies damage. So a replica that has received one is a *copy*, until it agrees with this replica at a time when no serving
+//! replica of this build has differed for an hour.
+//!
 //! # Invariants
 //!
-//! 1. Only a replica stops itself. No message makes it stop.
-//! 2. It stops only if a majority of the voters agrees on another digest, and all of them run the same program as this node. So an upgrade
-//!    that changes a reply causes only warnings.
-//! 3. The audit never takes the majority from a group. A replica first marks itself as *accused*, and then asks the voters again.
-//!    Accused and stopped replicas do not count towards a stop. So a majority keeps running after each stop.
-//!    A stop of the first group or of the directory ends the node. That node accuses all its replicas, and checks each group's majority.
-//! 4. A replica may get its state from another one, through a snapshot. Then the two are not independent witnesses. So once a difference
-//!    is known, a later majority must consist of replicas that cannot be copies ([`dispute`]). A restart does not change that.
-//! 5. A replica that has stopped stays stopped after a restart, because its snapshot may contain the damage.
+//! 1. Only a replica suspends itself. No message makes it do so.
+//! 2. A suspension takes no vote and no data from a group. It lasts through restarts, until a repair or an operator ends it.
 
-mod dispute;
+mod trial;
 mod inquiry;
 mod verdict;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::client::history::ask_node;
-use crate::error::{StartError, Stopped};
 use crate::format::directory::{GROUPS_MAX, is_on_disk};
-use crate::format::identity::{ClusterName, GroupId, RaftId};
+use crate::format::identity::{ClusterName, GroupId, NodeId, RaftId};
+use crate::history::History;
 use crate::monitoring::metrics;
 use crate::peers::Peers;
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::log_store::LogStore;
+use crate::ports::medium::Receipt;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
     Comparison, Divergence, HistoryReply, HistoryRequest, Probe, Proof, Question, Testimony,
@@ -45,7 +49,8 @@ use crate::read::subscription_server::Source;
 use crate::replica::Replica;
 use crate::replica::digests::Digests;
 use crate::replica::stop::Stop;
-use dispute::FirstDifference;
+use inquiry::WARNING_TIME;
+use verdict::Verdict;
 
 /// A replica keeps the replies and events of its records for this many election timeouts, to show how they differ.
 const EVIDENCE_ELECTIONS: u32 = 8;
@@ -63,7 +68,7 @@ pub enum Audit {
     Off,
     /// The node only warns.
     Warn,
-    /// A replica that a majority outvotes stops serving. This is the default.
+    /// A replica that a majority outvotes stops serving, unless replays show that the program is not deterministic. This is the default.
     #[default]
     Stop,
 }
@@ -82,7 +87,7 @@ pub(crate) struct Audited {
     log: Arc<dyn LogStore>,
     snapshots: SnapshotManagerHandle,
     stop: Arc<Stop>,
-    is_accused: AtomicBool,
+    history: Arc<History>,
     state: Mutex<State>,
 }
 
@@ -92,8 +97,10 @@ struct State {
     /// The replica's last record and last mark, at a time when nothing was left to compare.
     done_at: (u64, u64),
     findings: Vec<Finding>,
-    /// `None` while the replica knows of no difference.
-    first_difference: Option<FirstDifference>,
+    /// Whether an operator has overruled the audit. It then only warns.
+    is_pardoned: bool,
+    /// The last time at which the node has begun to repair this replica by itself.
+    repaired: Option<Instant>,
 }
 
 #[derive(Clone)]
@@ -103,6 +110,8 @@ struct Finding {
     divergence: Divergence,
     /// Whether another poll may change the verdict.
     is_open: bool,
+    /// The verdict on this replica, if it was outvoted.
+    verdict: Option<Verdict>,
 }
 
 /// How far this replica has compared itself with another one.
@@ -113,6 +122,10 @@ struct Cursor {
     /// The other replica's [`Testimony::received_at`] when the two last agreed. At most the last record of that comparison, because a
     /// replica notes a snapshot before it installs it.
     harmless_until: u64,
+    /// The log index at which the two last agreed.
+    agreed: u64,
+    /// The last time at which the other replica has differed, while it served with this build.
+    differed: Option<Instant>,
     rounds: u32,
     /// The time of the last inquiry that has come to an end.
     inquired: Option<Instant>,
@@ -140,12 +153,70 @@ impl Audited {
     ) -> Self {
         let (replica, log, snapshots) =
             (source.replica.clone(), source.log.clone(), source.snapshots.clone());
-        let (is_accused, state) = Default::default();
-        Audited { group, id, build, consensus, replica, log, snapshots, stop, is_accused, state }
+        let (history, state) = (source.history.clone(), Mutex::default());
+        Audited { group, id, build, consensus, replica, log, snapshots, stop, history, state }
     }
 
     pub(crate) fn divergences(&self) -> Vec<Divergence> {
         lock(&self.state).findings.iter().map(|finding| finding.divergence.clone()).collect()
+    }
+
+    /// The nodes that a majority has outvoted.
+    pub(crate) fn outvoted(&self) -> Vec<NodeId> {
+        self.divergences().into_iter().flat_map(|found| found.outvoted).collect()
+    }
+
+    /// Whether the node should now repair this replica by itself. Memory that fails twice in an hour needs an operator.
+    pub(crate) fn begins_repair(&self) -> bool {
+        let state = &mut *lock(&self.state);
+        let is_damaged =
+            |found: &Finding| found.divergence.has_stopped && found.verdict == Some(Verdict::DamagedMemory);
+        let begins = state.findings.iter().any(is_damaged) && !is_recent(state.repaired);
+        state.repaired = begins.then(Instant::now).or(state.repaired);
+        begins
+    }
+
+    /// Suspends the replica, and tells the operator.
+    pub(crate) fn suspend(&self, index: u64, text: String) {
+        self.stop.suspend(Some(index));
+        self.replica.telemetry().labels.gauge(metrics::DIVERGED).set(1);
+        self.replica.telemetry().raise_alarm("audit", text, Duration::MAX);
+        // A leader that sleeps must hand over, too.
+        self.consensus.wake();
+    }
+
+    /// Lets the replica serve again, and forgets its differences. `is_pardoned` says that it keeps its state.
+    pub(crate) fn resume(&self, is_pardoned: bool) {
+        self.forget(|_| true);
+        let mut state = lock(&self.state);
+        (state.cursors, state.is_pardoned) = (BTreeMap::new(), is_pardoned);
+        drop(state);
+        ["audit", "receipt"].iter().for_each(|subject| self.replica.telemetry().end_alarm(subject));
+        self.stop.suspend(None);
+        self.replica.check_next_wake();
+    }
+
+    fn forget(&self, is_over: impl Fn(&Finding) -> bool) {
+        for finding in lock(&self.state).findings.extract_if(.., |finding| is_over(finding)) {
+            self.replica.telemetry().end_alarm(&alarm_subject(finding.comparison.to));
+        }
+    }
+
+    /// Forgets differences with replicas that have left the group. Warns if the log has given other replies than in the last run.
+    fn review(&self) {
+        self.forget(|finding| !self.consensus.membership().members.contains_key(&finding.comparison.to));
+        let telemetry = self.replica.telemetry();
+        if let Some(Receipt { after, last, .. }) = self.replica.digests().and_then(Digests::contradicted)
+            && !telemetry.prolong_alarm("receipt", WARNING_TIME)
+        {
+            telemetry.labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
+            let text = format!(
+                "the records {} to {last} give other replies or events than before this start. If this build has changed what a command \
+                 does, go back to the old build before the next snapshot, and make the change under a new `VERSION`",
+                after + 1
+            );
+            telemetry.raise_alarm("receipt", text, WARNING_TIME);
+        }
     }
 
     fn with_cursor<T>(&self, other: RaftId, change: impl FnOnce(&mut Cursor) -> T) -> T {
@@ -160,24 +231,24 @@ pub(crate) fn testify(audited: Option<&Audited>, comparison: &Comparison) -> Tes
     };
     Testimony {
         proof: audited.replica.digests().map_or(Proof::Never, |digests| digests.prove(comparison.probe)),
-        counts_for_stop: !audited.is_accused.load(Ordering::SeqCst) && audited.stop.get().is_none(),
+        counts_for_stop: audited.stop.refusal().is_none(),
         received_at: audited.replica.digests().map_or(0, Digests::received_at),
     }
 }
 
-/// Refuses to start a replica that the audit has stopped in an earlier run.
-pub(crate) fn check_not_diverged(
+/// The log index for which the audit has suspended a replica in an earlier run.
+pub(crate) fn stored_suspension(
     metadata: &NodeMetadata,
     group: GroupId,
     id: RaftId,
     audit: Audit,
-) -> Result<(), StartError> {
-    match metadata.get().diverged.get(&group) {
-        Some(&(incarnation, index)) if incarnation == id.incarnation && audit == Audit::Stop => {
-            Err(StartError::Stopped(Stopped::Diverged { index }))
-        }
-        _ => Ok(()),
-    }
+) -> Option<u64> {
+    let (incarnation, index) = *metadata.get().diverged.get(&group)?;
+    (incarnation == id.incarnation && audit == Audit::Stop).then_some(index)
+}
+
+fn is_recent(time: Option<Instant>) -> bool {
+    time.is_some_and(|time| time.until(Instant::now()) < WARNING_TIME)
 }
 
 fn alarm_subject(other: RaftId) -> String {
@@ -219,14 +290,18 @@ impl Auditor {
 
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
+        let diverged = self.first.replica.telemetry().labels.gauge(metrics::DIVERGED);
         for round in
             (0..usize::MAX).take_while(|_| self.mode != Audit::Off && self.first.stop.get().is_none())
         {
             runtime::sleep(self.election / 2).await;
             let mut open = Vec::new();
             let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
-            for audited in (self.replicas)().into_iter().filter(|audited| audited.stop.get().is_none()) {
-                self.review_disputes(&audited).await;
+            let replicas = (self.replicas)();
+            let has_diverged = replicas.iter().any(|audited| audited.replica.is_suspended());
+            diverged.set(u8::from(has_diverged));
+            for audited in replicas.into_iter().filter(|audited| audited.stop.refusal().is_none()) {
+                audited.review();
                 if lock(&audited.state).findings.iter().any(|finding| finding.is_open) {
                     open.push(audited.clone());
                 }
@@ -246,7 +321,7 @@ impl Auditor {
             }
             // A poll may wait for a dead node. So the groups take turns.
             if let Some(audited) =
-                open.get(round % open.len().max(1)).filter(|audited| audited.stop.get().is_none())
+                open.get(round % open.len().max(1)).filter(|audited| audited.stop.refusal().is_none())
             {
                 self.reopen(audited).await;
             }
@@ -298,9 +373,14 @@ impl Auditor {
         let (mut mismatches, mut agreed_records) = (Batch::new(), 0);
         // The replica whose further marks must wait for the next round, because the cursor must not pass an earlier one.
         let mut halted = None;
-        for ((audited, comparison), testimony) in
-            batch.iter().zip(asked.map(|(_, all)| all).unwrap_or_default())
-        {
+        let (build, testimonies) = asked.unwrap_or_default();
+        for ((audited, comparison), testimony) in batch.iter().zip(testimonies) {
+            // A replica that serves with a later snapshot no longer has the state that has differed.
+            audited.forget(|Finding { comparison: found, divergence, .. }| {
+                found.to == comparison.to
+                    && testimony.counts_for_stop
+                    && testimony.received_at >= divergence.last
+            });
             let pair = Some((comparison.group, comparison.to));
             let Some(digests) = audited.replica.digests().filter(|_| pair != halted) else { continue };
             let (passed, agreed) = match testimony.proof {
@@ -310,6 +390,9 @@ impl Auditor {
                 }
                 Proof::Digest(probe, digest) => match (digests.digest(probe), probe) {
                     (Some(own), _) if own != digest => {
+                        let differed =
+                            (build == audited.build && testimony.counts_for_stop).then(Instant::now);
+                        audited.with_cursor(comparison.to, |cursor| cursor.differed = differed);
                         // A busy replica might forget a state before the inquiry has ended.
                         if matches!(probe, Probe::State(_)) {
                             digests.pin(probe);
@@ -328,9 +411,13 @@ impl Auditor {
                 },
                 Proof::Never | Proof::Entry(_) => (comparison.probe, 0),
             };
+            let is_calm = !lock(&audited.state).cursors.values().any(|cursor| is_recent(cursor.differed));
             audited.with_cursor(comparison.to, |cursor| {
                 cursor.pass(passed);
-                cursor.harmless_until = cursor.harmless_until.max(agreed.min(testimony.received_at));
+                if is_calm {
+                    cursor.agreed = cursor.agreed.max(agreed);
+                    cursor.harmless_until = cursor.harmless_until.max(agreed.min(testimony.received_at));
+                }
             });
         }
         self.first.replica.telemetry().labels.counter(metrics::AUDITED_RECORDS).increment(agreed_records);

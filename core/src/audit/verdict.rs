@@ -1,4 +1,4 @@
-//! Decides from the digests of the replicas which of them are wrong. Pure functions.
+//! Decides from the digests of the replicas and of their replays who is wrong. Pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,79 +8,127 @@ use crate::format::identity::{Membership, RaftId};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ballot {
     pub(super) digest: u64,
-    /// Whether it may stop this replica.
-    pub(super) counts_for_stop: bool,
-    /// Whether the replica may have got its state from a replica that differed earlier.
+    pub(super) serves: bool,
+    pub(super) has_same_build: bool,
     pub(super) may_be_copy: bool,
 }
 
-/// The result of a poll.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Verdict {
-    /// The replicas that differ from a majority.
-    pub(super) outvoted: BTreeSet<RaftId>,
-    /// Whether this replica must stop.
-    pub(super) stops: bool,
-    /// Whether every voter has answered.
-    pub(super) is_complete: bool,
+/// The answers of the replicas, including that of the replica `own`.
+pub(super) struct Poll {
+    pub(super) membership: Membership,
+    pub(super) own: RaftId,
+    pub(super) ballots: BTreeMap<RaftId, Ballot>,
 }
 
-/// Counts the ballots, which include that of the replica `own`.
-pub(super) fn verdict(membership: &Membership, own: RaftId, ballots: &BTreeMap<RaftId, Ballot>) -> Verdict {
-    let has_majority = |digest: u64, must_count: bool| {
-        let supports = |ballot: &Ballot| {
-            ballot.digest == digest && !ballot.may_be_copy && (ballot.counts_for_stop || !must_count)
+/// The result of a replica's replays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replays {
+    Agree(u64),
+    Differ,
+    Impossible,
+}
+
+/// What an outvoted replica does. These are the rows of the table in the [audit](super).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    NotDeterministic,
+    DamagedMemory,
+    Stop,
+    Warn,
+}
+
+impl Verdict {
+    pub(super) fn stops(self) -> bool {
+        matches!(self, Verdict::DamagedMemory | Verdict::Stop)
+    }
+}
+
+impl Poll {
+    /// The digest on which a majority of the voters agrees. Only the ballots that pass `counts` count.
+    pub(super) fn majority(&self, counts: impl Fn(&Ballot) -> bool) -> Option<u64> {
+        let supports = |id, digest| {
+            self.ballots.get(&id).is_some_and(|ballot| ballot.digest == digest && counts(ballot))
         };
-        membership.is_majority(|id| ballots.get(&id).is_some_and(supports))
-    };
-    let winner = ballots.values().map(|ballot| ballot.digest).find(|digest| has_majority(*digest, false));
-    let losers = ballots.iter().filter(|(_, ballot)| winner.is_some_and(|digest| digest != ballot.digest));
-    let outvoted: BTreeSet<RaftId> = losers.map(|(id, _)| *id).collect();
-    Verdict {
-        stops: outvoted.contains(&own) && winner.is_some_and(|digest| has_majority(digest, true)),
-        is_complete: membership.voters.iter().flatten().all(|id| ballots.contains_key(id)),
-        outvoted,
+        self.ballots
+            .values()
+            .map(|ballot| ballot.digest)
+            .find(|digest| self.membership.is_majority(|id| supports(id, *digest)))
+    }
+
+    /// The replicas that differ from the digest of a majority.
+    pub(super) fn outvoted_by(&self, majority: Option<u64>) -> BTreeSet<RaftId> {
+        self.ballots
+            .iter()
+            .filter(|(_, ballot)| majority.is_some_and(|digest| digest != ballot.digest))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    pub(super) fn own_digest(&self) -> u64 {
+        self.ballots[&self.own].digest
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.membership.voters.iter().flatten().all(|id| self.ballots.contains_key(id))
+    }
+
+    /// The verdict on this replica, which serving replicas with the digest `majority` have outvoted. `witness` is from one of them.
+    pub(super) fn verdict(&self, majority: u64, own: Replays, witness: Replays) -> Verdict {
+        let is_decisive =
+            self.majority(|ballot| ballot.serves && ballot.has_same_build && !ballot.may_be_copy).is_some();
+        match (own, witness) {
+            (Replays::Differ, _) | (_, Replays::Differ) => Verdict::NotDeterministic,
+            (_, Replays::Agree(digest)) if digest != majority => Verdict::NotDeterministic,
+            (Replays::Agree(digest), _) if digest == majority => Verdict::DamagedMemory,
+            (Replays::Agree(digest), _) if digest != self.own_digest() => Verdict::NotDeterministic,
+            _ if is_decisive => Verdict::Stop,
+            _ => Verdict::Warn,
+        }
     }
 }
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
+    use super::Replays::{Agree, Differ, Impossible};
     use super::*;
-    use crate::format::identity::NodeId;
 
-    fn id(node: NodeId) -> RaftId {
-        RaftId::new(node, 7)
-    }
+    const SOUND: Ballot = Ballot { digest: 6, serves: true, has_same_build: true, may_be_copy: false };
 
-    /// The verdict of node 1 among three voters. A ballot is a digest, and whether it counts.
-    fn verdict_with_copy(copy: NodeId, ballots: &[(u64, bool)]) -> (Vec<NodeId>, bool) {
-        let membership = Membership { voters: vec![(1..=3).map(id).collect()], ..Membership::default() };
-        let ballots = (1..).zip(ballots).map(|(node, &(digest, counts_for_stop))| {
-            (id(node), Ballot { digest, counts_for_stop, may_be_copy: node == copy })
-        });
-        let verdict = verdict(&membership, id(1), &ballots.collect());
-        (verdict.outvoted.iter().map(|id| id.node).collect(), verdict.stops)
+    /// Node 1 has the digest 5. The nodes 1 to 3 vote.
+    fn poll(others: &[Ballot]) -> Poll {
+        let membership =
+            Membership { voters: vec![(1..=3).map(RaftId::from).collect()], ..Membership::default() };
+        let ballots = [Ballot { digest: 5, ..SOUND }].into_iter().chain(others.iter().copied());
+        Poll { membership, own: 1.into(), ballots: (1..).map(RaftId::from).zip(ballots).collect() }
     }
 
     #[test]
-    fn only_a_majority_whose_ballots_all_count_stops_a_replica() {
-        let verdict_of = |ballots: &[_]| verdict_with_copy(0, ballots);
-        assert_eq!(verdict_of(&[(5, false), (6, true), (6, true)]), (vec![1], true));
-        assert_eq!(verdict_of(&[(5, false), (6, true), (6, false)]), (vec![1], false));
-        assert_eq!(verdict_of(&[(5, false), (5, true), (6, true)]), (vec![3], false));
-        assert_eq!(verdict_of(&[(5, false), (6, true), (7, true)]), (vec![], false));
-        assert_eq!(verdict_of(&[(5, false), (6, true)]), (vec![], false));
-        assert_eq!(
-            verdict_of(&[(5, false), (6, true), (7, true), (6, true)]),
-            (vec![], false),
-            "a learner has no vote"
-        );
+    fn a_learner_makes_no_majority() {
+        assert_eq!(poll(&[SOUND, SOUND]).majority(|_| true), Some(6));
+        assert_eq!(poll(&[SOUND, Ballot { digest: 7, ..SOUND }, SOUND]).majority(|_| true), None);
     }
 
     #[test]
-    fn a_majority_that_may_consist_of_copies_decides_nothing() {
-        assert_eq!(verdict_with_copy(3, &[(5, false), (6, true), (6, true)]), (vec![], false));
-        assert_eq!(verdict_with_copy(3, &[(5, false), (6, true), (5, true)]), (vec![], false));
-        assert_eq!(verdict_with_copy(3, &[(5, false), (5, true), (6, true)]), (vec![3], false));
+    fn the_replays_judge_and_the_witnesses_decide_only_the_last_row() {
+        let (copy, newer) =
+            (Ballot { may_be_copy: true, ..SOUND }, Ballot { has_same_build: false, ..SOUND });
+        for (third, own, witness, verdict) in [
+            (SOUND, Differ, Agree(6), Verdict::NotDeterministic),
+            (SOUND, Agree(6), Differ, Verdict::NotDeterministic),
+            (SOUND, Agree(5), Agree(5), Verdict::NotDeterministic),
+            (SOUND, Agree(7), Agree(6), Verdict::NotDeterministic),
+            (copy, Agree(6), Agree(6), Verdict::DamagedMemory),
+            (newer, Agree(6), Impossible, Verdict::DamagedMemory),
+            (SOUND, Agree(5), Agree(6), Verdict::Stop),
+            (SOUND, Impossible, Impossible, Verdict::Stop),
+            (copy, Agree(5), Agree(6), Verdict::Warn),
+            (newer, Impossible, Agree(6), Verdict::Warn),
+        ] {
+            assert_eq!(
+                poll(&[SOUND, third]).verdict(6, own, witness),
+                verdict,
+                "{third:?} {own:?} {witness:?}"
+            );
+        }
     }
 }

@@ -29,10 +29,10 @@ const NAMES_MAX: usize = 16 << 10;
 /// to the [`KEYS_KEPT`] numbers below it. It refuses all lower numbers, even unused ones. So the numbers that are in flight at the
 /// same time must not be further apart than that.
 ///
-/// A name expires if it has no new command for [`crate::client::ClientOptions::key_expiry`]. The cluster refuses an expired name.
-/// Otherwise, an old command of this name could take effect twice. The cluster remembers only the [`crate::session::GONE_NAMES_MAX`] names
-/// that expired most recently. It treats a name that expired earlier as a new name. If you always choose new random names, this limit does
-/// not matter.
+/// A name expires if it has no new command for [`crate::client::ClientOptions::key_expiry`]. The cluster then refuses the name, so that an old
+/// command cannot take effect twice. A group of a [`GroupClient`](super::GroupClient) refuses only the numbers up to the highest one that it
+/// has seen, because a busy caller may use it seldom. A group remembers only the [`crate::session::GONE_NAMES_MAX`] names that expired most
+/// recently. **An earlier name is new again, and its commands can run twice.** So for one key per request, use a [`OnceKey`](super::OnceKey).
 ///
 /// The cluster never removes a name before the name expires. All names together may take [`crate::session::KEY_BYTES_MAX`] bytes. This is
 /// enough for about 370,000 random names of 36 bytes. If names expire after a day, you can use four new names per second. When the memory
@@ -85,10 +85,33 @@ impl<S: Service> Client<S> {
         let _calling = self.core.calling();
         let payload = Payload::encode(&proposal)?;
         let deadline = Instant::now() + self.timeout;
-        let session = self.session_of(name, deadline).await?;
         let window = u16::try_from(number - 1).unwrap_or(u16::MAX).min(KEYS_KEPT);
-        let numbering = Numbering::Given(Number { session, sequence: *number, window });
-        let mut pending = self.send(numbering, Content::One(payload), deadline, None);
+        // The session that this client remembers may have expired, although its name may continue.
+        let mut is_first_attempt = true;
+        loop {
+            let session = self.session_of(name, deadline).await?;
+            let result = self
+                .send_keyed(Number { session, sequence: *number, window }, payload.clone(), deadline)
+                .await;
+            if !matches!(result, Err(ProposeError::Expired { .. })) {
+                return result;
+            }
+            crate::sometimes!("the session of a key has expired");
+            self.names().remove(name);
+            if !std::mem::take(&mut is_first_attempt) {
+                return result;
+            }
+        }
+    }
+
+    /// Sends a command whose number other callers may use, too.
+    pub(super) async fn send_keyed(
+        &self,
+        number: Number,
+        payload: Payload,
+        deadline: Instant,
+    ) -> Result<Committed<S::Reply>, ProposeError> {
+        let mut pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
         let outcome = pending.outcome(deadline).await;
         match &outcome {
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
@@ -108,10 +131,6 @@ impl<S: Service> Client<S> {
             }
             // The cluster knows the log index of each number that it remembers. It treats all older numbers alike, applied or not.
             Delivery::Outcome(Outcome::ReplyGone { index: 0 }) => return Err(ProposeError::KeyTooOld),
-            Delivery::Outcome(Outcome::Expired) => {
-                crate::sometimes!("the session of a key has expired");
-                self.names().remove(name);
-            }
             _ => {}
         }
         self.read_outcome(outcome, &pending)

@@ -39,6 +39,7 @@
 mod attempt;
 mod batch;
 mod key;
+mod once;
 mod payload;
 mod callers;
 mod shared;
@@ -87,6 +88,7 @@ pub use groups::{GroupClient, Keyed};
 pub use key::{KEYS_KEPT, Key};
 use nodes::Denials;
 pub(crate) use nodes::Nodes;
+pub use once::OnceKey;
 pub use options::ClientOptions;
 use outcomes::decode_reply;
 pub use outcomes::{Answered, Committed};

@@ -20,7 +20,8 @@ pub struct ClientOptions {
     /// client then opens a new session. But if the outcome of an old command is still unknown when the session expires, nobody can find out
     /// this outcome any more. The cluster has room for 262,144 sessions. If many short-lived programs connect, choose a shorter time.
     pub session_expiry: Duration,
-    /// The name of a [`Key`] expires after this idle time, measured in log time. By default a day.
+    /// The name of a [`Key`] expires after this idle time, measured in log time. By default a day. A plain [`OnceKey`](super::OnceKey) is
+    /// remembered for as long.
     pub key_expiry: Duration,
 }
 

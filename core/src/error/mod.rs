@@ -213,13 +213,13 @@ pub enum Stopped {
     /// The node was removed from the cluster.
     #[error("{0}")]
     Removed(StartErrorText),
-    /// A majority of the replicas has come to other results than this one, so its state is wrong. The node serves nothing any more. But
-    /// it still answers `lovebird audit`, until it is shut down. It refuses to start from this directory again, unless the audit only warns.
+    /// A majority of the replicas has come to other results than this one. The replica serves nobody, but keeps its data, still stores
+    /// the log, and answers `lovebird audit`. `lovebird repair` lets it serve again. A node that does not repair itself refuses to start
+    /// with such a replica of group 0, unless the audit only warns.
     #[error(
-        "this replica differs from a majority of the replicas at record {index}. The log is not affected. `lovebird audit` shows \
-         the difference until this process ends. If each group of this node has a running majority without it (`lovebird groups`), \
-         move the data directory aside, and start the node with --replace \
-         (`NodeBuilder::replace`). To serve from this directory all the same, start it with `Audit::Warn`"
+        "this replica differs from a majority of the replicas at record {index}. The log is not affected. To start the node without \
+         serving this state, run `lovebird repair --data DIRECTORY` first. The node then logs the command that repairs the \
+         replica. To serve the state all the same, start the node with `Audit::Warn`"
     )]
     Diverged {
         /// The log index of the first record that is known to differ.
@@ -318,7 +318,8 @@ pub enum StartError {
     /// The data directory is an older copy. The copy lacks votes and entries that the node wrote later.
     #[error(
         "the data directory of node {node} is an older copy: {reason}. It lacks votes and entries, so the node must not use it. \
-         Start node {node} on an empty directory with --replace (`NodeBuilder::replace`). Never restore a copy of a data directory"
+         Start the node on its real directory. If that is lost, move the copy aside, and start node {node} on an empty directory with \
+         --replace (`NodeBuilder::replace`). Never restore a copy of a data directory"
     )]
     OldCopy {
         /// This node.
@@ -418,8 +419,8 @@ impl fmt::Debug for StartError {
 fn removal(node: &NodeId, peer: &NodeId, cluster: &str, is_replaced: &bool) -> String {
     match is_replaced {
         true => format!(
-            "node {node} now runs with another disk in the cluster {cluster}, says node {peer}. You can delete the data in this \
-             directory. To run node {node} here again, stop its other process, and start it here on an empty directory with \
+            "node {node} now runs with another disk in the cluster {cluster}, says node {peer}. Keep the data in this \
+             directory until that node is ready. To run node {node} here again, stop its other process, and start it here on an empty directory with \
              --replace (`NodeBuilder::replace`)"
         ),
         false => format!(

@@ -16,3 +16,4 @@ pub mod query_batch;
 pub mod position;
 #[doc(hidden)]
 pub mod link;
+pub(crate) mod once;

@@ -12,7 +12,8 @@
 //! | 16 | 4 | length of the payload |
 //! | 20 | … | payload, in the entry's codec |
 //!
-//! From version 3 of the library on, the first 16 bytes may instead number the command of a link (`format/link.rs`).
+//! From version 3 of the library on, the first 16 bytes may instead number the command of a link (`format/link.rs`). From version 4 on,
+//! they may hold a key (`format/once.rs`).
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;

@@ -21,6 +21,7 @@
 //! | 1 | a replica that cannot decode a committed command stops (in version 0, it skips the command); the cluster never removes a session before the session expires; each new leader uses new session ids ([`crate::session`]); a membership entry lists the members that were replaced |
 //! | 2 | the log may contain wakes; version entries and snapshots may contain a [`VersionEntry::hold`] |
 //! | 3 | records may belong to links, and snapshots have the cursors of the links. Only a cluster whose programs use links switches to it |
+//! | 4 | records may have a plain or timed key, an expired name continues above its last number, and snapshots have both. A group switches to it at its first such key; a group of a name also at its first `Key` |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -33,9 +34,12 @@ use crate::planted::{self, Bug};
 /// The version of the library's own rules to which every cluster switches.
 pub const LIBRARY_VERSION: u32 = 2;
 
-/// The version that links need. Every node can apply it, but only a node whose program uses links offers it. So all other clusters can still
+/// The version that links need. Every node can apply it, but only a leader whose program uses links switches to it. So all other clusters can still
 /// go back to release 0.2.0.
 pub(crate) const LINKS_VERSION: u32 = 3;
+
+/// The version that plain and timed keys need. Only a group that uses them switches to it.
+pub(crate) const KEYS_VERSION: u32 = 4;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -83,6 +87,16 @@ impl Versions {
     /// Whether these versions allow the commands of links.
     pub(crate) fn allow_links(self) -> bool {
         self.library >= LINKS_VERSION
+    }
+
+    /// Whether these versions allow plain and timed keys.
+    pub(crate) fn allow_once_keys(self) -> bool {
+        self.library >= KEYS_VERSION
+    }
+
+    /// The newest versions that this build can follow, even if it would not switch to them.
+    pub(crate) fn followed(service: u32) -> Self {
+        Versions { library: KEYS_VERSION, service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.
@@ -158,13 +172,8 @@ pub const NO_HOLD_YET: &str = "a hold needs version 2 of Lovebird's rules, which
 /// the log.
 pub(crate) fn unsupported_reason(supported: Versions, needed: Versions) -> Option<String> {
     if needed.library > supported.library {
-        let advice = if needed.library == LINKS_VERSION {
-            " (its program must call `NodeBuilder::allow_feeds`)"
-        } else {
-            ""
-        };
         return Some(format!(
-            "the log needs version {} of Lovebird's rules, and this build supports {}{advice}",
+            "the log needs version {} of Lovebird's rules, and this build supports {}",
             needed.library, supported.library
         ));
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
@@ -18,8 +19,9 @@ use crate::monitoring::journal::Severity;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::{NodeShares, Shares};
-use crate::ports::runtime::{Signal, WorkerPool, lock};
+use crate::ports::runtime::{self, Signal, WorkerPool, lock};
 use crate::raft::write_first_entry;
+use crate::repair::Mend;
 use crate::service::{Erased, Service};
 use crate::write::door::Door;
 
@@ -44,12 +46,16 @@ pub(crate) struct SharedParts {
     pub(super) leaderships: Arc<Signal>,
     /// A replica needs one of these permits to stand for election.
     pub(super) election_turns: Arc<Semaphore>,
+    /// What to mend before the directory opens.
+    mend: Mend,
 }
 
 /// The groups that have stopped on this node, or have not started since the node's own start. The node's pulses list them.
 pub(super) struct NotRunning {
     /// Each with whether it has failed.
     groups: Mutex<BTreeMap<GroupId, bool>>,
+    /// The groups that have failed because of their files, until a repair begins.
+    pub(super) damaged: Mutex<BTreeSet<GroupId>>,
     /// Raised when the node should send a pulse at once.
     pub(super) changes: Signal,
 }
@@ -58,6 +64,7 @@ impl NotRunning {
     pub(super) fn new(groups: BTreeSet<GroupId>) -> Self {
         NotRunning {
             groups: Mutex::new(groups.into_iter().map(|group| (group, false)).collect()),
+            damaged: Mutex::default(),
             changes: Signal::default(),
         }
     }
@@ -93,6 +100,7 @@ pub(super) struct NewReplica {
     pub(super) shares: Arc<Shares>,
     /// The voters of the first entry, if the replica should write it before it starts.
     pub(super) first_voters: Option<BTreeSet<RaftId>>,
+    pub(super) mend: Mend,
 }
 
 impl SharedParts {
@@ -101,6 +109,7 @@ impl SharedParts {
         options: Options,
         stores: Arc<OpenStores>,
         metadata: Arc<NodeMetadata>,
+        mend: Mend,
     ) -> Self {
         let listed = metadata.get().replicas.keys().copied().chain([DIRECTORY_GROUP]).collect();
         SharedParts {
@@ -114,6 +123,7 @@ impl SharedParts {
             options,
             stores,
             metadata,
+            mend,
         }
     }
 
@@ -134,7 +144,15 @@ impl SharedParts {
         let parts = SharedParts { options, ..self.clone() };
         parts
             .open(
-                NewReplica { group: DIRECTORY_GROUP, id, label, door: None, shares, first_voters: None },
+                NewReplica {
+                    group: DIRECTORY_GROUP,
+                    id,
+                    label,
+                    door: None,
+                    shares,
+                    first_voters: None,
+                    mend: self.mend,
+                },
                 machine.erase(),
             )
             .await
@@ -143,32 +161,62 @@ impl SharedParts {
     /// Opens a replica. Returns when it has applied all records that it knows to be committed.
     pub(super) async fn open(
         &self,
-        NewReplica { group, id, label, door, shares, first_voters }: NewReplica,
+        NewReplica { group, id, label, door, shares, first_voters, mend }: NewReplica,
         service: Erased,
     ) -> Result<Arc<Hosted>, StartError> {
+        let upkeep = self.first.upkeep.clone();
+        if let Some(upkeep) = upkeep.as_ref().filter(|_| mend != Mend::Nothing) {
+            let damaged = upkeep.on_disk(move |medium| medium.set_aside_damaged_snapshots(group)).await;
+            for damage in damaged.map_err(StartError::Storage)? {
+                self.first.replica.telemetry().repaired(&format!("{damage}; moved it aside"));
+            }
+        }
         let (log, snapshots) = self.stores.open(group).await.map_err(StartError::Storage)?;
         if let Some(voters) = first_voters {
             write_first_entry(&*log, group, voters).await.map_err(StartError::Storage)?;
         }
         let (first, worker, liveness) = (self.first.clone(), self.workers.worker(), self.liveness.clone());
-        let identity = Identity { id, model: service.0.model(), ..first.identity.clone() };
+        // A repaired replica may have led in this run. Its tokens come from the number of starts, and none may be used twice.
+        let starts = if mend == Mend::Nothing { first.identity.starts } else { runtime::random_u64() as u32 };
+        let identity = Identity { id, model: service.0.model(), starts, ..first.identity.clone() };
         let (options, metadata, shared_history) =
             (self.options, self.metadata.clone(), first.history.node.clone());
         let kind =
             GroupKind::Further { first, label: label.clone(), door: door.clone(), worker, liveness, shares };
-        let foundation =
-            Foundation { identity, group, kind, options, log, snapshots, metadata, shared_history };
+        let foundation = Foundation {
+            identity,
+            group,
+            kind,
+            options,
+            log,
+            snapshots,
+            metadata,
+            shared_history,
+            upkeep,
+            mend,
+        };
         // The stores stay open until the node erases the group, or ends.
         let (life, parts) = (Lifecycle::open(foundation, service, ()).await?, self.clone());
-        life.watch(move |reason| parts.on_stop(group, &label, reason));
+        life.watch(move |reason| parts.on_stop(group, &label, reason, true));
         let (instance, (is_settling, is_measuring, returns)) = (life.instance.clone(), Default::default());
         Ok(Arc::new(Hosted { instance, life, door, is_settling, is_measuring, returns }))
     }
 
-    /// Called when a group has stopped or could not start. Only a failure of the state machine or of consensus leaves the others running.
-    pub(super) fn on_stop(&self, group: GroupId, label: &str, reason: Stopped) {
+    /// Called when a group has stopped or could not start. The others go on, unless the disk fails. `may_be_damage` says that a failure of
+    /// the storage may concern only this group's files.
+    pub(super) fn on_stop(&self, group: GroupId, label: &str, reason: Stopped, may_be_damage: bool) {
         match reason {
             Stopped::Shutdown => {}
+            Stopped::Storage(_)
+                if may_be_damage && group != DIRECTORY_GROUP && self.first.log.failure().is_none() =>
+            {
+                lock(&self.not_running.damaged).insert(group);
+                self.not_running.fail(group);
+                let command = format!("lovebird repair {} --group {label}", self.first.identity.id.node);
+                let text =
+                    format!("the files of the group {label} are damaged on this node: run `{command}`");
+                self.first.replica.telemetry().raise_alarm(&damage_subject(group), text, Duration::MAX);
+            }
             Stopped::Storage(cause) => {
                 self.first.stop.set(Stopped::Storage(format!("in the group {label}: {cause}")))
             }
@@ -182,6 +230,10 @@ impl SharedParts {
             }
         }
     }
+}
+
+pub(super) fn damage_subject(group: GroupId) -> String {
+    format!("damage in {group}")
 }
 
 /// One replica of a further group on this node.
@@ -200,6 +252,7 @@ impl Hosted {
     /// Lets the replica vote, stand for election and follow a leader.
     pub(super) async fn take_part(&self, parts: &SharedParts, founding: Option<Founding>) {
         let Instance { stop, group, .. } = &*self.instance;
+        parts.first.replica.telemetry().end_alarm(&damage_subject(*group));
         match self.life.take_part().await {
             Ok(()) => parts.not_running.remove(*group),
             Err(error @ StartError::OldCopy { .. }) => return stop.set(Stopped::Refused(error.to_string())),

@@ -15,6 +15,7 @@
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
 //! | `operating` | the node that an operator asks | moves the groups before a node leaves |
 //! | `arranging` | the node that an operator asks | changes the directory |
+//! | `revival` | the same node, or the leader of group 0 | lets a group that has lost its majority continue from its best replica |
 //! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits and the metrics |
 //! | `readiness` | each node | decides when the node's groups have caught up after its start |
 //!
@@ -54,6 +55,7 @@ mod steward;
 mod agreement;
 mod operating;
 mod arranging;
+mod revival;
 mod survey;
 mod readiness;
 
@@ -275,6 +277,7 @@ impl Groups {
             groups.spawn(groups.clone().report_settled());
             groups.spawn(groups.clone().return_leaderships());
             groups.spawn(groups.clone().run_steward());
+            groups.spawn(groups.clone().revive_without_loss());
         });
     }
 

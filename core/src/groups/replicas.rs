@@ -6,7 +6,7 @@
 //! - The node removes a replica from the list before it erases it. After a crash, it erases all data that is not listed.
 //! - The list has the index of its directory. After a restart, the node's replica of the directory may be older. The node then waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::directory::{DirectoryMachine, LocalDirectory};
-use super::hosted::{Hosted, NewReplica, SharedParts};
+use super::hosted::{Hosted, NewReplica, SharedParts, damage_subject};
 use super::sleep::Founding;
 use super::{Group, GroupDefinition};
 use crate::error::{StartError, Stopped};
@@ -27,7 +27,9 @@ use crate::format::identity::{GroupId, RaftId};
 use crate::history::MakeService;
 use crate::instance::{Servers, spawn_critical};
 use crate::monitoring::metrics;
+use crate::ports::medium::ADVICE;
 use crate::ports::runtime::{self, Task, lock};
+use crate::repair::Mend;
 use crate::replica::stop::Stop;
 use crate::service::panics::contain;
 use crate::write::door::{Door, NameQuota};
@@ -57,6 +59,8 @@ struct State {
     slots: BTreeMap<GroupId, Slot>,
     quotas: BTreeMap<String, Arc<NameQuota>>,
     is_closed: bool,
+    /// The stopped replicas that should open again.
+    repairs: BTreeMap<GroupId, Mend>,
 }
 
 #[derive(Default)]
@@ -187,9 +191,36 @@ impl Replicas {
             {
                 return self.parts.first.stop.set(Stopped::Storage(error.to_string()));
             }
-            self.open_listed(&self.local.get(), &turns);
+            let repairs = lock(&self.named).repairs.clone();
+            for group in repairs.keys() {
+                self.end_replica(*group).await;
+                // This fails only after the node has ended.
+                drop(self.parts.stores.close(*group).await);
+            }
+            self.open_listed(&self.local.get(), &turns, &repairs);
             self.local.changes.after(changes).await;
         }
+    }
+
+    /// Opens a stopped replica again, after a repair. Returns when it has opened. The error is a sentence.
+    pub(crate) async fn reopen(&self, group: GroupId, mend: Mend) -> Result<(), String> {
+        lock(&self.named).repairs.insert(group, mend);
+        self.local.changes.raise();
+        loop {
+            runtime::sleep(self.parts.options.heartbeat).await;
+            let state = lock(&self.named);
+            let is_opening = state.repairs.contains_key(&group)
+                || state.slots.get(&group).is_some_and(|slot| slot.opened.is_none());
+            if state.is_closed || !is_opening {
+                drop(state);
+                return self.get(group).map(drop);
+            }
+        }
+    }
+
+    /// The groups that have stopped because of their files.
+    pub(crate) fn damaged(&self) -> BTreeSet<GroupId> {
+        lock(&self.parts.not_running.damaged).clone()
     }
 
     /// Takes the list of replicas from the directory. Erases the replicas that are not in it.
@@ -216,6 +247,8 @@ impl Replicas {
             // End the replicas, remove them from the list, and only then erase their data.
             for group in &gone {
                 self.end_replica(*group).await;
+                self.parts.not_running.remove(*group);
+                self.parts.first.replica.telemetry().end_alarm(&damage_subject(*group));
             }
             let unlisted = gone.clone();
             let unlist = metadata.change(move |metadata| {
@@ -241,13 +274,19 @@ impl Replicas {
             hosted.life.halt();
             hosted.life.end().await;
         }
-        self.parts.not_running.remove(group);
+        lock(&self.parts.not_running.damaged).remove(&group);
     }
 
     /// Begins to open all listed replicas that are not open yet, and whose name the directory knows.
-    fn open_listed(self: &Arc<Self>, directory: &Arc<Directory>, turns: &Arc<Semaphore>) {
+    fn open_listed(
+        self: &Arc<Self>,
+        directory: &Arc<Directory>,
+        turns: &Arc<Semaphore>,
+        repairs: &BTreeMap<GroupId, Mend>,
+    ) {
         let listed = self.parts.metadata.get().replicas.clone();
         let mut state = lock(&self.named);
+        state.repairs.retain(|group, _| !repairs.contains_key(group));
         for (group, incarnation) in listed {
             if state.is_closed || state.slots.contains_key(&group) {
                 continue;
@@ -261,7 +300,8 @@ impl Replicas {
             let founding = directory.placements.get(&group).and_then(|placement| Founding::of(placement, id));
             let first_voters = founding.and_then(Founding::early_entry);
             let (label, shares) = (directory.label(group), self.parts.shares.of_name(text));
-            let new = NewReplica { group, id, label, door: Some(door), shares, first_voters };
+            let mend = repairs.get(&group).copied().unwrap_or(Mend::Nothing);
+            let new = NewReplica { group, id, label, door: Some(door), shares, first_voters, mend };
             let (this, directory, turns) = (self.clone(), directory.clone(), turns.clone());
             let opening = spawn_critical(&self.parts.first.stop, async move {
                 let turn = turns.acquire().await;
@@ -287,10 +327,20 @@ impl Replicas {
 
     async fn open_replica(&self, new: NewReplica, directory: &Directory) {
         let (group, id, label) = (new.group, new.id, new.label.clone());
-        let opened = self.make_and_open(new, directory).await.map_err(|reason| {
+        let opened = self.make_and_open(new, directory).await.map_err(|error| {
+            let (reason, is_damage) = match error {
+                StartError::Stopped(reason) => (reason, false),
+                StartError::Storage(error) => {
+                    let is_damage =
+                        matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof);
+                    // That advice is for a node that does not run.
+                    (Stopped::Storage(error.to_string().replace(&format!(". {ADVICE}"), "")), is_damage)
+                }
+                error => (Stopped::Internal(error.to_string()), false),
+            };
             tracing::error!(target: "lovebird", group = label, %reason, "a group cannot start on this node");
             let summary = Stop::of_group(label.clone()).summary(&reason);
-            self.parts.on_stop(group, &label, reason);
+            self.parts.on_stop(group, &label, reason, is_damage);
             summary
         });
         let hosted = {
@@ -305,32 +355,30 @@ impl Replicas {
         }
     }
 
-    async fn make_and_open(&self, new: NewReplica, directory: &Directory) -> Result<Arc<Hosted>, Stopped> {
+    async fn make_and_open(&self, new: NewReplica, directory: &Directory) -> Result<Arc<Hosted>, StartError> {
         let (text, name) = directory.name_of(new.group).expect("only groups with a name are opened");
         let definition =
             self.definitions.get(&name.machine).filter(|definition| definition.model == name.model);
-        let definition = definition.ok_or_else(|| {
-            Stopped::Outdated(format!(
-                "the program does not define the groups of {} in the {} model",
-                name.machine, name.model
-            ))
-        })?;
+        let definition = definition
+            .ok_or_else(|| {
+                Stopped::Outdated(format!(
+                    "the program does not define the groups of {} in the {} model",
+                    name.machine, name.model
+                ))
+            })
+            .map_err(StartError::Stopped)?;
         let group = Group { name: text.clone(), number: new.group - name.first, count: name.count };
         let (make_for_replay, replayed) = (definition.make_for_replay.clone(), group.clone());
         let for_replays: MakeService = Arc::new(move || make_for_replay(&replayed));
         // The user's function may be slow, so it must not run on the async runtime.
         let ((done, made), make) = (oneshot::channel(), definition.make.clone());
         self.parts.workers.worker().submit(move || drop(done.send(contain(|| make(&group)))));
-        let made =
-            made.await.map_err(|_| Stopped::Internal("a state machine could not be created".to_owned()))?;
-        let machine = made.map_err(|panic| Stopped::StateMachine { index: 0, panic })?;
+        let made = made
+            .await
+            .map_err(|_| StartError::Internal("a state machine could not be created".to_owned()))?;
+        let machine = made.map_err(|panic| StartError::Stopped(Stopped::StateMachine { index: 0, panic }))?;
         let opened = self.parts.open(new, machine).await;
-        opened.inspect(|hosted| hosted.instance.history.replay_with(for_replays)).map_err(|error| match error
-        {
-            StartError::Stopped(reason) => reason,
-            StartError::Storage(error) => Stopped::Storage(error.to_string()),
-            error => Stopped::Internal(error.to_string()),
-        })
+        opened.inspect(|hosted| hosted.instance.history.replay_with(for_replays))
     }
 }
 
@@ -344,7 +392,7 @@ async fn erase_leftovers(parts: &SharedParts) -> io::Result<()> {
     };
     if !has_list && !leftovers.is_empty() {
         return Err(io::Error::other(format!(
-            "the data directory holds {} groups, but the file `metadata`, which lists them, is lost: replace this member",
+            "the data directory holds {} groups, but the file `metadata`, which lists them, is lost. {ADVICE}",
             leftovers.len()
         )));
     }

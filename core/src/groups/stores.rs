@@ -52,6 +52,11 @@ impl OpenStores {
         .await
     }
 
+    /// Closes the stores of a group, so that they can be opened again.
+    pub(super) async fn close(self: &Arc<Self>, group: GroupId) -> io::Result<()> {
+        self.run(move |_, open| Ok(open.remove(&group).inspect(close))).await.map(drop)
+    }
+
     pub(super) async fn stored(self: &Arc<Self>) -> io::Result<Vec<GroupId>> {
         self.run(|stores, _| stores.stored()).await
     }

@@ -35,9 +35,12 @@ impl Groups {
         loop {
             let (changes, leaderships) = (self.local.changes.count(), self.parts.leaderships.count());
             let replicas = self.replicas.all();
-            let declining = replicas
-                .iter()
-                .filter(|hosted| hosted.instance.consensus.on_demand().is_some_and(OnDemand::declines));
+            let queued = replicas.iter().map(|hosted| hosted.instance.queued_commands()).sum();
+            self.first().replica.telemetry().load.further_queued_commands.store(queued, Ordering::Relaxed);
+            let declining = replicas.iter().filter(|hosted| {
+                hosted.instance.replica.is_suspended()
+                    || hosted.instance.consensus.on_demand().is_some_and(OnDemand::declines)
+            });
             *lock(&self.declined) = declining.map(|hosted| hosted.instance.group).collect();
             if let Some(directory) = self.directory() {
                 replicas
@@ -151,7 +154,7 @@ fn status(instance: &Instance) -> ReplicaStatus {
         applied,
         activity: ReplicaActivity::Awake,
     };
-    match instance.stop.get() {
+    match instance.stop.refusal() {
         Some(reason) => {
             let activity = ReplicaActivity::Stopped(instance.stop.summary(&reason));
             ReplicaStatus { role: Role::Follower, leader: None, activity, ..running }

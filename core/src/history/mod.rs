@@ -9,6 +9,8 @@
 //! | `replay` | applies one record after the other, with the live replica's interpreter |
 //! | `explorer` | moves a replay to any log index, from the nearest place |
 //! | `jobs` | answers the questions: a query, a state, a record, a digest, the last change, outputs |
+//! | `trial` | replays disputed records for the audit |
+//! | `sharing` | refuses replays that would change the live state |
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
 //! | `keep` | decides which snapshots and entries a node keeps |
 //! | `holds` | finds the history that feeds still need |
@@ -27,13 +29,15 @@
 mod replay;
 mod explorer;
 pub(crate) mod jobs;
+pub(crate) mod trial;
+mod sharing;
 mod pool;
 mod keep;
 mod holds;
 pub(crate) mod bookmarks;
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -84,6 +88,7 @@ pub(crate) struct History {
     pub(crate) retention: Retention,
     pub(crate) past: Arc<LivePast>,
     source: Mutex<Option<Arc<Source>>>,
+    shares_state: OnceLock<bool>,
 }
 
 impl History {
@@ -94,6 +99,7 @@ impl History {
             node,
             past,
             source: Mutex::default(),
+            shares_state: OnceLock::new(),
         }
     }
 
@@ -102,6 +108,14 @@ impl History {
         let (past, origin) = (self.past.clone(), self.past.replica.origin());
         lock(&self.source)
             .get_or_insert_with(|| Arc::new(Source { past, origin, make: UserValue::new(make) }));
+    }
+
+    /// Makes later jobs ignore the warm replays, because their snapshots were wrong.
+    pub(crate) fn forget_replays(&self) {
+        if let Some(source) = &mut *lock(&self.source) {
+            let make = UserValue::new(MakeService::clone(&source.make));
+            *source = Arc::new(Source { past: source.past.clone(), origin: source.origin, make });
+        }
     }
 
     /// Ends the replays of the whole node. Drops the user's function, because a handle may outlive the node.
@@ -139,6 +153,22 @@ impl History {
         let source = source.ok_or_else(|| {
             if self.past.replica.has_stopped() { ReplayError::Interrupted } else { no_service() }
         })?;
+        if self.shares_state.get().is_none() && self.node.replays.limits.count > 0 {
+            let source = source.clone();
+            let check = self
+                .past
+                .replica
+                .between_entries(move |live, version| sharing::shares_state(&source, live, version));
+            check
+                .await
+                .map_err(|_| ReplayError::Interrupted)?
+                .map(|shares| self.shares_state.get_or_init(|| shares));
+        }
+        if self.shares_state.get() == Some(&true) {
+            return Err(ReplayError::failed(
+                "the function that creates the service returns the live state, which a replay would overwrite: give each service a state of its own",
+            ));
+        }
         self.node.replays.enter(source, account, near).await
     }
 }

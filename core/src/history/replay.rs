@@ -124,7 +124,7 @@ impl Replay {
         Ok(replay)
     }
 
-    fn initial(source: &Source) -> Result<Replay, ReplayError> {
+    pub(super) fn initial(source: &Source) -> Result<Replay, ReplayError> {
         let made = contain(|| (source.make)().0);
         let machine =
             made.map_err(|panic| ReplayError::caused("the service panicked while it was created", panic))?;
@@ -140,6 +140,10 @@ impl Replay {
 
     pub(super) fn index(&self) -> u64 {
         self.place.interpreter.index
+    }
+
+    pub(super) fn is_between_entries(&self) -> bool {
+        !self.place.interpreter.has_records()
     }
 
     /// The context after the last entry that was begun, or after the snapshot.

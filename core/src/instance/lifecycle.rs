@@ -65,12 +65,15 @@ impl Lifecycle {
                 reason = instance.stop.wait() => reason,
                 // openraft reports only that something failed. If the log has failed, the log knows the reason. A panic of the state
                 // machine is already recorded.
-                fatal = instance.consensus.stopped() => match instance.log.failure() {
+                fatal = instance.consensus.stopped() => match instance.log.failure().or_else(|| instance.consensus.failed_read()) {
                     Some(failure) => {
                         crate::sometimes!("a log fails, and its node stops");
                         Stopped::Storage(failure)
                     }
-                    None => Stopped::Internal(fatal),
+                    None => {
+                        tracing::debug!(fatal, "consensus has ended");
+                        Stopped::Internal("its consensus has ended; start the node again".to_owned())
+                    }
                 },
             };
             let reason = close(&instance, reason);

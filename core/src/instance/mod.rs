@@ -5,12 +5,14 @@
 //! |---|---|
 //! | `lifecycle` | opens an instance, lets it take part, watches it for failures, and ends it |
 //! | `wiring` | builds the parts, and starts their tasks |
+//! | `rebuild` | gives a running replica the state of another one |
 //! | `supervisor` | watches the instance's role and membership |
 //! | `tasks` | tasks that end together |
 
 mod options;
 mod lifecycle;
 mod wiring;
+mod rebuild;
 pub(crate) mod supervisor;
 mod tasks;
 
@@ -36,6 +38,7 @@ use crate::read::query_server::QueryServer;
 use crate::read::read_index::ReadRounds;
 use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
+use crate::repair::Upkeep;
 use crate::replica::Replica;
 use crate::replica::stop::Stop;
 use crate::write::proposal::Proposal;
@@ -61,6 +64,8 @@ pub(crate) struct Instance {
     pub(crate) changer: Arc<Changer>,
     pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) stop: Arc<Stop>,
+    /// `None` if the node has storage of the program's own, which it cannot repair.
+    pub(crate) upkeep: Option<Arc<Upkeep>>,
     reads: Arc<ReadRounds>,
 }
 
@@ -141,6 +146,10 @@ impl Instance {
             bytes: first_entry.map_or(0, |raft_index| self.log.bytes_from(raft_index)),
             is_purged,
         }
+    }
+
+    pub(crate) fn queued_commands(&self) -> u64 {
+        self.queue.sum(|proposal| proposal.count.into())
     }
 
     /// Whether this instance runs, and leads its group.

@@ -4,7 +4,7 @@
 //! - It finishes changes of the members that a former leader left incomplete.
 //! - If this node had begun to replace its lost disk before a restart, it continues the replacement.
 //! - It notices when the node was removed, and stops the node.
-//! - If this node leads and its state machine is stuck, it hands leadership over to another node.
+//! - If this node leads and its state machine is stuck or suspended, it hands leadership over to another node.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -129,6 +129,8 @@ impl Supervisor {
                 progress.at = Instant::now();
             }
             match role {
+                // After a failure, the next round tries again.
+                Role::Leader if stop.suspension().is_some() => drop(changer.hand_over.run(None).await),
                 Role::Leader if self.is_stuck(&mut progress) => self.hand_over(&mut progress).await,
                 Role::Leader => {
                     changer.finish().await;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use super::supervisor::{LeaderContact, Supervisor};
 use super::{Instance, Options, Servers, Tasks, spawn_critical};
-use crate::audit::{Audit, Audited, check_not_diverged};
-use crate::error::StartError;
+use crate::audit::{Audit, Audited, stored_suspension};
+use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
+use crate::format::versions::Versions;
 use crate::formation::{Formation, IfEmpty, listen_time};
 use crate::history::{History, KeepSettings, LivePast, NodeHistory, origin_of};
 use crate::members::changer::Changer;
@@ -32,6 +33,8 @@ use crate::read::query_server::QueryServer;
 use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
 use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
+use crate::repair::files::ClosedReplica;
+use crate::repair::{Mend, Upkeep};
 use crate::replica::digests::Digests;
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, SnapshotPolicy, Surroundings};
@@ -50,6 +53,8 @@ pub(crate) struct Foundation {
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) metadata: Arc<NodeMetadata>,
     pub(crate) shared_history: Arc<NodeHistory>,
+    pub(crate) upkeep: Option<Arc<Upkeep>>,
+    pub(crate) mend: Mend,
 }
 
 /// All that differs between the node's first group and its further groups.
@@ -75,7 +80,18 @@ pub(crate) enum GroupKind {
 impl Foundation {
     /// Builds the parts, and starts their tasks. Returns when the replica has applied all records that it knows to be committed.
     pub(super) async fn start(self, Erased(machine): Erased, tasks: &Tasks) -> Result<Servers, StartError> {
-        let Foundation { identity, group, kind, options, log, snapshots, metadata, shared_history } = self;
+        let Foundation {
+            identity,
+            group,
+            kind,
+            options,
+            log,
+            snapshots,
+            metadata,
+            shared_history,
+            upkeep,
+            mend,
+        } = self;
         let Options { heartbeat, election, wall_clock, keep, keep_records, .. } = options;
         let is_further = matches!(kind, GroupKind::Further { .. });
 
@@ -117,26 +133,57 @@ impl Foundation {
         };
         let peers = Arc::new(peers);
 
-        // Refuse a replica that the audit has stopped. Otherwise tell the audit where the replica's state comes from.
-        check_not_diverged(&metadata, group, identity.id, options.audit)?;
+        // Mend the files, and tell the audit where the replica's state comes from.
         let incarnation = identity.id.incarnation;
         let provenance =
             Provenance { group, incarnation, replica: replica.clone(), metadata: metadata.clone() };
+        if let Some(upkeep) = &upkeep {
+            if mend != Mend::Nothing {
+                let closed = ClosedReplica {
+                    upkeep,
+                    first: peers.first(),
+                    log: &log,
+                    snapshots: &snapshots,
+                    provenance: &provenance,
+                };
+                closed.mend(mend).await.map_err(StartError::Storage)?;
+            }
+            let receipt = upkeep
+                .receipts
+                .get(&group)
+                .filter(|receipt| receipt.incarnation == incarnation && mend != Mend::State);
+            replica.digests().inspect(|digests| digests.expect(receipt.copied()));
+        }
+        let scrub =
+            upkeep.as_ref().filter(|upkeep| upkeep.is_automatic).map(|upkeep| upkeep.failed_reads.clone());
+        let suspension = stored_suspension(&metadata, group, identity.id, options.audit);
+        if let Some(index) = suspension.filter(|_| scrub.is_none() && !is_further) {
+            return Err(StartError::Stopped(Stopped::Diverged { index }));
+        }
+        stop.suspend(suspension);
         let loaded = snapshots.list().last().map(|newest| newest.index);
         provenance.recall(loaded, log.state().last_index).await.map_err(StartError::Storage)?;
 
         // Consensus restores the newest snapshot, and applies the committed entries after it.
         let past = LivePast { log: log.clone(), snapshots: snapshots.clone(), replica: replica.clone() };
         let (log_bytes, snapshot_records) = (options.history_log_bytes, options.snapshot_records);
-        let keep = KeepSettings { group, label, keep, log_bytes, keep_records, snapshot_records, wall_clock };
+        let keep = KeepSettings {
+            group,
+            label: label.clone(),
+            keep,
+            log_bytes,
+            keep_records,
+            snapshot_records,
+            wall_clock,
+        };
         let history = Arc::new(History::new(shared_history, past, keep));
         let (name, config) = (
             identity.cluster_name.clone(),
             ConsensusConfig { heartbeat, election, wall_clock, may_sleep: is_further },
         );
         let starting = Consensus::start(
-            name,
-            group,
+            (name, group),
+            scrub,
             config,
             peers.clone(),
             log.clone(),
@@ -147,7 +194,7 @@ impl Foundation {
 
         // Nothing fails or waits from here on. So no task is left behind without an owner.
         consensus.send_held_snapshots(history.clone());
-        let (cluster, versions) = (peers.cluster().clone(), replica.supported());
+        let (cluster, versions) = (peers.cluster().clone(), Versions::followed(replica.supported().service));
         let listen_time = listen_time(&identity, election, options.listens_before_founding);
         let formation =
             Formation::new(identity.clone(), cluster, log.clone(), metadata, if_empty, versions, listen_time);
@@ -196,13 +243,19 @@ impl Foundation {
             history,
             changer,
             stop,
+            upkeep,
             queue: Arc::new(Queue::default()),
             leader_contact: Arc::new(LeaderContact::default()),
             reads: Arc::new(ReadRounds::default()),
         });
         start_writes(&instance, door, election, tasks);
         tasks.add(spawn_critical(&instance.stop, snapshot_manager.run()));
-        Ok(start_servers(instance, receiving, &options, tasks))
+        let servers = start_servers(instance, receiving, &options, tasks);
+        if let Some(index) = suspension {
+            let command = format!("lovebird repair {} --group {label}", servers.instance.identity.id.node);
+            servers.audit.suspend(index, format!("this node's replica has differed from a majority at record {index}, and does not serve: run `{command}`"));
+        }
+        Ok(servers)
     }
 }
 

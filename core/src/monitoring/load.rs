@@ -16,6 +16,8 @@ pub(crate) struct Load {
     pub(crate) replies: Timer,
     pub(crate) syncs: Timer,
     pub(crate) in_flight_commands: AtomicU64,
+    /// The commands that wait in the further groups, at their last survey.
+    pub(crate) further_queued_commands: AtomicU64,
     /// The start times of the writes that are not durable yet, oldest first.
     unsynced: Mutex<VecDeque<Instant>>,
 }
@@ -34,7 +36,13 @@ impl Load {
     pub(super) fn new(labels: &Labels) -> Self {
         let timer = |metric| Timer { histogram: labels.histogram(metric), recent: Mutex::default() };
         let (replies, syncs) = (timer(metrics::REPLY_SECONDS), timer(metrics::SYNC_SECONDS));
-        Load { replies, syncs, in_flight_commands: AtomicU64::new(0), unsynced: Mutex::default() }
+        Load {
+            replies,
+            syncs,
+            in_flight_commands: AtomicU64::new(0),
+            further_queued_commands: AtomicU64::new(0),
+            unsynced: Mutex::default(),
+        }
     }
 
     /// Called before entries or a vote are written to the log.

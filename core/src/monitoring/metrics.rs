@@ -77,6 +77,10 @@ pub(crate) const AUDITED_RECORDS: Metric = Metric(
 );
 pub(crate) const AUDIT_MISMATCHES: Metric =
     Metric("lovebird_audit_mismatches_total", "Comparisons in which another replica differed from this one");
+pub(crate) const REPAIRS: Metric =
+    Metric("lovebird_repairs_total", "Repairs of this node's files and replicas");
+pub(crate) const SCRUBBED_BYTES: Metric =
+    Metric("lovebird_scrubbed_bytes_total", "Bytes of log and snapshots that were checked for damage");
 pub(crate) const DIVERGED: Metric =
     Metric("lovebird_diverged", "1 if a replica on this node has stopped because a majority outvoted it");
 pub(crate) const GROUPS: Metric = Metric(

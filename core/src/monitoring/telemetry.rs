@@ -118,6 +118,7 @@ impl Telemetry {
     }
 
     pub(crate) fn snapshot_written(&self, index: u64, bytes: u64, took: Duration) {
+        self.end_alarm("snapshot");
         self.snapshot_fails.store(false, Ordering::Relaxed);
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.labels.histogram(metrics::SNAPSHOT_SECONDS).record(took);
@@ -145,6 +146,7 @@ impl Telemetry {
     }
 
     pub(crate) fn snapshot_fetched(&self, index: u64, bytes: u64, from: NodeId) {
+        self.end_alarm("snapshot");
         self.snapshot_fails.store(false, Ordering::Relaxed);
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.labels.counter(metrics::SNAPSHOT_FETCHES).increment(1);
@@ -172,6 +174,11 @@ impl Telemetry {
     }
 
     pub(crate) fn snapshot_failed(&self) {
+        // The monitor looks only at the first group. The manager tries again within a minute.
+        if !self.is_of_first_group() {
+            let text = "no snapshot can be taken, so the log grows; this node's log says why".to_owned();
+            self.raise_alarm("snapshot", text, Duration::from_secs(120));
+        }
         self.snapshot_fails.store(true, Ordering::Relaxed);
         self.labels.counter(metrics::SNAPSHOT_FAILURES).increment(1);
     }
@@ -199,6 +206,12 @@ impl Telemetry {
         if before.is_none_or(|before| before.text != text || before.until < now) {
             self.announce(Severity::Warning, text);
         }
+    }
+
+    /// Logs and counts a repair.
+    pub(crate) fn repaired(&self, text: &str) {
+        self.labels.counter(metrics::REPAIRS).increment(1);
+        self.announce(Severity::Warning, format!("repaired: {text}"));
     }
 
     /// Makes an alarm last from now on. Returns `false` if there is none.

@@ -135,7 +135,12 @@ impl Sample {
                 ..0 => "has expired".to_owned(),
                 _ => format!("expires within {} h", left / 3600 + 1),
             };
-            add(Trouble::CertificateEnds, &format!("the certificate of this node {state}: renew it"));
+            add(
+                Trouble::CertificateEnds,
+                &format!(
+                    "the certificate of this node {state}: renew it. This also counts each CA that the node trusts"
+                ),
+            );
         }
         troubles
     }

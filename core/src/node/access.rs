@@ -19,6 +19,7 @@ use crate::monitoring::metrics;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::Task;
 use crate::ports::transport::{Endpoint, Health};
+use crate::repair::Repairs;
 use crate::service::Service;
 
 /// A feed's trouble shows in the node's reports for this time after it was last published.
@@ -31,6 +32,8 @@ pub struct Extras {
     pub extension: Option<Arc<dyn Extension>>,
     /// A definition that counts only if the node's directory has its name already. So a node starts after its last feed was taken out.
     pub spare: Option<GroupDefinition>,
+    /// Without this, the node cannot repair itself.
+    pub repairs: Option<Repairs>,
 }
 
 /// A running replica on this node.
@@ -164,7 +167,7 @@ impl NodeAccess {
             0 => self.handler.instance.clone(),
             _ => self.further()?.replicas.servers_of(group).ok()?.instance.clone(),
         };
-        instance.stop.get().is_none().then_some(instance)
+        instance.stop.refusal().is_none().then_some(instance)
     }
 
     fn endpoint(&self) -> Arc<dyn Endpoint> {

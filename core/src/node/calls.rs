@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 
 use super::handler::Handler;
+use super::mender::Mender;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
-use crate::format::identity::GroupId;
+use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
-use crate::ports::transport::calls::{encode, unknown_call};
-use crate::ports::transport::{Health, Replies, Route, TransportError, TransportResult};
+use crate::ports::transport::calls::{LogEnd, encode, unknown_call};
+use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
 
 /// Time in which a replica must catch up for a call.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +47,7 @@ impl Handler {
         self.instance.catch_up(CATCH_UP_TIMEOUT).await.map_err(TransportError::Refused)?;
         let cursor = self.instance.replica.link_cursor(link);
         // A replica that has ended meanwhile has forgotten its cursors.
-        self.running().map(|()| cursor)
+        self.serving().map(|()| cursor)
     }
 
     async fn ask_feeds(&self, _: GroupId, question: Bytes) -> TransportResult<Bytes> {
@@ -59,6 +60,65 @@ impl Handler {
 
     async fn export_feeds(&self, _: GroupId, request: Bytes) -> TransportResult<Bytes> {
         self.feeds()?.export(request).await.map_err(TransportError::Refused)
+    }
+
+    async fn lend_entry(&self, _: Route, group: GroupId, raft_index: u64) -> TransportResult<Option<Bytes>> {
+        let upkeep = self.instance.upkeep.as_ref().ok_or_else(unknown_call)?;
+        Ok(upkeep.on_disk(move |medium| medium.entry(group, raft_index)).await.map(|entry| {
+            let mut bytes = BytesMut::new();
+            entry.encode(&mut bytes);
+            bytes.freeze()
+        }))
+    }
+
+    async fn replay(&self, _: Route, probe: Probe) -> TransportResult<Option<Option<u64>>> {
+        Ok(self.servers.audit.replay(probe, None).await)
+    }
+
+    async fn log_end(&self, _: Route, group: GroupId) -> TransportResult<Result<Option<LogEnd>, String>> {
+        Ok(self.groups.upgrade().map_or(Ok(None), |groups| groups.log_end(group)))
+    }
+
+    async fn continue_alone(
+        &self,
+        _: Route,
+        group: GroupId,
+        last: (u64, u64),
+        gone: RaftId,
+        term: u64,
+    ) -> TransportResult<()> {
+        let groups = self.groups.upgrade().ok_or_else(unknown_call)?;
+        groups.continue_alone(group, last, gone, term).await.map_err(TransportError::Refused)
+    }
+
+    async fn repair(
+        &self,
+        first: GroupId,
+        id: NodeId,
+        group: GroupId,
+        keeps_state: bool,
+    ) -> TransportResult<Result<String, String>> {
+        self.running()?;
+        if (first, id) != (0, self.instance.identity.id.node) {
+            return Ok(Err(format!("another node answers at the address of node {id}")));
+        }
+        Ok(match Mender::of(self.servers.clone(), self.groups.clone()) {
+            Some(mender) => mender.repair(group, keeps_state).await,
+            None => Err("this node has storage of its program's own, which it cannot repair".to_owned()),
+        })
+    }
+
+    async fn revive(
+        &self,
+        _: GroupId,
+        group: GroupId,
+        lost: Vec<NodeId>,
+    ) -> TransportResult<Result<String, String>> {
+        self.running()?;
+        Ok(match self.groups.upgrade().filter(|_| group > 0) {
+            Some(groups) => groups.revive(group, &lost.into_iter().collect()).await,
+            None => Err("group 0 can continue without a majority only through `lovebird rescue`".to_owned()),
+        })
     }
 
     fn feeds(&self) -> TransportResult<Arc<dyn Extension>> {

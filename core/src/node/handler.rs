@@ -44,7 +44,7 @@ pub(super) struct Handler {
     pub(super) permissions: Permissions,
     /// The monitor's latest sample of the node.
     pub(super) states: watch::Receiver<NodeState>,
-    /// The node's further groups. The router sets them for a member's named call.
+    /// The node's further groups. The router sets them for a named call.
     pub(super) groups: Weak<Groups>,
 }
 
@@ -133,9 +133,15 @@ impl Handler {
         }
     }
 
+    /// Like [`Handler::running`], for a call that shows the state.
+    pub(super) fn serving(&self) -> TransportResult<()> {
+        let stop = &self.instance.stop;
+        stop.refusal().map_or(Ok(()), |reason| Err(TransportError::Refused(stop.summary(&reason))))
+    }
+
     pub(crate) fn health(&self) -> Health {
         match self.instance.consensus.on_demand() {
-            _ if self.instance.stop.get().is_some() => Health::Stopped,
+            _ if self.instance.stop.refusal().is_some() => Health::Stopped,
             None => self.states.borrow().health,
             // The further groups have no monitor.
             Some(_) if self.instance.seems_available() => Health::Ready,
@@ -229,8 +235,8 @@ impl Endpoint for Handler {
         self.admit(&route)?;
         tokio::select! {
             biased;
-            reason = self.instance.stop.wait() => Err(TransportError::Refused(self.instance.stop.summary(&reason))),
-            pieces = self.instance.snapshots.send_to_leader(route, last, &self.account) => pieces,
+            reason = self.instance.stop.until_refusal() => Err(TransportError::Refused(self.instance.stop.summary(&reason))),
+            pieces = self.instance.snapshots.send_to_member(route, last, &self.account) => pieces,
         }
     }
 
@@ -293,7 +299,7 @@ impl Endpoint for Handler {
         requests: BoxStream<'static, ProposeRequest>,
     ) -> TransportResult<Replies<ProposeReply>> {
         self.permissions.check_origin(Action::Propose, Origin::forwarded_if(open.forwarded))?;
-        self.running()?;
+        self.serving()?;
         self.check_cluster(open.cluster)?;
         self.check_group(open.group)?;
         self.check_incarnation(open.incarnation)?;
@@ -308,7 +314,12 @@ impl Endpoint for Handler {
             account: self.account.clone(),
             telemetry: self.instance.replica.telemetry().clone(),
         };
-        Ok(server.serve(open, requests))
+        // The replies of a suspended replica may be wrong. The client sends its commands to another node, which knows the right ones.
+        let stop = self.instance.stop.clone();
+        Ok(server
+            .serve(open, requests)
+            .take_while(move |_| std::future::ready(stop.suspension().is_none()))
+            .boxed())
     }
 
     async fn query(
@@ -317,7 +328,7 @@ impl Endpoint for Handler {
         requests: BoxStream<'static, QueryRequest>,
     ) -> TransportResult<Replies<QueryReply>> {
         self.permissions.check_origin(Action::Query, Origin::Caller)?;
-        self.running()?;
+        self.serving()?;
         self.check_cluster(open.cluster)?;
         self.check_group(open.group)?;
         Ok(self.servers.query_server.clone().serve(self.account.clone(), requests))
@@ -325,7 +336,7 @@ impl Endpoint for Handler {
 
     async fn subscribe(&self, request: SubscribeRequest) -> TransportResult<Replies<SubscribeReply>> {
         self.permissions.check_origin(Action::Subscribe, Origin::forwarded_if(request.incarnation != 0))?;
-        self.running()?;
+        self.serving()?;
         self.check_cluster(request.cluster)?;
         self.check_group(request.group)?;
         self.check_incarnation(request.incarnation)?;
@@ -390,7 +401,7 @@ impl Endpoint for Handler {
     }
 
     async fn export(&self, group: GroupId) -> TransportResult<Replies<ExportPiece>> {
-        self.running()?;
+        self.serving()?;
         self.check_group(group)?;
         let held = self.account.hold(snapshots::EXPORT_BYTES);
         let held = held.ok_or_else(|| TransportError::Refused(self.account.refuse()))?;

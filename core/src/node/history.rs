@@ -8,7 +8,6 @@ use futures_util::{StreamExt, stream};
 use super::handler::Handler;
 use super::permissions::Origin;
 use crate::audit::{Audited, COMPARISONS_MAX, testify};
-use crate::error::Stopped;
 use crate::format::identity::GroupId;
 use crate::instance::{Instance, Servers};
 use crate::monitoring::metrics;
@@ -50,9 +49,7 @@ impl Handler {
                 | Question::Digest { .. }
                 | Question::Subscribers
         );
-        if !(is_for_audit && matches!(self.instance.stop.get(), Some(Stopped::Diverged { .. }))) {
-            self.running()?;
-        }
+        if is_for_audit { self.running() } else { self.serving() }?;
         history_server::serve(self.servers.source.clone(), group, self.account.clone(), question)
     }
 

@@ -13,15 +13,17 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 
 use super::access::Extras;
 use super::clients::{OwnClients, local_client};
 use super::handler::Handler;
 use super::history::watch_subscribers;
+use super::mender::Mender;
 use super::monitor::Monitor;
 use super::router::Router;
-use super::{Options, Parts};
+use super::scrub::Scrub;
+use super::{Options, Parts, receipts};
 use crate::audit::Auditor;
 use crate::client::{ClientOptions, NameClients};
 use crate::error::{GroupsError, StartError, Stopped};
@@ -31,13 +33,15 @@ use crate::history::bookmarks::Bookmarks;
 use crate::history::{NodeHistory, ReplayPool};
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Servers};
 use crate::members::replace_lost_disk::replace_lost_disk;
-use crate::monitoring::NodeState;
+use crate::monitoring::{NodeState, metrics};
 use crate::peers::metadata::NodeMetadata;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime::{self, Signal};
+use crate::ports::medium::Medium;
+use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{Endpoint, HandOverReply, HandOverRequest};
+use crate::repair::{Mend, Upkeep};
 use crate::service::{Erased, Model};
 
 /// During its shutdown, a node waits at most this long for the results of its clients' last requests.
@@ -56,8 +60,6 @@ pub(super) struct UntypedNode {
     pub(super) groups: Option<Arc<Groups>>,
     /// The first group. Its tasks include those of the whole node, and its end closes all files.
     pub(super) life: Lifecycle,
-    /// Raised when the node is shut down.
-    closed: Signal,
 }
 
 impl UntypedNode {
@@ -164,7 +166,11 @@ impl UntypedNode {
 
     pub(super) fn abort(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let mender = self.mender().filter(|_| self.first.stop.get().is_none());
             self.close();
+            if let Some(mender) = mender {
+                receipts::save(&mender, &mender.upkeep.receipts, true).await;
+            }
             if let Some(groups) = &self.groups {
                 groups.replicas.end().await;
             }
@@ -176,10 +182,27 @@ impl UntypedNode {
     /// Waits until the node has stopped. A node that has diverged counts only after its shutdown.
     pub(super) async fn stopped(&self) -> Stopped {
         let reason = self.first.stop.wait().await;
-        if matches!(reason, Stopped::Diverged { .. }) {
-            self.closed.after(0).await;
+        self.first.stop.suspension().filter(|_| reason == Stopped::Shutdown).unwrap_or(reason)
+    }
+
+    fn mender(&self) -> Option<Mender> {
+        Mender::of(self.handler.servers.clone(), self.groups.as_ref().map(Arc::downgrade).unwrap_or_default())
+    }
+
+    /// Starts the tasks that look after the node's files. `mended` describes the repairs before this start.
+    fn watch_files(&self, mended: &[String]) {
+        let Some(mender) = self.mender() else { return };
+        // An alert works only if its metric was exported as 0 before.
+        for metric in [metrics::REPAIRS, metrics::SCRUBBED_BYTES] {
+            mender.telemetry().labels.counter(metric).increment(0);
         }
-        reason
+        mended.iter().for_each(|text| mender.telemetry().repaired(text));
+        if mender.upkeep.is_automatic {
+            self.life.tasks.add(runtime::spawn(Scrub::run(mender.clone())));
+            self.life.tasks.add(runtime::spawn(mender.clone().reopen_damaged_groups()));
+            self.life.tasks.add(runtime::spawn(mender.clone().rebuild_damaged_states()));
+        }
+        self.life.tasks.add(runtime::spawn(receipts::keep_saving(mender)));
     }
 
     /// Returns a function that lists the servers of all instances, those of the first group first.
@@ -206,7 +229,6 @@ impl UntypedNode {
         let reason = self.life.close();
         self.clients.close(&reason);
         self.first.history.close();
-        self.closed.raise();
         if let Some(groups) = &self.groups {
             groups.close();
         }
@@ -228,7 +250,7 @@ async fn open(
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
-    Extras { extension, spare }: Extras,
+    Extras { extension, spare, repairs }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
@@ -241,12 +263,16 @@ async fn open(
         snapshots: first_snapshots,
         metadata: metadata.clone(),
         groups: stores.clone(),
+        medium: repairs.as_ref().map(|repairs| repairs.medium.clone()),
         guard,
     };
     // From here on, each error drops `storage`, and so closes the files.
     check(&identity, model, &members)?;
     begin_run(&metadata, &identity).await?;
     groups::check(hosting.as_ref(), spare.is_some(), group, &metadata)?;
+    let mended = repairs.as_ref().and_then(|repairs| repairs.mended.clone());
+    let mend = if mended.is_some() { Mend::Files } else { Mend::Nothing };
+    let upkeep = OptionFuture::from(repairs.map(Upkeep::open)).await;
     // Open the first group.
     let (replays, bookmarks) =
         (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
@@ -261,6 +287,8 @@ async fn open(
         snapshots,
         metadata: metadata.clone(),
         shared_history,
+        upkeep,
+        mend,
     };
     let life = Lifecycle::open(foundation, service, storage).await?;
     // Add the monitor and the node's own clients.
@@ -274,10 +302,10 @@ async fn open(
     let clients = Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client));
     let closing = clients.clone();
     life.watch(move |reason| closing.close(&reason));
-    let mut node = UntypedNode { first, handler, clients, groups: None, life, closed: Signal::default() };
+    let mut node = UntypedNode { first, handler, clients, groups: None, life };
     // Open the directory. The other groups open after `join`, as the directory says.
     if let Some((hosting, stores)) = hosting.zip(stores) {
-        let parts = SharedParts::new(node.first.clone(), options, stores, metadata.clone());
+        let parts = SharedParts::new(node.first.clone(), options, stores, metadata.clone(), mend);
         let connect =
             |servers| local_client(Handler::new(servers, options.limits, states), ClientOptions::default());
         match Groups::open(parts, hosting, spare, transport, are_ready, connect).await {
@@ -289,6 +317,7 @@ async fn open(
         }
     }
     node.watch_history(metadata, &options);
+    node.watch_files(&mended.unwrap_or_default());
     Ok(node)
 }
 
@@ -330,6 +359,7 @@ struct OpenStorage {
     metadata: Arc<NodeMetadata>,
     /// The files of the further groups.
     groups: Option<Arc<OpenStores>>,
+    medium: Option<Arc<dyn Medium>>,
     /// The lock on the directory. The lock is released after the files are closed.
     #[expect(dead_code, reason = "held for what dropping it does")]
     guard: Box<dyn Any + Send + Sync>,
@@ -343,6 +373,7 @@ impl Drop for OpenStorage {
         if let Some(groups) = &self.groups {
             groups.close_all();
         }
+        self.medium.iter().for_each(|medium| medium.close());
         self.log.close();
         self.snapshots.close();
         self.metadata.close();

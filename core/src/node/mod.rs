@@ -7,6 +7,9 @@
 mod lifecycle;
 mod clients;
 mod monitor;
+mod mender;
+mod scrub;
+mod receipts;
 mod router;
 mod handler;
 mod calls;

@@ -20,6 +20,9 @@ use crate::ports::throttle::Throttle;
 use crate::ports::transport::{Health, Measurements, Member, Role, Status, Timings};
 use crate::service::panics::contain;
 
+/// A node is not ready while a write of any group has waited this long for the disk.
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// Longest time between two samples.
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -150,6 +153,9 @@ impl Monitor {
 
     fn health(&mut self, status: &Status, now: Instant) -> Health {
         let Instance { consensus, log, leader_contact, replica, identity, .. } = &*self.instance;
+        if replica.is_suspended() {
+            return Health::Stopped;
+        }
         let target = match status.role {
             Role::Leader if consensus.has_majority(identity.id, self.silence_max) => log.state().last,
             Role::Leader | Role::Candidate => None,
@@ -167,7 +173,9 @@ impl Monitor {
         let applied = replica.position().last.map(|entry| entry.raft_index);
         // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
         let is_replacing = is_replacing(identity.id, &consensus.membership());
-        let is_complete = !is_replacing && self.groups_are_ready.load(Ordering::Relaxed);
+        // An idle first group does not notice a disk that hangs.
+        let syncs = self.telemetry.load.sync_wait(now) < SYNC_WAIT_MAX;
+        let is_complete = syncs && !is_replacing && self.groups_are_ready.load(Ordering::Relaxed);
         if applied >= Some(self.targets[0].1) && is_complete { Health::Ready } else { Health::CatchingUp }
     }
 
@@ -206,7 +214,8 @@ impl Monitor {
         Measurements {
             reply: self.timings.iter().fold(Timings::default(), |all, (_, reply, _)| all.merge(*reply)),
             sync: self.timings.iter().fold(unfinished, |all, (_, _, sync)| all.merge(*sync)),
-            queued_commands: self.instance.queue.sum(|proposal| proposal.count.into()),
+            queued_commands: self.instance.queued_commands()
+                + telemetry.load.further_queued_commands.load(Ordering::Relaxed),
             in_flight_commands: telemetry.load.in_flight_commands.load(Ordering::Relaxed),
             log_bytes: self.instance.log.bytes(),
             free_disk_bytes: *lock(&telemetry.free_disk_bytes),

@@ -177,7 +177,9 @@ impl Endpoint for Router {
             Receiver::Member(route) => {
                 Ok(Handler { groups: Arc::downgrade(&self.groups), ..self.peer_handler(&route)? })
             }
-            Receiver::Group(group) => self.handler(group),
+            Receiver::Group(group) => {
+                Ok(Handler { groups: Arc::downgrade(&self.groups), ..self.handler(group)? })
+            }
         };
         self.first.serve_call(&name, request, handler_for).await
     }

@@ -66,6 +66,19 @@ impl NodeMetadata {
         .await
     }
 
+    /// Saves the metadata again if the store no longer has it. Returns whether that was so.
+    pub(crate) async fn mend(self: &Arc<Self>) -> io::Result<bool> {
+        let this = self.clone();
+        runtime::blocking(move || {
+            let (is_open, current) = (lock(&this.is_open), this.get().clone());
+            match !*is_open || this.store.load().is_ok_and(|stored| stored == current) {
+                true => Ok(false),
+                false => this.store.save(&current).map(|()| true),
+            }
+        })
+        .await
+    }
+
     pub(crate) async fn load_registrations(&self) -> io::Result<Registrations> {
         let store = self.store.clone();
         runtime::blocking(move || store.load_registrations()).await

@@ -217,6 +217,17 @@ impl Peers {
         given.chain(recorded).chain(&self.contacts).cloned().collect()
     }
 
+    /// Like [`Peers::others`], with the members that this node has last seen in the log.
+    pub(crate) fn known_addresses(&self) -> BTreeSet<String> {
+        let members = self.book().recorded.clone();
+        self.others(&Membership { members, ..Membership::default() })
+    }
+
+    /// The peers of the node's first group.
+    pub(crate) fn first(&self) -> &Peers {
+        self.shared.as_ref().map_or(self, |shared| &shared.first)
+    }
+
     /// Stores the members' addresses from the log. Closes connections to addresses that no member uses any more.
     pub(crate) fn update_addresses(&self, membership: &Membership) {
         let mut others = self.others(membership);

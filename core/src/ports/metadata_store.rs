@@ -78,7 +78,7 @@ pub struct Metadata {
     pub directory_index: u64,
     /// The groups whose replica the audit has stopped, each with the incarnation of that replica and the log index of the difference.
     pub diverged: BTreeMap<GroupId, (u64, u64)>,
-    /// For each group, the first difference that the audit could not decide.
+    /// For each group, the first difference that the audit of release 0.2.0 could not decide. Later releases only pass it on.
     pub disputes: BTreeMap<GroupId, Dispute>,
     /// For each group, the incarnation of this node's replica, and the log index up to which its state may come from another replica.
     pub received: BTreeMap<GroupId, (u64, u64)>,

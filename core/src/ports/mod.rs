@@ -9,6 +9,8 @@ pub mod snapshot_store;
 pub mod past;
 pub mod group_stores;
 pub mod metadata_store;
+#[doc(hidden)]
+pub mod medium;
 pub mod transport;
 pub mod access;
 pub mod limits;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::format::codec::{self, Bincode, Codec, CodecError};
+use crate::format::codec::{Bincode, Codec, CodecError};
 use crate::format::entry::EntryId;
 use crate::format::fence::FenceState;
 use crate::format::identity::{ClusterId, GroupId, Membership};
@@ -120,11 +120,7 @@ impl SnapshotMeta {
 /// Encodes the sessions in the layout of a snapshot.
 pub(crate) fn encode_sessions(meta: &SnapshotMeta, table: &SessionTable) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if meta.version_entry.versions.allow_links() {
-        codec::write_to(&(table, &table.sessions().links), &mut bytes)?;
-    } else if !table.is_untouched() {
-        codec::write_to(table, &mut bytes)?;
-    }
+    table.write(meta.version_entry.versions, &mut bytes)?;
     Ok(bytes)
 }
 
@@ -134,13 +130,7 @@ pub(crate) fn read_sessions(meta: &SnapshotMeta, input: &mut dyn Read) -> io::Re
         return Ok(SessionTable::default());
     }
     let mut input = input.take(meta.sessions_bytes);
-    let table = if meta.version_entry.versions.allow_links() {
-        let (mut table, links): (SessionTable, _) = codec::read_from(&mut input)?;
-        *table.links_mut() = links;
-        table
-    } else {
-        codec::read_from(&mut input)?
-    };
+    let table = SessionTable::read(meta.version_entry.versions, &mut input)?;
     match input.limit() {
         0 if planted::is(Bug::DropSessionsAtRestore) => Ok(SessionTable::default()),
         0 => Ok(table),
@@ -179,6 +169,11 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Opens the finished snapshot that ends with the entry `last`. Fails with `NotFound` if there is none.
     fn open(&self, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>>;
 
+    /// Like [`SnapshotStore::open`], but uses no open file and no cache. So the caller sees what the next start would see.
+    fn open_from_disk(&self, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>> {
+        self.open(last)
+    }
+
     /// Keeps all snapshots whose last entry has at least this raft index, beside the newest two. Deletes the others. A store that was just
     /// opened keeps only the newest two, but deletes nothing before this call or its next snapshot.
     fn keep_from(&self, raft_index: u64);
@@ -186,6 +181,14 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Deletes the snapshot that ends with the entry `last`, unless it is one of the newest two. The node calls this for a snapshot that
     /// is not worth its space. A store may ignore the call, and does so by default.
     fn discard(&self, _last: EntryId) {}
+
+    /// Takes the snapshot that ends with the entry `last` out of the store, even the newest one, and keeps its file elsewhere.
+    ///
+    /// # Errors
+    /// `Unsupported` by default. A node cannot repair such a store.
+    fn set_aside(&self, _last: EntryId) -> io::Result<()> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this store cannot set snapshots aside"))
+    }
 
     /// Closes the store. After this call nothing changes on the disk. If a snapshot is being written or received, its next step fails, and
     /// the store removes the unfinished file. This call waits for a step in progress, but never for the user's code. Open files stay

@@ -20,6 +20,7 @@ use openraft::raft::{
 };
 use openraft::{Config, Raft, SnapshotPolicy};
 
+use super::failed_reads::FailedReads;
 use super::leadership::followers::Followers;
 use super::leadership::former_lease::FormerLease;
 use super::leadership::{Leadership, LeadershipWatch, leadership_of};
@@ -39,7 +40,7 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::{LogStore, Vote};
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, Signal};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
     AppendReply, AppendRequest, Replies, TransferRequest, TransportError, TransportResult, VoteReply,
@@ -158,10 +159,10 @@ pub(crate) struct Consensus {
 }
 
 impl Consensus {
-    /// Starts consensus from the stored log and snapshots.
+    /// Starts consensus from the stored log and snapshots. A failed read raises `scrub`.
     pub(crate) async fn start(
-        cluster_name: String,
-        group: GroupId,
+        (cluster_name, group): (String, GroupId),
+        scrub: Option<Arc<Signal>>,
         config: ConsensusConfig,
         peers: Arc<Peers>,
         log: Arc<dyn LogStore>,
@@ -172,16 +173,24 @@ impl Consensus {
         let id = peers.local();
         let former_lease = FormerLease::new(log.state().vote, id, Instant::now(), config.election);
         let clock = LogClock::new(config.wall_clock, config.heartbeat, &peers);
-        let machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
-        let log = LogAdapter::new(log, group, replica.telemetry().clone());
+        let mut machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
+        let mut log = LogAdapter::new(log, group, replica.telemetry().clone());
+        log.failed_reads = Arc::new(FailedReads::new(scrub));
+        machine.failed_reads = log.failed_reads.clone();
         let (followers, lease) = (Followers::default(), config.election);
         let network =
             Network::new(peers, machine.clone(), clock.clone(), log.durable(), config, followers.clone());
         let on_demand = config.may_sleep.then(Arc::default);
         let config = Config { enable_elect: false, ..config.to_raft(cluster_name)? };
-        let raft = Raft::new(id, Arc::new(config), network, log, machine.clone())
-            .await
-            .map_err(|e| StartError::Storage(io::Error::other(e.to_string())))?;
+        let raft = Raft::new(id, Arc::new(config), network, log, machine.clone()).await.map_err(|error| {
+            tracing::debug!(%error, "consensus cannot start");
+            let unknown = || {
+                io::Error::other(
+                    "the log cannot be written, or contradicts the snapshots: see `lovebird-log verify`",
+                )
+            };
+            StartError::Storage(machine.failed_reads.first().unwrap_or_else(unknown))
+        })?;
         Ok(Consensus { raft, machine, former_lease, clock, followers, lease, on_demand })
     }
 
@@ -226,6 +235,11 @@ impl Consensus {
     /// The reason why consensus has stopped. `None` if consensus still runs.
     pub(crate) fn fatal(&self) -> Option<String> {
         self.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string)
+    }
+
+    /// The failed read that has stopped consensus.
+    pub(crate) fn failed_read(&self) -> Option<String> {
+        self.machine.failed_reads.first().map(|error| error.to_string())
     }
 
     /// Waits until consensus has stopped, and returns the reason.

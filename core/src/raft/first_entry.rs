@@ -1,4 +1,5 @@
-//! Writes the first entry of a new group where [`Consensus::initialize`] cannot: without an election, or after a vote.
+//! Writes a membership without a leader: the first entry of a new group where [`Consensus::initialize`] cannot, and the entry with which a
+//! group continues after it has lost its majority.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,8 +9,8 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::oneshot;
 
 use super::Consensus;
-use super::types::{Draft, LogEntry, to_raft_membership, to_raft_vote};
-use crate::format::entry::Entry;
+use super::types::{Draft, LogEntry, to_log_id, to_raft_membership, to_raft_vote};
+use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Membership, RaftId};
 use crate::ports::log_store::{LogStore, Vote};
 
@@ -40,6 +41,39 @@ pub(crate) async fn write_first_entry(
 }
 
 impl Consensus {
+    /// Makes this replica the only member of its group. **The other voters must be gone, or have no later entry.** `gone` is one of them,
+    /// and `term` is later than all terms that the group has had.
+    ///
+    /// The replica takes the new membership as if `gone` had sent it in that term, and then elects itself in the next one.
+    pub(crate) async fn continue_alone(
+        &self,
+        own: RaftId,
+        gone: RaftId,
+        term: u64,
+        log: &dyn LogStore,
+    ) -> Result<(), String> {
+        let append = async |previous: Option<EntryId>, entries| {
+            let vote = to_raft_vote(Vote { term, node: gone, committed: true });
+            let request = AppendEntriesRequest {
+                vote,
+                prev_log_id: previous.map(to_log_id),
+                entries,
+                leader_commit: None,
+            };
+            match self.raft().append_entries(request).await.map_err(|_| super::STOPPED)?.is_success() {
+                true => Ok(()),
+                false => Err("the replica has voted in a later term".to_owned()),
+            }
+        };
+        // After this vote, the log no longer changes.
+        append(None, Vec::new()).await?;
+        let (last, mut entry) = (log.state().last.ok_or("the replica is empty")?, first_entry([own].into()));
+        (entry.header.term, entry.header.raft_index) = (term, last.raft_index + 1);
+        append(Some(last), vec![LogEntry::new(entry)]).await?;
+        self.wake();
+        Ok(())
+    }
+
     /// Writes the first entry although this replica has cast `vote`. **No member may have an entry**, so the candidate must be gone.
     ///
     /// The replica takes the entry as if that candidate had sent it in the next term. Nobody can win this term: only this replica can stand

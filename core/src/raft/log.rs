@@ -20,6 +20,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
+use super::failed_reads::FailedReads;
 use super::types::{LogEntry, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::GroupId;
@@ -33,6 +34,9 @@ use crate::ports::runtime::trace::{self, Point};
 /// Usual total size of the entries in an append message, in bytes. With messages of this size, the round-trip time hardly reduces the
 /// throughput. Even a follower with a slow disk can store a message of this size and reply within a heartbeat interval.
 const MESSAGE_BYTES: usize = 2 << 20;
+
+/// Pause before a leader reads a damaged entry again.
+const REPAIR_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Maximum size of the log entries that one read loads for the replica, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
@@ -54,11 +58,12 @@ pub(crate) struct LogAdapter {
     group: GroupId,
     durable: LastDurable,
     telemetry: Arc<Telemetry>,
+    pub(super) failed_reads: Arc<FailedReads>,
 }
 
 impl LogAdapter {
     pub(crate) fn new(log: Arc<dyn LogStore>, group: GroupId, telemetry: Arc<Telemetry>) -> Self {
-        LogAdapter { log, group, durable: LastDurable::default(), telemetry }
+        LogAdapter { log, group, durable: LastDurable::default(), telemetry, failed_reads: Arc::default() }
     }
 
     pub(super) fn durable(&self) -> LastDurable {
@@ -66,6 +71,10 @@ impl LogAdapter {
     }
 
     async fn read(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+        self.try_to_read(raft_indexes, bytes_max).await.inspect_err(|error| self.failed_reads.note(error))
+    }
+
+    async fn try_to_read(&self, raft_indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
         let entries = match self.log.read_cached(raft_indexes.clone(), bytes_max) {
             Some(entries) => entries,
             None => {
@@ -150,7 +159,15 @@ impl RaftLogReader<Types> for LogAdapter {
     /// In this case, this function returns no entries, and openraft sends a heartbeat. If this function returned only the entries after the
     /// purged ones, openraft would send these entries, and the follower's log would get a gap.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        let entries = self.read(start..end, MESSAGE_BYTES).await?;
+        let entries = match (self.try_to_read(start..end, MESSAGE_BYTES).await, &self.failed_reads.scrub) {
+            // The follower can wait for the repair.
+            (Err(_), Some(scrub)) => {
+                scrub.raise();
+                runtime::sleep(REPAIR_PAUSE).await;
+                Vec::new()
+            }
+            (entries, _) => entries.inspect_err(|error| self.failed_reads.note(error))?,
+        };
         let follows =
             planted::is(Bug::SendBehindGap) || entries.first().is_none_or(|first| first.index() == start);
         if !follows {

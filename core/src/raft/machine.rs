@@ -8,11 +8,13 @@ use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 
+use super::failed_reads::FailedReads;
 use super::types::{Types, to_log_id, to_raft_meta, to_stored_membership};
 use crate::format::entry::EntryId;
 use crate::history::History;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
+use crate::ports::medium::ADVICE;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
@@ -28,7 +30,7 @@ pub(crate) type SnapshotHandle = Arc<dyn SnapshotFile>;
 /// Gives the replica the interface that openraft expects. Clones share the same replica.
 #[derive(Clone)]
 pub(crate) struct MachineAdapter {
-    replica: Arc<Replica>,
+    pub(super) replica: Arc<Replica>,
     snapshots: Arc<dyn SnapshotStore>,
     log: Arc<dyn LogStore>,
     /// Locked while a snapshot is checked. So if several callers report the same damaged snapshot, the node replaces this snapshot only
@@ -40,6 +42,7 @@ pub(crate) struct MachineAdapter {
     pub(super) history: Arc<OnceLock<Arc<History>>>,
     /// A held snapshot that has turned out to be damaged.
     damaged: Arc<Mutex<Option<EntryId>>>,
+    pub(super) failed_reads: Arc<FailedReads>,
 }
 
 impl MachineAdapter {
@@ -48,8 +51,8 @@ impl MachineAdapter {
         snapshots: Arc<dyn SnapshotStore>,
         log: Arc<dyn LogStore>,
     ) -> Self {
-        let (checking, written, history, damaged) = Default::default();
-        MachineAdapter { replica, snapshots, log, checking, written, history, damaged }
+        let (checking, written, history, damaged, failed_reads) = Default::default();
+        MachineAdapter { replica, snapshots, log, checking, written, history, damaged, failed_reads }
     }
 
     /// The last entry of the oldest snapshot that feeds need. A follower gets this one and the log after it. Otherwise the feeds would be
@@ -89,6 +92,7 @@ impl MachineAdapter {
     /// # Errors
     /// Fails if [`Replica::capture`], the user's code or the disk fails. The node can continue.
     pub(super) async fn write_snapshot(&self) -> io::Result<SnapshotHandle> {
+        let _no_rebuild = self.replica.rebuilding.read().await;
         let began = runtime::Instant::now();
         let mut captured = self.replica.capture().await?;
         if planted::is(Bug::ApplyTwiceAfterRestart) {
@@ -188,7 +192,14 @@ impl RaftStateMachine<Types> for MachineAdapter {
         // After this call, openraft tells the log to purge the entries that the snapshot covers. Before this purge, the log must get the
         // snapshot's numbering: the log index, log time and fence at the end of the snapshot.
         self.log.install(meta.last_entry(), meta.numbering)?;
-        self.replica.restore(snapshot.clone()).await
+        let Err(error) = self.replica.restore(snapshot.clone()).await else { return Ok(()) };
+        // A file that matches its checksums needs another build, not a repair.
+        let error = match runtime::blocking(move || io::copy(&mut snapshot.open()?, &mut io::sink())).await {
+            Ok(_) => io::Error::other(format!("the state machine cannot read its snapshot: {error}")),
+            Err(damage) => io::Error::new(io::ErrorKind::InvalidData, format!("{damage}. {ADVICE}")),
+        };
+        self.failed_reads.note(&error);
+        Err(error)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotHandle>>, io::Error> {
@@ -197,7 +208,11 @@ impl RaftStateMachine<Types> for MachineAdapter {
             Some(held) => Ok(Some(held)),
             None => snapshots.latest(),
         };
-        Ok(runtime::blocking(open).await?.map(to_raft_snapshot))
+        let mut file = runtime::blocking(open).await;
+        if file.is_err() && self.history.get().is_some() {
+            file = self.write_snapshot().await.map(Some);
+        }
+        Ok(file.inspect_err(|error| self.failed_reads.note(error))?.map(to_raft_snapshot))
     }
 }
 

@@ -61,6 +61,7 @@
 mod types;
 mod leadership;
 mod reconcile;
+mod failed_reads;
 mod consensus;
 mod on_demand;
 mod first_entry;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::format::entry::Entry;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
+use crate::ports::medium::ADVICE;
 use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotStore;
 
@@ -25,7 +26,13 @@ use crate::ports::snapshot_store::SnapshotStore;
 pub(super) async fn reconcile(log: &Arc<dyn LogStore>, snapshots: &Arc<dyn SnapshotStore>) -> io::Result<()> {
     let (log, snapshots) = (log.clone(), snapshots.clone());
     runtime::blocking(move || {
-        let Some(snapshot) = snapshots.latest()? else { return Ok(()) };
+        let snapshot = snapshots.latest()?;
+        let covered = snapshot.as_ref().map(|snapshot| snapshot.meta().last_entry().raft_index);
+        if let Some(purged) = log.state().purged.filter(|purged| Some(purged.raft_index) > covered) {
+            let text = format!("the log begins after entry {purged}, but the snapshot up to there is missing. {ADVICE}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        let Some(snapshot) = snapshot else { return Ok(()) };
         let last = snapshot.meta().last_entry();
         crate::sometimes!(
             log.state().last > Some(last),

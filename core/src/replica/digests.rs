@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::lock;
 use crate::format::directory::mix;
 use crate::planted::{self, Bug};
+use crate::ports::medium::Receipt;
 use crate::ports::runtime::{self, Instant, Worker};
 use crate::ports::transport::{EntryOutcomes, Probe, Proof};
 use crate::service::machine::Machine;
@@ -21,6 +22,9 @@ use crate::service::machine::Machine;
 /// A replica keeps the sums of this many entries, and the digests of this many states.
 const SUMS_MAX: usize = 8192;
 const MARKS_MAX: usize = 256;
+
+/// A replica keeps the sums at this many snapshots. The latest may still be unwritten.
+const ANCHORS_MAX: usize = 4;
 
 /// A replica keeps this many digests that are in dispute.
 const PINNED_MAX: usize = 16;
@@ -61,6 +65,11 @@ struct State {
     /// Whether this replica has fetched a snapshot from another one, and whether it knows of one that differs.
     has_fetched: bool,
     distrusts_others: bool,
+    /// The log index of each of the latest snapshots, and the running sum there.
+    anchors: VecDeque<(u64, u64)>,
+    /// The receipt of the last run, until this run has confirmed it. `is_contradicted` says that this run has given other replies.
+    earlier: Option<Receipt>,
+    is_contradicted: bool,
 }
 
 #[derive(Debug)]
@@ -73,7 +82,7 @@ struct RecentEntry {
 
 /// The replies and events of the entry that is being applied.
 #[derive(Default)]
-pub(super) struct EntryDigest {
+pub(crate) struct EntryDigest {
     /// The result must not depend on where a job ends. So replies and events have a checksum each.
     replies_crc: u32,
     events_crc: u32,
@@ -84,8 +93,13 @@ pub(super) struct EntryDigest {
 }
 
 impl EntryDigest {
+    /// The entry's part of the running sum. `last` is the log index of its last record.
+    pub(crate) fn hash(&self, last: u64) -> u64 {
+        mix(mix(last) ^ (u64::from(self.replies_crc) << 32 | u64::from(self.events_crc)))
+    }
+
     /// Adds the next replies.
-    pub(super) fn add_replies(&mut self, batch: &[u8]) {
+    pub(crate) fn add_replies(&mut self, batch: &[u8]) {
         self.replies_crc = crc32c::crc32c_append(self.replies_crc, batch);
         let kept = batch.len().min(ENTRY_BYTES_MAX - self.replies.len());
         self.replies.extend_from_slice(&batch[..kept]);
@@ -93,7 +107,7 @@ impl EntryDigest {
     }
 
     /// Adds the events of the record `index`.
-    pub(super) fn add_events(&mut self, index: u64, batch: &Bytes) {
+    pub(crate) fn add_events(&mut self, index: u64, batch: &Bytes) {
         self.events_crc =
             crc32c::crc32c_append(crc32c::crc32c_append(self.events_crc, &index.to_le_bytes()), batch);
         self.event_bytes += OVERHEAD_BYTES + batch.len();
@@ -107,7 +121,7 @@ impl EntryDigest {
 
 impl Digests {
     pub(crate) fn new(mark_records: Option<u64>) -> Self {
-        let state = State { sums: [(0, 0)].into(), ..State::default() };
+        let state = State { sums: [(0, 0)].into(), anchors: [(0, 0)].into(), ..State::default() };
         Digests { mark_records: mark_records.map(|records| records.max(1)), state: Mutex::new(state) }
     }
 
@@ -133,6 +147,52 @@ impl Digests {
             state.sums.clear();
         }
         state.sums.push_back((index, sum));
+        state.anchors = [(index, sum)].into();
+    }
+
+    /// Forgets all digests, because the state that gave them was replaced.
+    pub(super) fn disown(&self, index: u64) {
+        self.restart_at(index);
+        let mut state = lock(&self.state);
+        state.pinned.clear();
+        state.marks.retain(|(_, digest)| digest.is_none());
+        (state.earlier, state.is_contradicted) = (None, false);
+    }
+
+    /// Remembers the sum at a snapshot.
+    pub(super) fn anchor(&self, index: u64) {
+        let state = &mut *lock(&self.state);
+        if let (None, Ok(place)) =
+            (state.sum_at_anchor(index), state.sums.binary_search_by_key(&index, |sum| sum.0))
+        {
+            state.anchors.push_front(state.sums[place]);
+            state.anchors.truncate(ANCHORS_MAX);
+        }
+    }
+
+    /// Called before the replica applies its log again.
+    pub(crate) fn expect(&self, receipt: Option<Receipt>) {
+        lock(&self.state).earlier = receipt;
+    }
+
+    /// The receipt of the last run, if the same records have given other replies or events in this run.
+    pub(crate) fn contradicted(&self) -> Option<Receipt> {
+        let state = lock(&self.state);
+        state.earlier.filter(|_| state.is_contradicted)
+    }
+
+    /// The receipt for the records after the snapshot at the log index `after`. An earlier receipt stays until a run confirms it.
+    pub(crate) fn receipt(&self, incarnation: u64, after: u64) -> Option<Receipt> {
+        let state = lock(&self.state);
+        let (last, sum) = state.last();
+        let current = || {
+            Some(Receipt { incarnation, after, last, digest: sum.wrapping_sub(state.sum_at_anchor(after)?) })
+        };
+        state
+            .earlier
+            .filter(|earlier| earlier.after == after)
+            .or_else(current)
+            .filter(|receipt| receipt.last > after)
     }
 
     /// Called before the replica installs a snapshot from another one, and at each later start.
@@ -147,7 +207,7 @@ impl Digests {
 
     /// Adds an entry whose last record has the log index `last`.
     pub(super) fn add(&self, last: u64, entry: EntryDigest) {
-        let hash = mix(mix(last) ^ (u64::from(entry.replies_crc) << 32 | u64::from(entry.events_crc)));
+        let hash = entry.hash(last);
         let bytes = OVERHEAD_BYTES + entry.replies.len() + entry.event_bytes.min(ENTRY_BYTES_MAX);
         let outcomes =
             EntryOutcomes { replies: entry.replies.into(), events: entry.events, is_cut: entry.is_cut };
@@ -157,6 +217,12 @@ impl Digests {
             state.sums.pop_front();
         }
         state.sums.push_back((last, sum));
+        if let Some(earlier) = state.earlier.filter(|earlier| earlier.last == last) {
+            state.is_contradicted = state
+                .sum_at_anchor(earlier.after)
+                .is_some_and(|before| sum.wrapping_sub(before) != earlier.digest);
+            state.earlier = state.is_contradicted.then_some(earlier);
+        }
         state.recent.push_back(RecentEntry { last, at: Instant::now(), bytes, outcomes });
         state.recent_bytes += bytes;
         state.forget_while(|state, _| state.recent_bytes > RECENT_BYTES_MAX);
@@ -295,6 +361,10 @@ impl Digests {
 }
 
 impl State {
+    fn sum_at_anchor(&self, index: u64) -> Option<u64> {
+        self.anchors.iter().find(|anchor| anchor.0 == index).map(|anchor| anchor.1)
+    }
+
     fn last(&self) -> (u64, u64) {
         self.sums[self.sums.len() - 1]
     }
@@ -314,10 +384,16 @@ impl State {
 #[derive(Default)]
 pub(crate) struct Hasher {
     crc: u32,
-    bytes: u32,
+    pub(crate) bytes: u32,
 }
 
 impl Hasher {
+    /// Hashes a state. `None` if the service fails.
+    pub(crate) fn of_state(machine: &dyn Machine, version: u32) -> Option<Hasher> {
+        let mut hasher = Hasher::default();
+        machine.capture(version).ok()?(&mut hasher).ok().map(|_| hasher)
+    }
+
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.bytes = self.bytes.wrapping_add(bytes.len() as u32);

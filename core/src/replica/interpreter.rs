@@ -26,7 +26,7 @@ use crate::format::fence::{FenceState, count};
 use crate::format::identity::ClusterId;
 use crate::format::record::{Number, RECORD_HEADER_BYTES, RecordRef, records_in};
 use crate::format::reply::push_reply;
-use crate::format::versions::{LINKS_VERSION, VersionEntry, Versions, unsupported_reason};
+use crate::format::versions::{VersionEntry, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
 use crate::service::context::Context;
 use crate::service::machine::Machine;
@@ -213,7 +213,7 @@ impl Interpreter {
 
 /// Checks that this build supports the versions of a version entry or of a snapshot.
 pub(crate) fn check_versions(versions: Versions, machine: &dyn Machine) -> Result<(), Fault> {
-    unsupported_reason(Versions { library: LINKS_VERSION, service: machine.version() }, versions)
+    unsupported_reason(Versions::followed(machine.version()), versions)
         .map(Fault::outdated)
         .map_or(Ok(()), Err)
 }

@@ -31,6 +31,7 @@ mod pace;
 mod recent;
 mod replies;
 mod state;
+mod rebuild;
 pub(crate) mod stop;
 
 use std::panic::resume_unwind;
@@ -46,7 +47,7 @@ use crate::format::fence::{FenceState, Token};
 use crate::format::identity::{ClusterId, GroupId, Identity, Membership};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::record::Number;
-use crate::format::versions::{LINKS_VERSION, VersionEntry, Versions};
+use crate::format::versions::{KEYS_VERSION, LINKS_VERSION, VersionEntry, Versions};
 use crate::monitoring::Telemetry;
 use crate::monitoring::metrics::Labels;
 use crate::planted::{self, Bug};
@@ -116,6 +117,26 @@ struct AppliedState {
 }
 
 impl AppliedState {
+    fn new(origin: ClusterId, telemetry: Arc<Telemetry>, supported: Versions) -> Self {
+        AppliedState {
+            origin,
+            telemetry,
+            supported,
+            machine: Mutex::default(),
+            position: Mutex::default(),
+            reached: AtomicU64::new(0),
+            reached_time: AtomicU64::new(0),
+            sessions: Mutex::default(),
+            awaited: AwaitedBarrier::default(),
+            next_wake: NextWake::default(),
+            is_cloning: AtomicBool::new(false),
+            placement: Placement::default(),
+            events: Arc::default(),
+            tap: Arc::default(),
+            digests: None,
+        }
+    }
+
     fn reach(&self, index: u64, time: u64) {
         self.reached_time.store(time, Ordering::SeqCst);
         self.reached.store(index, Ordering::SeqCst);
@@ -171,11 +192,15 @@ pub(crate) struct Replica {
     pub(crate) describer: Describer,
     /// Whether the node's program uses links.
     pub(crate) offers_links: bool,
+    /// Whether this node, as the leader, has seen a key that needs [`KEYS_VERSION`].
+    pub(crate) needs_keys: Arc<AtomicBool>,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
     /// Locked while an entry is applied. Also locked while a snapshot is captured, so that a snapshot never contains half an entry.
     whole_entries: tokio::sync::Mutex<()>,
+    /// A rebuild holds this for writing, and each snapshot for reading. So no snapshot of the old state appears after a rebuild.
+    pub(crate) rebuilding: tokio::sync::RwLock<()>,
     applied: Progress,
     applied_index: Progress,
     reached: Progress,
@@ -194,7 +219,8 @@ impl Replica {
         stop: Arc<Stop>,
         Surroundings { origin, worker, telemetry }: Surroundings,
     ) -> Self {
-        let (model, validator) = (machine.model(), machine.validator());
+        let (model, validator, supported) =
+            (machine.model(), machine.validator(), Versions::supported(machine.version()));
         Replica {
             cluster: identity.cluster,
             group,
@@ -203,24 +229,14 @@ impl Replica {
             state_check: machine.state_check(),
             describer: machine.describer(),
             offers_links: false,
+            needs_keys: Arc::default(),
             worker: Mutex::new(Some(worker)),
             applying: Arc::new(AppliedState {
-                origin,
-                telemetry: Arc::new(telemetry),
-                supported: Versions::supported(machine.version()),
                 machine: Mutex::new(Some(machine)),
-                position: Mutex::default(),
-                reached: AtomicU64::new(0),
-                reached_time: AtomicU64::new(0),
-                sessions: Mutex::default(),
-                awaited: AwaitedBarrier::default(),
-                next_wake: NextWake::default(),
-                is_cloning: AtomicBool::new(false),
-                placement: Placement::default(),
-                events: Arc::default(),
-                tap: Arc::default(),
                 digests: digests.map(Arc::new),
+                ..AppliedState::new(origin, Arc::new(telemetry), supported)
             }),
+            rebuilding: tokio::sync::RwLock::default(),
             whole_entries: tokio::sync::Mutex::default(),
             applied: Progress::default(),
             applied_index: Progress::default(),
@@ -265,12 +281,13 @@ impl Replica {
         self.validator
     }
 
-    /// The versions that this node offers to its group.
+    /// The versions to which this node would switch its group. A group that needs no later one can still go back to release 0.2.0.
     pub(crate) fn supported(&self) -> Versions {
-        match self.offers_links || self.version_entry().versions.allow_links() {
-            true => Versions { library: LINKS_VERSION, ..self.applying.supported },
-            false => self.applying.supported,
-        }
+        let wanted =
+            [(self.offers_links, LINKS_VERSION), (self.needs_keys.load(Ordering::Relaxed), KEYS_VERSION)];
+        let wanted = wanted.into_iter().filter_map(|(is_wanted, version)| is_wanted.then_some(version));
+        let library = wanted.fold(self.version_entry().versions.library, u32::max);
+        self.applying.supported.latest(Versions { library, service: 0 })
     }
 
     /// The cursor of a link into this group.
@@ -334,11 +351,17 @@ impl Replica {
     pub(crate) fn snapshot_taken(&self, index: u64, applied: Amount) {
         self.snapshot_index.fetch_max(index, Ordering::SeqCst);
         self.growth.cover(applied);
+        self.digests().inspect(|digests| digests.anchor(index));
     }
 
     /// Whether the node has stopped.
     pub(crate) fn has_stopped(&self) -> bool {
         self.stop.get().is_some()
+    }
+
+    /// Whether the audit has [suspended](stop) this replica.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.stop.suspension().is_some()
     }
 
     /// Waits until the entry with raft index `number` is applied.

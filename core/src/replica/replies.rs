@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::lock;
 use crate::format::link::LinkId;
+use crate::format::once::Once;
 use crate::format::record::Number;
 use crate::format::reply::MESSAGE_REPLY_BYTES_MAX;
 use crate::planted::{self, Bug};
@@ -105,6 +106,14 @@ impl ReplyCollector {
                 "a leader wrongly admitted the command at log index {index}: {admitted:?}"
             );
             return sessions.links_mut().enter(link, first);
+        }
+        if let Some(key) = Once::of(first) {
+            let admission = sessions.keep_once(key, time, index, &self.batch[start..range[0].1]);
+            return assert_eq!(
+                admission,
+                Admission::New,
+                "a leader wrongly admitted the key at log index {index}"
+            );
         }
         let admission = sessions.admit(first, self.when_full);
         assert!(

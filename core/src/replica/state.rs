@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::interpreter::{Interpreter, check_versions};
 use super::pace::Paced;
 use super::snapshot_policy::Amount;
-use super::{JobSize, Position, Replica, halt, lock, or_halt};
+use super::{AppliedState, JobSize, Position, Replica, halt, lock, or_halt};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::monitoring::StateCopy;
@@ -15,7 +15,7 @@ use crate::ports::runtime::{Instant, Worker};
 use crate::ports::snapshot_store::{
     SnapshotFile, SnapshotMeta, SnapshotStore, encode_sessions, read_sessions,
 };
-use crate::service::machine::{Capture, StateCheck};
+use crate::service::machine::{Capture, Machine, StateCheck};
 use crate::service::panics::contain;
 use crate::session::SessionTable;
 
@@ -106,6 +106,7 @@ impl Replica {
             if planted::is(Bug::SnapshotWithoutVersion) {
                 meta.version_entry.versions.service = 1;
             }
+            applying.digests.iter().for_each(|digests| digests.anchor(meta.numbering.last_index));
             let sessions = lock(&applying.sessions).clone();
             applying.telemetry.state_copied(StateCopy::Snapshot, began.until(Instant::now()));
             Ok(CapturedState { meta, sessions, state, check: machine.state_check(), applied })
@@ -133,42 +134,42 @@ impl Replica {
     pub(crate) async fn restore(&self, file: Arc<dyn SnapshotFile>) -> io::Result<()> {
         let bytes = file.id().length;
         let restored = self
-            .run(JobSize::Large, move |machine, applying| {
-                let meta = file.meta().clone();
-                or_halt(check_versions(meta.version_entry.versions, machine.as_ref()));
-                let mut input = file.open()?;
-                let sessions = read_sessions(&meta, &mut *input)?;
-                match contain(|| machine.restore(meta.service_version(), &mut *input)) {
-                    Ok(restored) => restored?,
-                    Err(panic) => {
-                        let panic = format!("while it restored the snapshot up to this index: {panic}");
-                        halt(Stopped::StateMachine { index: meta.numbering.last_index, panic })
-                    }
-                }
-                applying.update_next_wake(
-                    &Interpreter::after(meta.numbering, meta.version_entry),
-                    machine.as_ref(),
-                );
-                let last = meta.last_entry();
-                *lock(&applying.sessions) = sessions;
-                *lock(&applying.position) = Position {
-                    last: Some(last),
-                    numbering: meta.numbering,
-                    membership: meta.membership,
-                    membership_at: meta
-                        .membership_at
-                        .map(|(term, raft_index)| EntryId::new(term, raft_index)),
-                    version_entry: meta.version_entry,
-                };
-                applying.reach(meta.numbering.last_index, meta.numbering.time);
-                applying.digests.iter().for_each(|digests| digests.restart_at(meta.numbering.last_index));
-                io::Result::Ok(meta.numbering.last_index)
-            })
+            .run(JobSize::Large, move |machine, applying| applying.restore(machine.as_mut(), &*file))
             .await;
         let index = restored.map_err(io::Error::other)??;
         self.snapshot_taken(index, self.growth.applied());
         self.publish();
         self.telemetry().snapshot_restored(index, bytes);
         Ok(())
+    }
+}
+
+impl AppliedState {
+    /// Returns the log index of the snapshot.
+    pub(super) fn restore(&self, machine: &mut dyn Machine, file: &dyn SnapshotFile) -> io::Result<u64> {
+        let meta = file.meta().clone();
+        or_halt(check_versions(meta.version_entry.versions, machine));
+        let mut input = file.open()?;
+        let sessions = read_sessions(&meta, &mut *input)?;
+        match contain(|| machine.restore(meta.service_version(), &mut *input)) {
+            Ok(restored) => restored?,
+            Err(panic) => {
+                let panic = format!("while it restored the snapshot up to this index: {panic}");
+                halt(Stopped::StateMachine { index: meta.numbering.last_index, panic })
+            }
+        }
+        self.update_next_wake(&Interpreter::after(meta.numbering, meta.version_entry), machine);
+        let last = meta.last_entry();
+        *lock(&self.sessions) = sessions;
+        *lock(&self.position) = Position {
+            last: Some(last),
+            numbering: meta.numbering,
+            membership: meta.membership,
+            membership_at: meta.membership_at.map(|(term, raft_index)| EntryId::new(term, raft_index)),
+            version_entry: meta.version_entry,
+        };
+        self.reach(meta.numbering.last_index, meta.numbering.time);
+        self.digests.iter().for_each(|digests| digests.restart_at(meta.numbering.last_index));
+        Ok(meta.numbering.last_index)
     }
 }

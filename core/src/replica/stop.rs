@@ -1,11 +1,14 @@
 //! The reason why a node stopped. If there are several reasons, the first one is kept.
+//!
+//! The audit only *suspends* a replica, which can be undone. Its log is sound, so it still stores entries and votes. But nothing that comes
+//! from its state leaves it: no reply, answer, snapshot or wake. If it is elected, it hands over at once.
 
 use std::sync::Mutex;
 
 use tokio::sync::oneshot;
 
 use crate::error::Stopped;
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{Signal, lock};
 
 /// Stores the first reason, and sends it to all tasks that wait for it.
 #[derive(Debug, Default)]
@@ -13,18 +16,22 @@ pub(crate) struct Stop {
     state: Mutex<State>,
     /// The label of the group, unless this is the node's first group. Such a group stops alone.
     group: Option<String>,
+    /// Raised when the replica stops, is suspended, or resumes.
+    changes: Signal,
 }
 
 #[derive(Debug, Default)]
 struct State {
     reason: Option<Stopped>,
+    /// The log index of the difference for which the audit has suspended the replica.
+    suspension: Option<u64>,
     waiters: Vec<oneshot::Sender<Stopped>>,
 }
 
 impl Stop {
     /// Creates the value for one of the node's further groups.
     pub(crate) fn of_group(label: String) -> Self {
-        Stop { state: Mutex::default(), group: Some(label) }
+        Stop { group: Some(label), ..Stop::default() }
     }
 
     /// Stops the node for this reason. Later reasons are only logged.
@@ -46,6 +53,7 @@ impl Stop {
             (Stopped::Shutdown | Stopped::Removed(_), None) => tracing::info!(target: "lovebird", "{reason}"),
             _ => tracing::error!(target: "lovebird", %reason, "the node is stopping"),
         }
+        self.changes.raise();
         for waiter in waiters {
             let _ = waiter.send(reason.clone());
         }
@@ -64,6 +72,25 @@ impl Stop {
     /// The reason, or `None` if the node has not stopped.
     pub(crate) fn get(&self) -> Option<Stopped> {
         lock(&self.state).reason.clone()
+    }
+
+    /// Suspends the replica because of a difference at this log index. `None` lets it serve again.
+    pub(crate) fn suspend(&self, index: Option<u64>) {
+        lock(&self.state).suspension = index;
+        self.changes.raise();
+    }
+
+    pub(crate) fn suspension(&self) -> Option<Stopped> {
+        lock(&self.state).suspension.map(|index| Stopped::Diverged { index })
+    }
+
+    /// The reason why the replica serves nobody: it has stopped, or is suspended.
+    pub(crate) fn refusal(&self) -> Option<Stopped> {
+        self.get().or_else(|| self.suspension())
+    }
+
+    pub(crate) async fn until_refusal(&self) -> Stopped {
+        self.changes.until(|| self.refusal()).await
     }
 
     /// Waits until the node stops, and returns the reason.

@@ -80,6 +80,12 @@ impl Taps {
 }
 
 impl Tap {
+    /// Drops the outputs, because they may be wrong.
+    pub(super) fn clear(&self) {
+        let mut recent = lock(&self.recent);
+        (recent.batches, recent.bytes) = (VecDeque::new(), 0);
+    }
+
     /// Returns a writer for the outputs from the log index `first` on. `None` if nobody follows them.
     pub(super) fn writer(&self, first: u64) -> Option<TapWriter<'_>> {
         let is_open = self.subscribers.load(Ordering::SeqCst) > 0;

@@ -32,7 +32,8 @@ impl Replica {
     /// The log time of the service's next wake, in nanoseconds since the Unix epoch. It includes the effect of each entry whose result
     /// [`Replica::apply`] has reported.
     pub(crate) fn next_wake(&self) -> Option<u64> {
-        *lock(&self.applying.next_wake.time)
+        let time = *lock(&self.applying.next_wake.time);
+        time.filter(|_| !self.is_suspended())
     }
 
     /// Returns when the next wake may have changed since the last call. Only one task at a time may wait.

@@ -33,7 +33,8 @@
 //!   maximum number of sessions without a name is [`CLIENTS_MAX`]. When the maximum is reached, a new session replaces a session that has
 //!   no command yet. The client of the replaced session loses no command, and simply opens another session.
 //! - If a client opens a session with a name that is already in use, the client gets the existing session. After a session has expired, the
-//!   cluster refuses its name. The cluster remembers the last [`GONE_NAMES_MAX`] expired names.
+//!   cluster refuses its name. The cluster remembers the last [`GONE_NAMES_MAX`] expired names. From version 4 of the library on, it
+//!   refuses only the numbers up to the last one that the name has used.
 //! - The replies of all sessions together take at most [`REPLY_BYTES_MAX`]. Above this limit, the cluster drops replies. The sessions that
 //!   were idle for the longest time lose their replies first. If a client repeats a command whose reply was dropped, the client gets an
 //!   error that contains the command's log index. The command is not applied again.
@@ -47,6 +48,7 @@
 
 mod rules;
 mod links;
+mod once;
 mod replies;
 mod table;
 #[cfg(all(test, not(madsim)))]
@@ -69,6 +71,9 @@ pub const COMMANDS_MAX: usize = 1 << 20;
 /// Maximum memory for sessions with a name, in bytes. The memory is estimated with [`KEY_BYTES`] and [`KEY_COMMAND_BYTES`]. The limit
 /// allows about 370,000 sessions, if each session has a name of 36 bytes and one command.
 pub const KEY_BYTES_MAX: usize = 256 << 20;
+
+/// Maximum number of [plain and timed keys](crate::client::OnceKey) that a group remembers at a time.
+pub const ONCE_KEYS_MAX: usize = 1 << 20;
 
 /// Estimated memory for one session with a name, in bytes. This estimate does not include the name itself, which is stored twice.
 pub const KEY_BYTES: usize = 512;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 
+use super::once::OnceKeys;
 use super::{
     CLIENTS_MAX, COMMANDS_MAX, GONE_NAMES_MAX, KEY_BYTES, KEY_BYTES_MAX, KEY_COMMAND_BYTES, Links, Number,
     Opened, Opening, Order, SESSIONS_MAX_0_1,
@@ -135,6 +136,12 @@ pub(crate) struct Sessions {
     /// A snapshot has these after the sessions, if its version allows links.
     #[serde(skip)]
     pub(crate) links: Links,
+    /// A snapshot has the next two after the links, if its version allows them.
+    #[serde(skip)]
+    pub(crate) once: OnceKeys,
+    /// The last number of the names in `gone`. `None` before version 4.
+    #[serde(skip)]
+    pub(super) last_numbers: Option<BTreeMap<String, u64>>,
 }
 
 /// Total length of the names, and total number of remembered commands, in all sessions with a name. These totals are computed from the
@@ -149,6 +156,10 @@ impl Sessions {
     /// Whether this name has a session, or had one that has expired.
     pub(crate) fn knows_name(&self, name: &str) -> bool {
         self.names.contains_key(name) || self.gone.contains(name)
+    }
+
+    pub(crate) fn has_names(&self) -> bool {
+        !self.names.is_empty()
     }
 
     /// Number of open sessions.
@@ -186,6 +197,9 @@ impl Sessions {
         if before.versions.library == 0 && after.versions.library > 0 {
             self.begin(&[after.cluster_key]);
         }
+        if after.versions.allow_once_keys() {
+            self.last_numbers.get_or_insert_default();
+        }
     }
 
     /// Advances log time, and removes the sessions that have expired. Returns their ids.
@@ -216,7 +230,9 @@ impl Sessions {
                 self.touch(session, time);
                 return (Opened::Session(session), None);
             }
-            if self.gone.contains(&opening.name) {
+            let may_continue =
+                self.last_numbers.as_ref().is_some_and(|names| names.contains_key(&opening.name));
+            if self.gone.contains(&opening.name) && !may_continue {
                 crate::sometimes!("the name of a session that has expired is refused");
                 return (Opened::Gone, None);
             }
@@ -237,6 +253,13 @@ impl Sessions {
             crate::sometimes!("a session is evicted to make room for another");
             self.end(session);
         }
+        // An expired name continues above its last number.
+        let last = self.last_numbers.as_mut().and_then(|names| names.remove(&opening.name));
+        if last.is_some() {
+            self.gone.remove(&opening.name);
+            self.gone_in_order.retain(|name| *name != opening.name);
+        }
+        let last = last.unwrap_or(0);
         self.last_id += 1;
         let expiry = opening.expiry_ms.saturating_mul(1_000_000);
         let session = Session {
@@ -244,8 +267,8 @@ impl Sessions {
             order: opening.order,
             expiry,
             used: time,
-            lowest: 1,
-            last: 0,
+            lowest: last + 1,
+            last,
             entered: BTreeSet::new(),
         };
         if session.name.is_empty() {
@@ -404,11 +427,17 @@ impl Sessions {
         self.keys.name_bytes -= session.name.len();
         self.names.remove(&session.name);
         self.gone.insert(session.name.clone());
+        if let Some(names) = &mut self.last_numbers {
+            names.insert(session.name.clone(), session.last);
+        }
         self.gone_in_order.push_back(session.name);
         if self.gone_in_order.len() > GONE_NAMES_MAX
             && let Some(name) = self.gone_in_order.pop_front()
         {
             self.gone.remove(&name);
+            if let Some(names) = &mut self.last_numbers {
+                names.remove(&name);
+            }
         }
     }
 }

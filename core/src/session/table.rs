@@ -1,13 +1,17 @@
 //! The applied copy of the sessions, with the replies that clients may still ask for.
 
 use std::collections::BTreeMap;
+use std::io::{self, Read};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::format::codec;
 use crate::format::fence::Token;
-use crate::format::versions::VersionEntry;
+use crate::format::once::Once;
+use crate::format::versions::{VersionEntry, Versions};
 
+use super::once::OnceReplies;
 use super::replies::{KeptReply, Replies, ReplyBytes};
 use super::rules::SessionUpdate;
 use super::{Admission, COMMANDS_MAX, Links, Number, Opened, Opening, REPLY_BYTES_MAX, Sessions, WhenFull};
@@ -33,6 +37,8 @@ pub(crate) struct SessionTable {
     bytes: usize,
     #[serde(skip)]
     count: Count,
+    #[serde(skip)]
+    once_replies: OnceReplies,
 }
 
 /// Number of stored replies. Snapshots do not contain this number. So after a snapshot is restored, the replies are counted when the number
@@ -58,6 +64,48 @@ impl SessionTable {
         &mut self.sessions.links
     }
 
+    /// Writes the parts of the table that these versions allow.
+    pub(crate) fn write(&self, versions: Versions, out: &mut Vec<u8>) -> io::Result<()> {
+        let Sessions { links, once, last_numbers, .. } = &self.sessions;
+        if versions.allow_once_keys() {
+            codec::write_to(&(self, links, once, &self.once_replies, last_numbers), out)?;
+        } else if versions.allow_links() {
+            codec::write_to(&(self, links), out)?;
+        } else if !self.is_untouched() {
+            codec::write_to(self, out)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the result of [`SessionTable::write`].
+    pub(crate) fn read(versions: Versions, input: &mut dyn Read) -> io::Result<SessionTable> {
+        let mut table: SessionTable;
+        if versions.allow_once_keys() {
+            (
+                table,
+                table.sessions.links,
+                table.sessions.once,
+                table.once_replies,
+                table.sessions.last_numbers,
+            ) = codec::read_from(input)?;
+        } else if versions.allow_links() {
+            (table, table.sessions.links) = codec::read_from(input)?;
+        } else {
+            table = codec::read_from(input)?;
+        }
+        Ok(table)
+    }
+
+    /// Stores a command with a plain or timed key, if the key admits it.
+    pub(crate) fn keep_once(&mut self, key: Once, time: u64, index: u64, reply: &[u8]) -> Admission {
+        let admission = self.sessions.once.admit(key, time);
+        if admission == Admission::New {
+            self.sessions.once.enter(key, time);
+            self.once_replies.keep(&self.sessions.once, key.id, index, reply);
+        }
+        admission
+    }
+
     /// Returns `true` if no session was opened yet, and no first session id was chosen. In this case, a snapshot needs no session table.
     pub(crate) fn is_untouched(&self) -> bool {
         self.sessions == Sessions::default()
@@ -75,6 +123,7 @@ impl SessionTable {
 
     /// Removes the sessions that have expired at log time `time`. Called before each valid entry is applied.
     pub(crate) fn advance(&mut self, time: u64) {
+        self.sessions.once.advance(time, |id| self.once_replies.forget(id));
         for session in self.sessions.advance(time) {
             self.forget(session);
         }
@@ -147,7 +196,10 @@ impl SessionTable {
 
     /// The stored result for a duplicate command.
     pub(crate) fn kept(&self, number: Number) -> Kept {
-        let reply = self.replies.get(&number.session).and_then(|replies| replies.get(number.sequence));
+        let reply = match Once::of(number) {
+            Some(key) => self.once_replies.kept.get(&key.id),
+            None => self.replies.get(&number.session).and_then(|replies| replies.get(number.sequence)),
+        };
         match reply {
             Some(KeptReply { index, bytes: Some(bytes) }) => Kept::Reply(*index, bytes.to_bytes()),
             Some(KeptReply { index, bytes: None }) => Kept::Index(*index),

@@ -8,6 +8,7 @@
 //! [`crate::service::primary_backup`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -17,6 +18,7 @@ use crate::format::entry::{Entry, EntryKind};
 use crate::format::fence::{Fence, Token};
 use crate::format::identity::{ClusterId, GroupId};
 use crate::format::link::LinkId;
+use crate::format::once::Once;
 use crate::format::record::{
     Number, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES, RecordRef, push_record, records_in,
 };
@@ -47,6 +49,12 @@ const OUTCOME_BYTES_MAX: usize = BATCH_BYTES_MAX - PAYLOAD_BYTES_MAX - RECORD_HE
 /// get their replies. The remaining requests are refused, and their clients send them again.
 const EXECUTION_MAX: Duration = Duration::from_millis(100);
 
+const NO_KEYS_YET: &str = "the first plain or timed key of a group needs version 4 of Lovebird's rules: all its members must run a \
+                           release that has it, and answer, and no hold may be set";
+
+const KEYS_FULL: &str =
+    "the memory for plain and timed keys is full: try again later, or let keys end sooner";
+
 const NO_LINKS_YET: &str = "links need version 3 of Lovebird's rules: every node must run a program that has a link or calls \
                             `NodeBuilder::allow_feeds`, and no hold may be set";
 
@@ -72,6 +80,8 @@ pub(crate) struct LeaderState {
     is_poisoned: bool,
     /// `None` in a group without a name.
     door: Option<Arc<Door>>,
+    /// Asks the supervisor for the version that keys need.
+    needs_keys: Arc<AtomicBool>,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -142,12 +152,13 @@ impl LeaderState {
             executes_until: Instant::now(),
             is_poisoned: false,
             door: None,
+            needs_keys: Arc::default(),
         }
     }
 
-    /// Makes the leader keep the limits of a name.
-    pub(crate) fn behind(self, door: Option<Arc<Door>>) -> Self {
-        LeaderState { door, ..self }
+    /// Makes the leader keep the limits of a name, and report its need for a version.
+    pub(crate) fn behind(self, door: Option<Arc<Door>>, needs_keys: Arc<AtomicBool>) -> Self {
+        LeaderState { door, needs_keys, ..self }
     }
 
     /// Whether the leader needs a new working copy. The plans that the leader has already made remain valid.
@@ -160,6 +171,11 @@ impl LeaderState {
     pub(super) fn plan(&mut self, batch: Batch, now: u64, executing: &ExecutionTimer) -> Plan {
         self.time = if planted::is(Bug::TurnTimeBack) { now } else { self.time.max(now) };
         self.sessions.advance(self.time);
+        self.sessions.once.advance(self.time, drop);
+        // A busy caller may use one of many groups only seldom. Its name must outlive an expiry there.
+        if self.door.is_some() && self.sessions.has_names() {
+            self.needs_keys.store(true, Ordering::Relaxed);
+        }
         match batch.kind {
             ProposalKind::Openings => self.openings(batch),
             ProposalKind::Commands => self.commands(batch, executing),
@@ -262,6 +278,8 @@ impl LeaderState {
                     }
                     if let Some(link) = LinkId::of(number) {
                         self.sessions.links.enter(link, number);
+                    } else if let Some(key) = Once::of(number) {
+                        self.sessions.once.enter(key, self.time);
                     } else if self.open_range.is_some()
                         || self.sessions.takes_ranges(number.session, self.when_full())
                     {
@@ -323,6 +341,9 @@ impl LeaderState {
             };
             return admitted.map_err(|reason| Decision::Refused(final_refusal(reason)));
         }
+        if let Some(key) = Once::of(number) {
+            return self.admit_key(key, number);
+        }
         Err(match self.sessions.admit(number, self.when_full()) {
             Admission::New => return Ok(()),
             Admission::Duplicate => Decision::Duplicate(number),
@@ -348,6 +369,21 @@ impl LeaderState {
                 Decision::Refused(Outcome::Expired)
             }
         })
+    }
+
+    fn admit_key(&self, key: Once, number: Number) -> Result<(), Decision> {
+        if !self.version_entry.versions.allow_once_keys() {
+            self.needs_keys.store(true, Ordering::Relaxed);
+            return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
+        }
+        Err(Decision::Refused(match self.sessions.once.admit(key, self.time) {
+            Admission::New => return Ok(()),
+            Admission::Duplicate => return Err(Decision::Duplicate(number)),
+            // `Outcome::Expired` is the answer of an older release, which takes the key for a session.
+            Admission::Expired | Admission::Settled => Outcome::ReplyGone { index: 0 },
+            Admission::Early => final_refusal("a key can be remembered for at most 366 days"),
+            Admission::Full => final_refusal(&Code::SessionsFull.mark(KEYS_FULL)),
+        }))
     }
 
     /// Checks that all replicas can decode and apply a command.

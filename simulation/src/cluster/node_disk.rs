@@ -74,6 +74,10 @@ impl Disk for NodeDisk {
         self.disk()?.rename(from, to)
     }
 
+    fn relocate(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk()?.relocate(from, to)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.disk()?.remove(path)
     }

@@ -28,7 +28,7 @@ use super::text_file::{self, decimal, hexadecimal};
 use crate::disk::Disk;
 
 /// Name of the file, and its name while it is written.
-pub(super) const AUDIT: &str = "audit";
+pub(crate) const AUDIT: &str = "audit";
 pub(super) const AUDIT_NEW: &str = "audit.new";
 
 const TITLE: &str = "lovebird audit 1\n";

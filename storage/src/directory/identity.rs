@@ -39,6 +39,7 @@ use std::path::Path;
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
+use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::service::Model;
 
 use super::text_file;
@@ -56,7 +57,7 @@ const FORMAT: u32 = 1;
 const FORMAT_UNFINISHED: u32 = 2;
 
 /// Error text for an unreadable identity file. In the error message, this text follows the directory's name.
-const DAMAGED: &str = "has a damaged identity file: replace this member";
+const DAMAGED: &str = "has a damaged identity file";
 
 /// A task that was started for the directory and is not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +103,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<IdentityFile, StartEr
     let text = text_file::read(disk, &path.join(IDENTITY)).map_err(StartError::Storage)?;
     decode(&text).map_err(|reason| {
         lovebird_core::sometimes!("a damaged identity file is refused");
-        foreign(path, reason)
+        foreign(path, if reason == DAMAGED { format!("{reason}. {ADVICE}") } else { reason })
     })
 }
 

@@ -34,6 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use lovebird_core::format::identity::RaftId;
+use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::metadata_store::{Claim, Metadata, MetadataStore, Registrations, Run};
 
 use super::audit::{self, AUDIT};
@@ -90,6 +91,8 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Metadata> {
 
 impl MetadataStore for MetadataFile {
     fn load(&self) -> io::Result<Metadata> {
+        // If this read finds damage, the next save must write the same text again.
+        lock(&self.saved).clear();
         let mut metadata = read(&*self.disk, &self.dir)?;
         audit::read(&*self.disk, &self.dir, &mut metadata)?;
         Ok(metadata)
@@ -160,7 +163,7 @@ fn encode(metadata: &Metadata) -> String {
 
 /// Decodes metadata. The returned error text does not name the file. The caller puts the file's name before this text.
 fn decode(sealed: &str) -> Result<Metadata, String> {
-    let damaged = || "is damaged: replace this member".to_owned();
+    let damaged = || format!("is damaged. {ADVICE}");
     let text = text_file::unseal(sealed).ok_or_else(damaged)?;
     let mut lines = text.lines();
     if lines.next() != Some(TITLE) {

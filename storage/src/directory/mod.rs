@@ -7,6 +7,9 @@
 //! | `metadata` | facts that the node stores outside its log, as text; see `metadata.rs` for its lines |
 //! | `audit` | the audit's disputes, and the last snapshot from a leader, as text. Missing if there never were any |
 //! | `subscribers` | the registered subscribers, as text. Missing if there never were any |
+//! | `receipts` | digests of the replies since each group's newest snapshot, as text. May be missing |
+//! | `repair-requested` | an empty file: `lovebird repair` allows the next run to repair the directory |
+//! | `aside/` | what repairs have taken out of use; see `aside.rs`. Missing if there never was a repair |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
 //!
@@ -19,9 +22,11 @@
 
 pub(crate) mod identity;
 pub(crate) mod metadata;
-mod audit;
-mod subscribers;
-mod text_file;
+pub(crate) mod aside;
+pub(crate) mod audit;
+pub(crate) mod receipts;
+pub(crate) mod subscribers;
+pub(crate) mod text_file;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -30,25 +35,29 @@ use std::sync::Arc;
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::{ClusterId, Identity, NodeId, RaftId};
+use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::service::Model;
 
 use self::audit::{AUDIT, AUDIT_NEW};
 use self::identity::{IDENTITY, IDENTITY_NEW, IdentityFile, foreign};
 use self::metadata::{METADATA, METADATA_NEW, MetadataFile};
 use self::subscribers::{SUBSCRIBERS, SUBSCRIBERS_NEW};
-use crate::disk::{Disk, DiskLock};
+use crate::disk::{Disk, DiskLock, list_own};
 use crate::log::IfMissing;
 
 /// Name of the identity file while the directory is being deleted.
-const IDENTITY_REMOVED: &str = "identity.removed";
-const LOCK: &str = "lock";
+pub(crate) const IDENTITY_REMOVED: &str = "identity.removed";
+pub(crate) const LOCK: &str = "lock";
 /// Subdirectory for the log.
 pub(crate) const LOG: &str = "log";
 /// Subdirectory for the snapshots.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 12] = [
+const KNOWN_NAMES: [&str; 15] = [
+    aside::REQUESTED,
+    aside::ASIDE,
+    receipts::RECEIPTS,
     IDENTITY,
     IDENTITY_NEW,
     IDENTITY_REMOVED,
@@ -132,6 +141,7 @@ impl DataDirectory {
         if new.as_ref().is_some_and(|(_, members)| members.is_empty()) {
             return Err(StartError::Config("the cluster has no initial members: name them".to_owned()));
         }
+        aside::resume(&*disk, path)?;
         check_content(&*disk, path)?;
         if new.is_none() && !disk.exists(&path.join(IDENTITY)).map_err(StartError::Storage)? {
             return Err(foreign(
@@ -203,7 +213,7 @@ impl DataDirectory {
     pub fn count_start(&mut self) -> Result<(), StartError> {
         let mut identity = self.identity.clone();
         identity.starts = identity.starts.checked_add(1).ok_or_else(|| {
-            foreign(&self.path, "has reached the highest number of starts: replace this member")
+            foreign(&self.path, format!("has reached the highest number of starts. {ADVICE}"))
         })?;
         write(&*self.disk, &self.path, &identity)?;
         self.identity = identity;
@@ -271,7 +281,7 @@ pub(crate) fn remove_stores(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     disk.sync_dir(path)
 }
 
-fn write(disk: &dyn Disk, path: &Path, identity: &Identity) -> Result<(), StartError> {
+pub(crate) fn write(disk: &dyn Disk, path: &Path, identity: &Identity) -> Result<(), StartError> {
     let identity_file = IdentityFile { identity: identity.clone(), unfinished: None };
     identity::write(disk, path, &identity_file).map_err(StartError::Storage)
 }
@@ -291,19 +301,27 @@ pub(crate) fn check_content(disk: &dyn Disk, path: &Path) -> Result<(), StartErr
     if !disk.exists(path).map_err(StartError::Storage)? {
         return Ok(());
     }
-    let names = disk.list(path).map_err(StartError::Storage)?;
-    let harmless = |name: &String| name == LOCK || name == IDENTITY_NEW;
-    if !names.iter().any(|name| name == IDENTITY) && !names.iter().all(harmless) {
-        return Err(foreign(
+    let names = list_own(disk, path).map_err(StartError::Storage)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let is_harmless =
+        |name: &&String| [LOCK, IDENTITY_NEW, aside::ASIDE, aside::REQUESTED].contains(&name.as_str());
+    match names.iter().find(|name| !is_harmless(name)) {
+        _ if has(IDENTITY) => Ok(()),
+        Some(_) if has(LOG) && has(LOCK) && !has(IDENTITY_REMOVED) => {
+            Err(foreign(path, format!("has lost its identity file. {ADVICE}")))
+        }
+        Some(name) => Err(foreign(
             path,
-            "is not empty and is not the data directory of a node: choose another one",
-        ));
+            format!(
+                "is not empty and is not the data directory of a node: it holds {name:?}. Choose another one, such as a new folder in it"
+            ),
+        )),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Checks that the identity in the directory matches the expected one.
-fn check(path: &Path, found: &Identity, expected: &ExpectedIdentity) -> Result<(), StartError> {
+pub(crate) fn check(path: &Path, found: &Identity, expected: &ExpectedIdentity) -> Result<(), StartError> {
     if found.cluster_name != expected.cluster_name {
         return Err(foreign(
             path,

@@ -19,7 +19,7 @@ use super::text_file;
 use crate::disk::Disk;
 
 /// Name of the file, and its name while it is written.
-pub(super) const SUBSCRIBERS: &str = "subscribers";
+pub(crate) const SUBSCRIBERS: &str = "subscribers";
 pub(super) const SUBSCRIBERS_NEW: &str = "subscribers.new";
 
 const TITLE: &str = "lovebird subscribers 1\n";

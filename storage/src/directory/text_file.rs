@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::disk::{Disk, read_exact_at};
+use crate::disk::{Disk, DiskFile, read_exact_at};
 
 /// Maximum size of a file in bytes. The metadata of a node with the most groups has about 140 KiB.
 const BYTES_MAX: u64 = 4 << 20;
@@ -25,9 +25,12 @@ pub(crate) fn replace(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io
 
 /// Reads a file. If the file is larger than [`BYTES_MAX`], reads only this number of bytes.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<String> {
-    let file = disk.open(path)?;
+    read_file(&*disk.open(path)?)
+}
+
+fn read_file(file: &dyn DiskFile) -> io::Result<String> {
     let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
-    read_exact_at(&*file, 0, &mut bytes)?;
+    read_exact_at(file, 0, &mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -54,4 +57,14 @@ pub(crate) fn decimal(word: &str) -> Option<u64> {
 
 pub(crate) fn hexadecimal(word: &str) -> Option<u64> {
     u64::from_str_radix(word, 16).ok()
+}
+
+/// Whether the file exists, and cannot be read or does not match its checksum.
+pub(crate) fn is_damaged(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    if !disk.exists(path)? {
+        return Ok(false);
+    }
+    let file = disk.open(path)?;
+    file.forget_cached(0, BYTES_MAX);
+    Ok(!read_file(&*file).is_ok_and(|text| unseal(&text).is_some()))
 }

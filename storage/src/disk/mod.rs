@@ -37,6 +37,32 @@ pub const SECTOR_BYTES: usize = 512;
 /// Name of a directory that some file systems create at the top of a volume. Lovebird ignores this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
+/// Whether file systems, volume managers, file browsers or Git put this name into a directory of their own accord.
+pub(crate) fn is_of_platform(name: &str) -> bool {
+    const NAMES: [&str; 13] = [
+        ".DS_Store",
+        ".fseventsd",
+        ".gitignore",
+        ".gitkeep",
+        ".keep",
+        ".snapshot",
+        ".snapshots",
+        ".trashcan",
+        ".zfs",
+        "@eaDir",
+        "System Volume Information",
+        "Thumbs.db",
+        "desktop.ini",
+    ];
+    NAMES.contains(&name)
+        || ["._", ".nfs", ".fuse_hidden", ".Trash"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Like [`Disk::list`], but without the names [of the platform](is_of_platform).
+pub(crate) fn list_own(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
+    Ok(disk.list(dir)?.into_iter().filter(|name| !is_of_platform(name)).collect())
+}
+
 /// Files and directories. The module's documentation describes the contract.
 pub trait Disk: Send + Sync + 'static {
     /// Creates a new, empty file and opens it for reading and writing.
@@ -63,6 +89,14 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Renames a file within its directory. The change is atomic. If there is already a file with the new name, replaces that file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Moves a file or a directory into another directory of the same disk. The change is atomic, and durable when this method returns.
+    ///
+    /// # Errors
+    /// `Unsupported` by default. Only repairs need this method.
+    fn relocate(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this disk cannot move files between directories"))
+    }
 
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -100,6 +134,9 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Extends the file with zeros until its length is `bytes`. Reserves the disk space if the file system supports this.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
+
+    /// Asks the system to read these bytes from the device next time, and not from its cache. Does nothing by default.
+    fn forget_cached(&self, _offset: u64, _bytes: u64) {}
 
     /// Length of the file in bytes.
     fn len(&self) -> io::Result<u64>;

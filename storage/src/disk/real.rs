@@ -43,6 +43,11 @@ impl Disk for RealDisk {
         fs::rename(from, to).map_err(|e| at(from, e))
     }
 
+    fn relocate(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.rename(from, to)?;
+        [to, from].iter().filter_map(|path| path.parent()).try_for_each(|dir| self.sync_dir(dir))
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path).map_err(|e| at(path, e))
     }
@@ -162,6 +167,17 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         allocate(&self.file, bytes).map_err(self.explain(format_args!("reserve {bytes} bytes")))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn forget_cached(&self, offset: u64, bytes: u64) {
+        // This is only a hint, and some file systems refuse it.
+        let _ = rustix::fs::fadvise(
+            &self.file,
+            offset,
+            std::num::NonZero::new(bytes),
+            rustix::fs::Advice::DontNeed,
+        );
     }
 
     fn len(&self) -> io::Result<u64> {

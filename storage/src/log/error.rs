@@ -5,12 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::medium::ADVICE;
 use thiserror::Error;
-
-const ADVICE: &str = "Do not cut or delete the file, and do not restore a copy of the directory: this replica would forget \
-                      what it has acknowledged. Only if `lovebird status` shows that all groups have a leader without \
-                      this node, move the directory aside and replace this replica: start it on an empty directory with --replace. \
-                      Otherwise keep all directories as they are, because this one may hold the last copy of other records";
 
 /// An error text lists at most this number of groups.
 const LISTED_GROUPS_MAX: usize = 8;

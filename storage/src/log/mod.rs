@@ -46,7 +46,8 @@
 //! 6. When the log opens again, it still has all acknowledged data. If acknowledged data is lost, opening or reading fails, and the error
 //!    says which data was lost. The documentation of the crate describes the only exception.
 //! 7. After [`Log::close`] has returned, no thread of the log runs, all of its files are closed, and every operation fails.
-//! 8. A log that only ever had one group contains only operations that builds without groups know. Such builds refuse all other operations.
+//! 8. A log that only ever had one group, and was never repaired, contains only operations that builds without groups know. Such builds
+//!    refuse all other operations.
 //!
 //! # What is not here
 //!
@@ -70,6 +71,11 @@ mod read;
 // Opens a log from its files.
 mod recovery;
 mod error;
+
+// Finds damage, and mends it: in an open log, in a refused one, and from what is left of several.
+pub(crate) mod scrub;
+pub(crate) mod patch;
+pub(crate) mod salvage;
 
 // Read-only access for tools.
 pub mod inspect;
@@ -203,6 +209,7 @@ impl Log {
     pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: &Options) -> io::Result<Log> {
         let opened = recovery::open::open(disk, dir, options)?;
         let shared = Arc::new(SharedState::new(opened.groups));
+        opened.writer.publish(&shared);
         let driver = Driver::start(&shared, opened.writer, options.drive)?;
         Ok(Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })))
     }
@@ -243,6 +250,7 @@ impl Log {
         let options = Options { drive: Drive::InPlace, ..options.clone() };
         let opened = recovery::open::open(disk, dir, &options)?;
         let shared = Arc::new(SharedState::new(opened.groups));
+        opened.writer.publish(&shared);
         let (driver, manual_writer) = Driver::manual(&shared, opened.writer, Box::new(wake));
         Ok((Log(Arc::new(Inner { shared, driver, cache_bytes: options.cache_bytes })), manual_writer))
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::ports::log_store::{Completion, LogState, LogStore, Vote};
+use lovebird_core::ports::medium::ADVICE;
 
 use super::Inner;
 use super::format::operation::Operation;
@@ -136,8 +137,7 @@ impl GroupLog {
             _ => "unknown log indexes".to_owned(),
         };
         let text = format!(
-            "{} is damaged at byte {offset}, where entry {id} was written with {indexes}: {what}. Do not cut or \
-             delete the file; replace this replica",
+            "{} is damaged at byte {offset}, where entry {id} was written with {indexes}: {what}. {ADVICE}",
             segment.path.display()
         );
         io::Error::new(io::ErrorKind::InvalidData, text)

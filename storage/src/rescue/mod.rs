@@ -8,6 +8,8 @@
 //! appends one entry to the node's log, as if the cluster had removed all other members. The operator then starts the node on this
 //! directory as usual, and the node elects itself. After that, the operator adds new nodes with empty directories.
 //!
+//! If directories are damaged, or if no single one has the best log of each group, [`Join`] builds one directory from all of them.
+//!
 //! # To start a cluster from a snapshot
 //!
 //! An exported snapshot is a file with all data that a replica needs. [`import`] creates a data directory from this file. The node of the
@@ -47,7 +49,7 @@
 //!
 //! # What is not here
 //!
-//! These tools do not merge logs, and do not collect groups from several survivors. They do not make decisions for the operator. They do
+//! These tools do not make decisions for the operator. They do
 //! not contact other members, so the operator must know that all other members are stopped or lost. After a rescue, the metadata of old
 //! snapshots still has the old cluster's id. A node does not compare this id. But [`import_groups`] refuses a mix of snapshots from before
 //! and after a rescue.
@@ -64,6 +66,7 @@ mod single_node;
 mod log_batch;
 mod force_new_cluster;
 mod import;
+mod join;
 
 mod error;
 
@@ -75,6 +78,7 @@ pub use error::RescueError;
 pub use force_new_cluster::{RescueReport, rescue};
 pub use group_survey::{GroupSurvey, SnapshotPoint};
 pub use import::{Import, ImportReport, import, import_groups};
+pub use join::{Join, JoinedGroup};
 pub use stored_past::{StoredHistory, StoredPast};
 pub use survey::{Survey, survey};
 

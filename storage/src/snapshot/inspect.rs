@@ -9,8 +9,8 @@ use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMet
 
 use super::file::{self, OpenSnapshot};
 use super::{PARTIAL_SUFFIX, SUFFIX, damaged, format, open_finished, sort_key};
-use crate::disk::Disk;
 use crate::disk::stable_read::stable_read;
+use crate::disk::{Disk, list_own};
 
 /// How much of each file to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +137,7 @@ pub(super) fn group_of(name: &str) -> Option<GroupId> {
 
 fn inspect_group(disk: &dyn Disk, dir: &Path, group: GroupId, depth: Depth) -> io::Result<Vec<SnapshotView>> {
     let (mut finished, mut others) = (Vec::new(), Vec::new());
-    for name in disk.list(dir)? {
+    for name in list_own(disk, dir)? {
         let path = dir.join(&name);
         let file = disk.open(&path)?;
         let mut view =

@@ -36,6 +36,7 @@ mod receive;
 mod write;
 
 mod file;
+pub(crate) mod damage;
 
 // Read-only access for tools.
 pub mod inspect;
@@ -50,13 +51,14 @@ use std::sync::{Arc, Mutex};
 
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::past::Base;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::snapshot_store::{
     SnapshotFile, SnapshotId, SnapshotMeta, SnapshotReceiver, SnapshotStore, SnapshotWriter,
 };
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, list_own};
 use crate::sync::lock;
 use close_gate::CloseGate;
 pub use compression::Compression;
@@ -190,7 +192,7 @@ impl Files {
         disk.sync_dir(dir)?;
         let mut finished: Vec<Finished> = Vec::new();
         // The list of names begins with the oldest snapshot. Reverse it to begin with the newest one.
-        for name in disk.list(dir)?.iter().rev() {
+        for name in list_own(&**disk, dir)?.iter().rev() {
             let path = dir.join(name);
             if !name.ends_with(SUFFIX) {
                 let text = "it is not a snapshot; move it out of this directory".to_owned();
@@ -296,6 +298,21 @@ impl SnapshotStore for SnapshotDirectory {
         }
     }
 
+    fn open_from_disk(&self, last: EntryId) -> io::Result<Arc<dyn SnapshotFile>> {
+        let path = self.0.dir.join(file_name(last));
+        let file = self.0.disk.open(&path)?;
+        file.forget_cached(0, file.len()?);
+        Ok(Arc::new(open_finished(&path, file, self.0.group)?))
+    }
+
+    fn set_aside(&self, last: EntryId) -> io::Result<()> {
+        let (_permit, mut finished) = (self.0.gate.permit()?, lock(&self.0.finished));
+        damage::set_aside(&*self.0.disk, &self.0.dir.join(file_name(last)))?;
+        finished.retain(|file| file.last != last);
+        self.0.remove_older(&mut finished, |_| false);
+        Ok(())
+    }
+
     fn close(&self) {
         self.0.close();
     }
@@ -383,7 +400,7 @@ pub(crate) fn stored_groups(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<Group
     let mut groups = Vec::new();
     let names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
     for group in names.iter().filter_map(|name| inspect::group_of(name)) {
-        match disk.list(&group_dir(dir, group)) {
+        match list_own(disk, &group_dir(dir, group)) {
             Ok(files) => groups.extend(files.iter().any(|name| name.ends_with(SUFFIX)).then_some(group)),
             // Another thread has just erased this group.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -400,7 +417,7 @@ pub(crate) fn erase(disk: &dyn Disk, dir: &Path, group: GroupId) -> io::Result<(
         return Ok(());
     }
     // First make the directory durably empty. So if the directory is missing, no power loss can bring a snapshot back.
-    for name in disk.list(&group_dir)? {
+    for name in list_own(disk, &group_dir)? {
         disk.remove(&group_dir.join(name))?;
     }
     disk.sync_dir(&group_dir)?;
@@ -458,7 +475,5 @@ fn damaged(error: io::Error) -> io::Error {
         return error;
     }
     lovebird_core::sometimes!("a damaged snapshot is refused at open");
-    let advice = "the log before it may be gone. Only if `lovebird status` shows that all groups have a leader without this node, \
-                  move the directory aside and replace this replica: start it on an empty directory with --replace";
-    io::Error::new(error.kind(), format!("{error}; {advice}"))
+    io::Error::new(error.kind(), format!("{error}; the log before it may be gone. {ADVICE}"))
 }

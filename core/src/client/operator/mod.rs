@@ -16,6 +16,7 @@
 
 mod groups;
 mod history;
+mod repairs;
 mod feeds;
 
 use std::cmp::Reverse;

@@ -30,9 +30,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 
 use super::refusal::Code;
-use super::{Endpoint, Route, TransportError, TransportResult};
+use super::{Endpoint, Probe, Route, TransportError, TransportResult};
 use crate::format::codec::{Bincode, Codec, Data};
-use crate::format::identity::GroupId;
+use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::ports::access::Action;
@@ -130,9 +130,40 @@ macro_rules! table_of_calls {
                 /// The number of groups and of replicas, and the model, with which a member's program defines a name.
                 definition(route: Route, name: String) -> Reply<Option<(u32, Option<u32>, Model)>>,
                     Replicate, REPEATABLE, "definition";
+                /// An encoded entry from any log of the member's node, if it has a good copy.
+                lend_entry(route: Route, group: GroupId, raft_index: u64) -> Reply<Option<Bytes>>,
+                    Replicate, REPEATABLE, "lend entry";
+                /// Replays disputed records. `Some(None)` if the replays differ, and `None` if they are impossible.
+                replay(route: Route, probe: Probe) -> Reply<Option<Option<u64>>>,
+                    Replicate, ONCE, "replay";
+                /// Describes the replica of a further group on the member's node.
+                log_end(route: Route, group: GroupId) -> Reply<Result<Option<LogEnd>, String>>,
+                    Replicate, REPEATABLE, "log end";
+                /// Makes that replica the only member of its group, if its log still ends with `last`.
+                continue_alone(route: Route, group: GroupId, last: (u64, u64), gone: RaftId, term: u64) -> Reply<()>,
+                    Replicate, REPEATABLE, "continue alone";
+                /// Repairs the replica of `group`, if this is the node `id`. The call goes to the first group, which runs even if `group`
+                /// does not. Both results are sentences.
+                repair(first: GroupId, id: NodeId, group: GroupId, keeps_state: bool) -> Reply<Result<String, String>>,
+                    ChangeMembers, ONCE, "repair";
+                /// Lets `group` continue without the nodes `lost`. Both results are sentences.
+                revive(first: GroupId, group: GroupId, lost: Vec<NodeId>) -> Reply<Result<String, String>>,
+                    ChangeMembers, ONCE, "revive";
             }
         }
     };
+}
+
+/// The end of a replica's log.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct LogEnd {
+    pub(crate) replica: RaftId,
+    /// The term of its vote.
+    pub(crate) term: u64,
+    /// The term and the raft index of its last entry.
+    pub(crate) last: (u64, u64),
+    pub(crate) last_index: u64,
+    pub(crate) membership: Membership,
 }
 
 const REPEATABLE: bool = true;

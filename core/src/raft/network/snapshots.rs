@@ -59,6 +59,10 @@ impl Connection {
         vote: VoteOf<Types>,
         file: SnapshotHandle,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        if self.machine.replica.is_suspended() {
+            runtime::sleep(self.stall).await;
+            return Err(RPCError::Network(NetworkError::from_string("this replica's state may be wrong")));
+        }
         let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
         let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
         let outgoing = ReceiverStream::new(outgoing);

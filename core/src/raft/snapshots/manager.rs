@@ -72,7 +72,7 @@ pub(crate) struct SnapshotManager {
 
 /// A request for a snapshot.
 struct Request {
-    /// The entry that the snapshot must cover. `None` asks for a new snapshot, even if the newest one covers everything.
+    /// The entry that the snapshot must cover. `None` asks for a new snapshot of this replica, even if the newest one covers everything.
     last: Option<EntryId>,
     /// Receives the last log index that the snapshot covers.
     done: oneshot::Sender<TransportResult<u64>>,
@@ -154,7 +154,7 @@ impl SnapshotManager {
             let covered = self.consensus.snapshot();
             let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered);
             let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
-                true => self.take().await,
+                true => self.take(requests.iter().all(|request| request.last.is_some())).await,
                 false => self.purge().await,
             };
             match outcome {
@@ -206,8 +206,8 @@ impl SnapshotManager {
         }
     }
 
-    async fn fetch_or_write(&mut self) -> io::Result<Arc<dyn SnapshotFile>> {
-        if let Some(fetcher) = &mut self.fetcher
+    async fn fetch_or_write(&mut self, may_fetch: bool) -> io::Result<Arc<dyn SnapshotFile>> {
+        if let Some(fetcher) = self.fetcher.as_mut().filter(|_| may_fetch)
             && let Some(file) = fetcher.fetch().await
         {
             return Ok(file);
@@ -216,8 +216,8 @@ impl SnapshotManager {
     }
 
     /// Takes or fetches a snapshot of the current state, and then purges the log.
-    async fn take(&mut self) -> Result<(), Failure> {
-        let file = match self.fetch_or_write().await {
+    async fn take(&mut self, may_fetch: bool) -> Result<(), Failure> {
+        let file = match self.fetch_or_write(may_fetch).await {
             Ok(file) => file,
             Err(_) if self.replica.has_stopped() => return Err(Failure::Stopped),
             Err(error) => return Err(Failure::NotWritten(error)),
@@ -333,20 +333,39 @@ impl SnapshotManagerHandle {
         self.newest().await
     }
 
-    /// Streams a snapshot that covers the entry `last` to this node's leader.
-    pub(crate) async fn send_to_leader(
+    /// Takes a snapshot, and purges the log up to a damaged entry, whoever may still need that entry.
+    pub(crate) async fn purge_damaged(&self, raft_index: u64) -> TransportResult<()> {
+        if self.replica.position().last.is_none_or(|last| last.raft_index < raft_index) {
+            return Err(refused("the replica has not applied it yet"));
+        }
+        self.renew().await?;
+        self.consensus.followers.stop_sending_up_to(raft_index);
+        self.consensus.purge(raft_index).await.map_err(|_| refused(STOPPED))
+    }
+
+    /// Streams a snapshot that covers the entry `last` to this node's leader. A member that repairs itself asks with the term 0, in which
+    /// no leader has applied anything. It gets a new snapshot, because the audit vouches only for the state in memory.
+    pub(crate) async fn send_to_member(
         &self,
         route: Route,
         last: EntryId,
         account: &Account,
     ) -> TransportResult<Replies<SnapshotPiece>> {
-        // Otherwise, two nodes that both believe to lead could wait for each other.
-        if self.consensus.leadership().leader != Some(route.from) {
-            return Err(refused("this node follows another leader"));
+        if last.term == 0 && self.consensus.membership().members.contains_key(&route.from) {
+            // Two replicas that rebuild themselves must not wait for each other.
+            drop(self.replica.rebuilding.try_read().map_err(|_| refused("this replica is under repair"))?);
+            let applied = runtime::timeout(RETRY_MIN, self.replica.wait_applied(last.raft_index)).await;
+            applied.map_err(|_| refused("this replica is behind"))?;
+            self.renew().await?;
+        } else {
+            // Otherwise, two nodes that both believe to lead could wait for each other.
+            if self.consensus.leadership().leader != Some(route.from) {
+                return Err(refused("this node follows another leader"));
+            }
+            self.replica.wait_applied(last.raft_index).await;
+            // No snapshot ever covers an entry with a false term. Each such request would cost a new snapshot.
+            self.cover(self.replica.position().last.map_or(last, |applied| applied.min(last))).await?;
         }
-        self.replica.wait_applied(last.raft_index).await;
-        // No snapshot ever covers an entry with a false term. Each such request would cost a new snapshot.
-        self.cover(self.replica.position().last.map_or(last, |applied| applied.min(last))).await?;
         let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
         let file = self.newest().await?;
         let id = file.id();

@@ -45,7 +45,7 @@ impl Provenance {
     }
 
     /// Called before the node stores a leader's snapshot that ends at the log index `index`.
-    pub(super) async fn note_received(&self, index: u64) -> io::Result<()> {
+    pub(crate) async fn note_received(&self, index: u64) -> io::Result<()> {
         self.replica.digests().inspect(|digests| digests.receive(index));
         let this = self.clone();
         self.metadata.change(move |metadata| this.raise(&mut metadata.received, index)).await

@@ -109,13 +109,13 @@ impl QueryServer {
             let _ = stream.receive_all(requests).await;
         });
         let stopped = async move {
-            stop.wait().await;
+            stop.until_refusal().await;
             crate::sometimes!("a node stops while it serves queries");
         };
         // A stopped node applies no more entries. The error tells the client to ask another node.
         let refusal = stream::iter([()]).filter_map(move |()| {
             let refusal =
-                reason.get().map(|reason| Err(TransportError::Refused(reason.summary().to_owned())));
+                reason.refusal().map(|reason| Err(TransportError::Refused(reason.summary().to_owned())));
             std::future::ready(refusal)
         });
         held_until_sent(outgoing).take_until(stopped).chain(refusal).boxed()

@@ -140,7 +140,7 @@ pub(crate) fn serve(
         tokio::select! {
             biased;
             // A stopped node applies no more entries. The subscriber must use another node.
-            _ = stop.wait() => crate::sometimes!("a node stops while it serves a subscriber"),
+            _ = stop.until_refusal() => crate::sometimes!("a node stops while it serves a subscriber"),
             () = served => {}
         }
     });

@@ -51,7 +51,7 @@ impl Proposer {
                             term,
                             start,
                         )
-                        .behind(self.door.clone()),
+                        .behind(self.door.clone(), self.replica.needs_keys.clone()),
                     );
                 }
                 Err(ProposeFailure::NotYet) => {

@@ -68,7 +68,7 @@ fn identity(disk: &dyn Disk, dir: &Path) -> Result<Result<Identity, String>, Fai
     match DataDirectory::read_identity(disk, dir) {
         Ok(identity) => Ok(Ok(identity)),
         Err(StartError::Storage(e)) if e.kind() == io::ErrorKind::NotFound => Ok(Err(format!(
-            "the data directory {} has no identity file, so no node can start from it: replace this member",
+            "the data directory {} has no identity file, so no node can start from it: see `lovebird repair --help`",
             dir.display()
         ))),
         Err(StartError::Storage(e)) => Err(e.into()),

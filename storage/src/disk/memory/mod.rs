@@ -288,6 +288,17 @@ impl Disk for MemoryDisk {
         })
     }
 
+    fn relocate(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let state = self.begin(Call::Rename(from.into(), to.into()))?;
+        self.change(state, (Fault::Rename, from), |state| {
+            if state.names.get(from).is_none() && !state.names.is_dir(from) {
+                return Err(error_at(from, io::ErrorKind::NotFound));
+            }
+            state.names.relocate(from, to);
+            Ok(())
+        })
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         let state = self.begin(Call::Remove(path.into()))?;
         self.change(state, (Fault::Remove, path), |state| {

@@ -85,6 +85,22 @@ impl Names {
         self.dirs.retain(|path| !path.starts_with(dir));
     }
 
+    /// Moves a file or a directory, durably.
+    pub(super) fn relocate(&mut self, from: &Path, to: &Path) {
+        let touched = self
+            .dirs
+            .iter()
+            .filter(|dir| dir.starts_with(from) || [from.parent(), to.parent()].contains(&Some(dir)));
+        touched.cloned().collect::<Vec<_>>().iter().for_each(|dir| self.sync(dir));
+        let moved = |path: &PathBuf| {
+            path.strip_prefix(from).map_or(path.clone(), |rest| to.iter().chain(rest).collect())
+        };
+        for names in [&mut self.now, &mut self.durable] {
+            *names = names.iter().map(|(path, file)| (moved(path), *file)).collect();
+        }
+        self.dirs = self.dirs.iter().map(moved).collect();
+    }
+
     /// Makes the names in a directory durable. If a subdirectory was removed, this removal becomes durable, too.
     pub(super) fn sync(&mut self, dir: &Path) {
         let (durable, dirs) = (&mut self.durable, &self.dirs);

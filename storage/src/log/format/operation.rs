@@ -20,7 +20,7 @@
 //! - *forward*: the raft index of the group's first entry (8), the optional numbering before the first copied entry, and copies of
 //!   consecutive entries that the group already has. The copies replace the originals, and the group's state does not change.
 //!
-//! Builds without groups refuse *erase* and *forward*. A log that only ever had one group contains neither.
+//! Builds without groups refuse *erase* and *forward*. A log that only ever had one group has a *forward* only after a repair.
 //!
 //! An *entry id* is term (8) and raft index (8). A *point* is an entry id and the optional numbering after that entry: token (24), term
 //! (8), position (8), last log index (8), time (8). An *optional* value begins with one byte. This byte is 0 if there is no value, and 1 if
@@ -110,7 +110,7 @@ impl Operation {
         }
     }
 
-    /// Whether builds without groups refuse this operation. A log with only one group never contains such an operation.
+    /// Whether builds without groups refuse this operation.
     pub(crate) fn needs_groups(&self) -> bool {
         self.kind() > 6
     }

@@ -12,7 +12,7 @@ use lovebird_core::ports::runtime;
 
 use super::replay::{header, replay};
 use super::scan::{Scan, Tail};
-use crate::disk::{Disk, read_exact_at};
+use crate::disk::{Disk, list_own, read_exact_at};
 use crate::log::error::{OpenError, foreign};
 use crate::log::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment};
 use crate::log::group::Group;
@@ -98,7 +98,7 @@ fn sync_damage_proof(newest: &Segment) {
 /// Lists the files in the directory and reads the headers.
 pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> io::Result<LogFiles> {
     let mut found = LogFiles { segments: VecDeque::new(), spares: Vec::new() };
-    for name in disk.list(dir)? {
+    for name in list_own(disk, dir)? {
         if spare::is_spare(&name) {
             found.spares.push(name);
             continue;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lovebird_core::format::identity::GroupId;
+use lovebird_core::ports::medium::ADVICE;
 
 use super::damage;
 use super::scan::{self, Scan, SegmentBounds, Tail};
@@ -150,8 +151,7 @@ pub(crate) fn header(segment: &Segment) -> io::Result<SegmentHeader> {
 pub(crate) fn check_read(error: Option<io::Error>, scan: &Scan) -> io::Result<()> {
     match error {
         Some(error) if !scan.is_last => {
-            let advice = "If this happens again, the disk is failing: replace this replica";
-            Err(io::Error::new(error.kind(), format!("{error}. {advice}")))
+            Err(io::Error::new(error.kind(), format!("{error}: the disk is failing. {ADVICE}")))
         }
         Some(error) => {
             tracing::warn!(%error, "the disk cannot read an unused part of the log; no data is lost");

@@ -10,6 +10,8 @@
 //! The log copies a live entry at most once in each pass over its segments, and at most a third of these segments is live. So on average,
 //! the log copies at most one byte for every two bytes that it writes for other reasons.
 //!
+//! The log also writes forward to leave a damaged segment ([`crate::log::scrub`]), with any number of groups.
+//!
 //! # The pace
 //!
 //! The copies travel in the frames of normal writes, and share their syncs. An idle log writes frames that contain only copies. Each frame
@@ -50,12 +52,24 @@ pub(crate) struct Forwarder {
     last_written: u64,
     /// The last segment at the time when a read failed. The next attempt waits for a new segment.
     failed_in: Option<u64>,
+    /// The last segment that is known to be damaged.
+    damaged: u64,
 }
 
 impl Forwarder {
     /// `current` is the number of the last segment.
     pub(crate) fn new(segment_bytes: u64, current: u64) -> Forwarder {
-        Forwarder { segment_bytes, last_written: current, failed_in: None }
+        Forwarder { segment_bytes, last_written: current, failed_in: None, damaged: 0 }
+    }
+
+    /// Empties all segments up to this damaged one. The caller has mended their entries, so an earlier failure no longer counts.
+    pub(crate) fn leave(&mut self, damaged: u64) {
+        (self.damaged, self.failed_in) = (self.damaged.max(damaged), None);
+    }
+
+    /// Whether this segment must be emptied because of damage.
+    pub(crate) fn leaves(&self, segment: u64) -> bool {
+        segment <= self.damaged
     }
 
     /// Notes that the writer has written an operation of a caller to this segment.
@@ -79,7 +93,7 @@ impl Forwarder {
     ) -> Vec<(Arc<Group>, Operation)> {
         let mut copies = Vec::new();
         let may_copy = oldest < self.last_written && self.failed_in != Some(current);
-        if !may_copy || !self.is_due(usage) || planted::is(Bug::FreeSegmentEarly) {
+        if !may_copy || !(self.is_due(usage) || self.leaves(oldest)) || planted::is(Bug::FreeSegmentEarly) {
             return copies;
         }
         let mut budget = BUDGET_BYTES_MIN.max(2 * batch_bytes);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, Weak};
 #[cfg(not(madsim))]
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::log_store::Completion;
 
 use crate::log::format::operation::Operation;
+use crate::log::format::segment::Segment;
 use crate::log::group::Group;
 use crate::log::group::disk_state::DiskState;
 use crate::sync::lock;
@@ -39,6 +40,18 @@ pub(crate) struct SharedState {
     /// Whether the groups have closed their files or are closing them now. If this is `true` after a read, the result of the read is
     /// invalid.
     unreadable: AtomicBool,
+    pub(crate) layout: Mutex<Layout>,
+    /// Asks the writer to empty all segments up to this number. The writer sets it back to 0.
+    pub(crate) leave_request: AtomicU64,
+}
+
+/// What the writer shows to the scrub.
+#[derive(Default)]
+pub(crate) struct Layout {
+    /// The segments, by number. A segment leaves this list before its file is removed or reused.
+    pub(crate) segments: BTreeMap<u64, Weak<Segment>>,
+    /// The stream offset up to which these segments are synced.
+    pub(crate) durable: u64,
 }
 
 #[derive(Default)]
@@ -84,8 +97,15 @@ impl QueuedOperation {
 
 impl SharedState {
     pub(crate) fn new(groups: BTreeMap<GroupId, Arc<Group>>) -> Self {
-        let (queue, unreadable) = Default::default();
-        SharedState { queue, wake: Condvar::new(), groups: Mutex::new(groups), unreadable }
+        let (queue, unreadable, layout, leave_request) = Default::default();
+        SharedState {
+            queue,
+            wake: Condvar::new(),
+            groups: Mutex::new(groups),
+            unreadable,
+            layout,
+            leave_request,
+        }
     }
 
     /// Returns a group. If the group does not exist yet, creates an empty one.
@@ -93,6 +113,10 @@ impl SharedState {
         let mut groups = lock(&self.groups);
         let group = groups.entry(id);
         group.or_insert_with(|| Arc::new(Group::new(id, DiskState::default(), tail_bytes_max))).clone()
+    }
+
+    pub(crate) fn known_group(&self, id: GroupId) -> Option<Arc<Group>> {
+        lock(&self.groups).get(&id).cloned()
     }
 
     /// Whether more than one group is known.

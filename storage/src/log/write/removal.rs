@@ -97,6 +97,7 @@ impl Queue {
             let spare = if has_readers(&segment) { None } else { stock.rename_to_spare(&segment) };
             if spare.is_none()
                 && let Err(error) = disk.remove(&segment.path)
+                && error.kind() != io::ErrorKind::NotFound
             {
                 lovebird_core::sometimes!("a segment that is no longer needed cannot be removed");
                 tracing::warn!(

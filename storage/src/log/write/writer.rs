@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
 use lovebird_core::planted::{self, Bug};
@@ -25,7 +26,7 @@ use crate::log::format::frame::{self, FRAME_HEADER_BYTES, FrameHeader};
 use crate::log::format::operation::{OPERATION_HEADER_BYTES, Operation};
 use crate::log::format::segment::{self, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::log::group::Group;
-use crate::sync::{read, write};
+use crate::sync::{lock, read, write};
 
 /// The writer keeps its buffer for the next frame, unless the buffer is larger than this size in bytes.
 const BUFFER_BYTES_KEPT: usize = 16 << 20;
@@ -171,7 +172,11 @@ impl Writer {
 
     /// Returns the operations that write entries forward in the frame of this batch. A log that is closing or has failed copies nothing.
     fn copies(&mut self, shared: &SharedState, batch: &[QueuedOperation]) -> Vec<(Arc<Group>, Operation)> {
-        if !self.forwarder.is_due(&mut self.usage) || shared.check_writable().is_err() {
+        if let damaged @ 1.. = shared.leave_request.swap(0, Ordering::SeqCst) {
+            self.forwarder.leave(damaged);
+        }
+        let is_due = self.forwarder.is_due(&mut self.usage) || self.forwarder.leaves(self.segments[0].number);
+        if !is_due || shared.check_writable().is_err() {
             return Vec::new();
         }
         let segments = (self.segments[0].number, self.active_segment().number);
@@ -204,7 +209,7 @@ impl Writer {
         for done in batch.into_iter().filter_map(|pending| pending.done) {
             done(Ok(()));
         }
-        if let Err(e) = self.maintain() {
+        if let Err(e) = self.maintain(shared) {
             shared.poison(&e.to_string(), Vec::new());
         }
     }
@@ -253,14 +258,14 @@ impl Writer {
     }
 
     /// Does maintenance. The writer calls the completions first, so that no caller waits for the maintenance.
-    fn maintain(&mut self) -> io::Result<()> {
+    fn maintain(&mut self, shared: &SharedState) -> io::Result<()> {
         if let Some(pending_footer) = self.pending_footer.take() {
             pending_footer.seal();
         }
         if self.end > self.capacity / 4 {
             self.spares.begin();
         }
-        self.remove_segments()
+        self.remove_segments(shared)
     }
 
     fn write(
@@ -280,7 +285,7 @@ impl Writer {
             encode(group, operation, &mut frame);
         }
         let bytes = frame::padded(frame.len()) as u64;
-        if self.end + bytes > self.capacity {
+        if self.end + bytes > self.capacity || self.forwarder.leaves(self.active_segment().number) {
             let mut groups = shared.groups();
             groups.retain(|group| group.id == 0 || read(&group.disk_state).exists());
             self.rotate(&groups, bytes)?;
@@ -398,17 +403,28 @@ impl Writer {
         self.durable == self.stream || planted::is(Bug::RemoveSegmentsEarly)
     }
 
-    fn remove_segments(&mut self) -> io::Result<()> {
+    fn remove_segments(&mut self, shared: &SharedState) -> io::Result<()> {
         // The purges and copies that have made a segment unnecessary must be durable before the log removes it. If there are segments to
         // remove, [`Writer::complete`] has already synced them.
         if self.segments.len() > 1 && self.purges_are_durable() {
             let is_early = planted::is(Bug::FreeSegmentEarly) && self.forwarder.is_due(&mut self.usage);
             for _ in 0..self.removable().max(is_early.into()) {
                 self.usage.remove_oldest();
-                self.segments.pop_front().into_iter().for_each(|segment| self.removal.add(segment));
+                let oldest = self.segments.pop_front().expect("a log always has a segment");
+                lock(&shared.layout).segments.remove(&oldest.number);
+                self.removal.add(oldest);
             }
         }
+        self.publish(shared);
         self.removal.poll()
+    }
+
+    /// Tells the scrub about new segments and syncs.
+    pub(crate) fn publish(&self, shared: &SharedState) {
+        let mut layout = lock(&shared.layout);
+        let new = self.segments.range(layout.segments.len()..);
+        layout.segments.extend(new.map(|segment| (segment.number, Arc::downgrade(segment))));
+        layout.durable = self.durable;
     }
 }
 

@@ -1,0 +1,104 @@
+//! Commands with a key that is any text.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::payload::Payload;
+use super::{Client, Committed, refused};
+use crate::error::{Cause, ProposeError};
+use crate::format::once::Once;
+use crate::ports::runtime::Instant;
+use crate::service::Service;
+use crate::session::EXPIRY_MS_MAX;
+
+/// Identifies one command by any text, such as a UUID. While the group remembers the key, a repeat gets the first reply and its log index.
+///
+/// | kind | the group remembers it | after that |
+/// |---|---|---|
+/// | [plain](OnceKey::plain) | for a time after its first use | it is new, so **its command runs again** |
+/// | [timed](OnceKey::timed) | until its deadline | it is refused, so its command never runs twice |
+///
+/// Both times are log time, and may be a second longer than asked for. A group remembers up to
+/// [`ONCE_KEYS_MAX`](crate::session::ONCE_KEYS_MAX) keys, in less than 256 MiB, and never forgets one early: it refuses new keys instead. It
+/// keeps 32 MiB of their replies.
+///
+/// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. That takes up to an election
+/// timeout, and all members must answer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct OnceKey {
+    text: String,
+    life: Life,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Life {
+    Default,
+    For(Duration),
+    Until(SystemTime),
+}
+
+impl OnceKey {
+    /// A key that the group remembers for [`ClientOptions::key_expiry`](super::ClientOptions::key_expiry), by default a day.
+    pub fn plain(text: impl Into<String>) -> OnceKey {
+        OnceKey { text: text.into(), life: Life::Default }
+    }
+
+    /// The same key as [`OnceKey::plain`], remembered for `time`, at most 366 days. The time of its first use counts.
+    pub fn plain_for(text: impl Into<String>, time: Duration) -> OnceKey {
+        OnceKey { text: text.into(), life: Life::For(time) }
+    }
+
+    /// A key that carries its deadline, at most 366 days ahead. **The same text with another deadline is another key.** So store the
+    /// deadline with the request, or compute it from the time at which the request was created.
+    pub fn timed(text: impl Into<String>, deadline: SystemTime) -> OnceKey {
+        OnceKey { text: text.into(), life: Life::Until(deadline) }
+    }
+}
+
+impl<S: Service> Client<S> {
+    /// Like [`Client::propose_as`], with a key that needs no name and no number.
+    ///
+    /// ```no_run
+    /// # use lovebird_core::{client::{Client, OnceKey}, error::ProposeError, service::Service};
+    /// # async fn example<S: Service<Proposal = u64>>(client: Client<S>) -> Result<(), ProposeError> {
+    /// let key = OnceKey::plain("invoice-4711");
+    /// assert_eq!(client.propose_once(&key, 5).await?.index, client.propose_once(&key, 5).await?.index);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Client::propose_as`]. [`ProposeError::Expired`] says that the deadline of a timed key has passed.
+    pub async fn propose_once(
+        &self,
+        key: &OnceKey,
+        proposal: S::Proposal,
+    ) -> Result<Committed<S::Reply>, ProposeError> {
+        let (is_timed, time) = match key.life {
+            Life::Default => (false, self.core.shared.options.key_expiry),
+            Life::For(time) => (false, time),
+            Life::Until(deadline) => (true, deadline.duration_since(UNIX_EPOCH).unwrap_or_default()),
+        };
+        let seconds = if is_timed { time.as_secs().into() } else { time.as_nanos().div_ceil(1_000_000_000) };
+        let is_valid =
+            !key.text.is_empty() && (is_timed || (1..=EXPIRY_MS_MAX.into()).contains(&time.as_millis()));
+        let Some(seconds) = u32::try_from(seconds).ok().filter(|_| is_valid) else {
+            return Err(refused(
+                "invalid key: expected a text, and a time from a millisecond to 366 days".to_owned(),
+            ));
+        };
+        let (_calling, number) = (self.core.calling(), Once::number(&key.text, is_timed, seconds));
+        let payload = Payload::encode(&proposal)?;
+        self.send_keyed(number, payload, Instant::now() + self.timeout).await.map_err(|error| match error {
+            ProposeError::KeyTooOld if is_timed => ProposeError::Expired {
+                reason: "the key's deadline has passed; its command may have taken effect before, but never will from now on".to_owned(),
+            },
+            // A repeat has met the last moment of its key.
+            ProposeError::KeyTooOld => ProposeError::ReplyGone { index: None },
+            ProposeError::Expired { .. } => {
+                let reason = "the leader does not know this kind of key: upgrade all nodes".to_owned();
+                ProposeError::Unknown { reason, cause: Cause::Refused, has_key: true }
+            }
+            error => error,
+        })
+    }
+}

@@ -1,0 +1,211 @@
+//! Lets a group that has lost its majority for good continue from its best replica. The directory is such a group, too.
+//!
+//! 1. A replica is *gone* if an operator has given up its disk, and its node does not answer.
+//! 2. All other nodes show their replicas. The best has the highest last entry, as in an election.
+//! 3. If the gone replicas leave that replica's membership no majority, it makes itself the only member.
+//! 4. As the leader, it adds the other members that the directory names, as after any move.
+//!
+//! If the gone replicas were no majority either, such as one of two, the best replica has all acknowledged records. Only then does the
+//! cluster do this by itself.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use super::Groups;
+use super::operating::REPLY_TIMEOUT;
+use crate::format::directory::{DIRECTORY_GROUP, is_on_disk};
+use crate::format::identity::{GroupId, NodeId, RaftId};
+use crate::instance::Instance;
+use crate::monitoring::journal::Severity;
+use crate::ports::runtime;
+use crate::ports::transport::calls::{self, LogEnd};
+
+/// The new term lies this far after all known terms, because the gone replicas may have had later ones.
+const TERMS_SKIPPED: u64 = 1 << 20;
+
+/// The leader of the first group looks for such groups once in this many election timeouts.
+const PAUSE_ELECTIONS: u32 = 4;
+
+/// A revival that is about to happen.
+struct Plan {
+    /// The best replica, and its disk.
+    best: LogEnd,
+    disk: RaftId,
+    /// One of the gone voters.
+    gone: RaftId,
+    term: u64,
+    may_lose: bool,
+}
+
+impl Groups {
+    /// Runs until the node stops.
+    pub(super) async fn revive_without_loss(self: Arc<Self>) {
+        loop {
+            runtime::sleep(self.parts.options.election * PAUSE_ELECTIONS).await;
+            let Some(directory) = self.directory().filter(|_| self.first().leads()) else { continue };
+            let disks = self.remaining_disks(&BTreeSet::new());
+            let is_gone = |id: RaftId| !disks.iter().any(|disk| is_on_disk(id, *disk));
+            let members = self.replicas.directory.instance.consensus.membership().members;
+            let named = directory
+                .placements
+                .iter()
+                .filter(|(_, placement)| placement.replicas().any(is_gone))
+                .map(|(group, _)| *group);
+            let groups: Vec<GroupId> = members
+                .into_keys()
+                .any(is_gone)
+                .then_some(DIRECTORY_GROUP)
+                .into_iter()
+                .chain(named)
+                .collect();
+            for group in groups {
+                if !self.replicas.servers_of(group).is_ok_and(|own| own.instance.seems_available())
+                    && let Ok(plan @ Plan { may_lose: false, .. }) = self.plan(group, &BTreeSet::new()).await
+                    && let Err(reason) = self.carry_out(group, &plan).await
+                {
+                    tracing::debug!(group, reason, "cannot revive a group yet");
+                }
+            }
+        }
+    }
+
+    /// Revives a group for an operator, who has given up the nodes `lost`. Both results are sentences.
+    pub(crate) async fn revive(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> Result<String, String> {
+        // A node that is cut off takes all others for silent.
+        self.first().catch_up(REPLY_TIMEOUT).await.map_err(|reason| {
+            format!("group 0 must have a majority, or else use `lovebird rescue`: {reason}")
+        })?;
+        let plan = self.plan(group, lost).await?;
+        self.carry_out(group, &plan).await?;
+        let loss = if plan.may_lose {
+            "Later records that only the lost nodes had are gone"
+        } else {
+            "No acknowledged record is lost"
+        };
+        Ok(format!(
+            "the group continues from node {}, with all records up to log index {}. {loss}",
+            plan.disk.node, plan.best.last_index
+        ))
+    }
+
+    /// The members of the first group, except those of `lost` that do not answer. A replaced disk is no member any more.
+    fn remaining_disks(&self, lost: &BTreeSet<NodeId>) -> BTreeSet<RaftId> {
+        let members = self.first().replica.position().membership.members.into_keys();
+        let members = members.chain(self.first().consensus.membership().members.into_keys());
+        members.filter(|disk| !lost.contains(&disk.node) || self.parts.liveness.is_node_up(*disk)).collect()
+    }
+
+    async fn plan(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> Result<Plan, String> {
+        let (disks, directory) = (self.remaining_disks(lost), self.local.get());
+        let asked: Vec<_> = disks.iter().map(|disk| self.ask_for_end(*disk, group)).collect();
+        let ends: Vec<Option<(RaftId, LogEnd)>> =
+            join_all(asked).await.into_iter().collect::<Result<_, _>>()?;
+        // A replica from before a `recreate` has another log.
+        let is_placed = |id| {
+            directory
+                .placements
+                .get(&group)
+                .is_none_or(|placement| placement.replicas().any(|placed| placed == id))
+        };
+        let ends: Vec<(RaftId, LogEnd)> =
+            ends.into_iter().flatten().filter(|(_, end)| is_placed(end.replica)).collect();
+        let term = ends.iter().map(|(_, end)| end.term).max().unwrap_or(0) + TERMS_SKIPPED;
+        let best = ends.into_iter().max_by_key(|(_, end)| end.last);
+        let (disk, best) = best
+            .ok_or("no running node has a replica of this group: restore a backup, or recreate the group")?;
+        let remains = |id: RaftId| disks.iter().any(|disk| is_on_disk(id, *disk));
+        let gone = best.membership.voters.iter().flatten().copied().find(|id| !remains(*id));
+        let gone = gone
+            .filter(|_| !best.membership.is_majority(remains))
+            .ok_or("the group still has a majority, so it needs no revival")?;
+        let may_lose = best
+            .membership
+            .voters
+            .iter()
+            .any(|set| 2 * set.iter().filter(|id| !remains(**id)).count() > set.len());
+        Ok(Plan { best, disk, gone, term, may_lose })
+    }
+
+    async fn ask_for_end(&self, disk: RaftId, group: GroupId) -> Result<Option<(RaftId, LogEnd)>, String> {
+        let (peers, node) = (&self.first().peers, disk.node);
+        let end = match disk == self.disk() {
+            true => self.log_end(group),
+            false => {
+                let endpoint = peers.endpoint_of(disk, &self.first().consensus.membership());
+                let answer =
+                    runtime::timeout(REPLY_TIMEOUT, calls::log_end(&*endpoint, peers.route(disk), group))
+                        .await;
+                answer.ok().and_then(Result::ok).ok_or(format!("node {node} does not answer: start or upgrade it. If it is lost for good, name it as lost"))?
+            }
+        };
+        Ok(end
+            .map_err(|reason| format!("node {node} cannot show its replica: {reason}"))?
+            .map(|end| (disk, end)))
+    }
+
+    async fn carry_out(
+        &self,
+        group: GroupId,
+        Plan { best, disk, gone, term, .. }: &Plan,
+    ) -> Result<(), String> {
+        if *disk == self.disk() {
+            return self.continue_alone(group, best.last, *gone, *term).await;
+        }
+        let peers = &self.first().peers;
+        let endpoint = peers.endpoint_of(*disk, &self.first().consensus.membership());
+        let calling = calls::continue_alone(&*endpoint, peers.route(*disk), group, best.last, *gone, *term);
+        runtime::timeout(REPLY_TIMEOUT, calling)
+            .await
+            .map_err(|_| "the best replica does not answer")?
+            .map_err(|error| error.to_string())
+    }
+
+    /// Describes this node's replica. `None` if it has none, or an empty one.
+    pub(crate) fn log_end(&self, group: GroupId) -> Result<Option<LogEnd>, String> {
+        if group != DIRECTORY_GROUP && !self.parts.metadata.get().replicas.contains_key(&group) {
+            return Ok(None);
+        }
+        let servers = self.replicas.servers_of(group)?;
+        let Instance { identity, log, consensus, .. } = &*servers.instance;
+        let (state, membership) = (log.state(), consensus.membership());
+        let (replica, term, last_index) =
+            (identity.id, state.vote.map_or(0, |vote| vote.term), state.last_index);
+        Ok(state.last.map(|last| LogEnd {
+            replica,
+            term,
+            last: (last.term, last.raft_index),
+            last_index,
+            membership,
+        }))
+    }
+
+    /// Makes this node's replica the only member, if its log still ends with `last`.
+    pub(crate) async fn continue_alone(
+        &self,
+        group: GroupId,
+        last: (u64, u64),
+        gone: RaftId,
+        term: u64,
+    ) -> Result<(), String> {
+        let servers = self.replicas.servers_of(group)?;
+        let Instance { identity, log, consensus, replica, peers, .. } = &*servers.instance;
+        let is_planned = |end: LogEnd| {
+            end.last == last
+                && term.checked_sub(end.term).is_some_and(|ahead| ahead > 0 && ahead <= 2 * TERMS_SKIPPED)
+        };
+        if !self.log_end(group)?.is_some_and(is_planned)
+            || peers.seems_up(gone)
+            || consensus.membership().is_majority(|id| peers.seems_up(id))
+        {
+            return Err("the group has changed meanwhile: look at it again".to_owned());
+        }
+        consensus.continue_alone(identity.id, gone, term, &**log).await?;
+        replica.telemetry().announce(
+            Severity::Warning,
+            "the group has lost its majority, and continues from this node's replica".to_owned(),
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Gives a running replica the state of another one. Its log and its vote stay, so its group loses nothing meanwhile.
+
+use std::time::Duration;
+
+use super::{Instance, Servers};
+use crate::ports::runtime;
+use crate::repair::lenders::Lenders;
+
+/// A rebuild fails if the replica is behind the borrowed snapshot, and applies nothing for this time.
+const STALL_MAX: Duration = Duration::from_secs(10);
+
+impl Servers {
+    /// Replaces the state and the snapshots, and ends a suspension. Both results are sentences.
+    pub(crate) async fn rebuild(&self) -> Result<String, String> {
+        let Instance { identity, group, peers, replica, log, history, changer, .. } = &*self.instance;
+        let mut lenders = Lenders::nodes(peers.first()).await.of_group(*group, identity.id).await;
+        lenders.check_majority()?;
+        let outvoted = self.audit.outvoted();
+        lenders.0.retain(|lender| !outvoted.contains(&lender.status.id));
+        // Commands would wait for the rebuild, and a primary has a second copy of the state.
+        if self.instance.leads() {
+            changer.hand_over.run(None).await.map_err(|refusal| refusal.reason)?;
+        }
+        // The old state goes aside as a snapshot. A damaged state may be impossible to write.
+        drop(self.instance.snapshots.take_now().await);
+        let _no_snapshots = replica.rebuilding.write().await;
+        let store = &history.past.snapshots;
+        let borrowed =
+            lenders.snapshot(store, replica.position().last.map_or(0, |last| last.raft_index)).await?;
+        let (lender, meta) = (borrowed.lender, borrowed.file.meta().clone());
+        let mut reached = None;
+        while runtime::timeout(STALL_MAX, replica.wait_applied(meta.last_entry().raft_index)).await.is_err() {
+            if reached.replace(replica.reached()) == Some(replica.reached()) {
+                return Err("the replica does not catch up with its group".to_owned());
+            }
+        }
+        let storing = async {
+            replica.check_readable(borrowed.file.clone()).await?;
+            self.receiving.provenance.note_received(meta.numbering.last_index).await?;
+            borrowed.keep(store.clone(), true).await
+        };
+        let file = storing
+            .await
+            .map_err(|error| format!("the snapshot of node {lender} cannot be stored: {error}"))?;
+        replica.rebuild(file, log.clone()).await.map_err(|reason| reason.summary())?;
+        replica.snapshot_taken(meta.numbering.last_index, replica.applied_amount());
+        history.forget_replays();
+        self.resume(false).await?;
+        crate::sometimes!("a running replica gets the state of another one");
+        let text = format!(
+            "copied the state at log index {} from node {lender}, and moved the old snapshots aside",
+            meta.numbering.last_index
+        );
+        replica.telemetry().repaired(&text);
+        Ok(text)
+    }
+
+    /// Ends a suspension, also for later runs. `is_pardoned` says that the replica keeps its state.
+    pub(crate) async fn resume(&self, is_pardoned: bool) -> Result<(), String> {
+        let group = self.instance.group;
+        let forgetting =
+            self.receiving.provenance.metadata.change(move |metadata| metadata.diverged.remove(&group));
+        forgetting.await.map_err(|error| format!("the metadata cannot be saved: {error}"))?;
+        self.audit.resume(is_pardoned);
+        Ok(())
+    }
+}

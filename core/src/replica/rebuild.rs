@@ -1,0 +1,85 @@
+//! Computes a replica's state again, without changing its position.
+
+use std::io;
+use std::sync::Arc;
+
+use super::apply::Backlog;
+use super::{AppliedState, CommittedEntry, JobSize, Replica, halt, lock};
+use crate::error::Stopped;
+use crate::ports::log_store::LogStore;
+use crate::ports::snapshot_store::SnapshotFile;
+use crate::replica::interpreter::Interpreter;
+use crate::service::machine::Machine;
+
+/// Number of bytes of entries that are read at a time.
+const READ_BYTES: usize = 4 << 20;
+
+impl Replica {
+    /// Runs a job between two entries. The job must leave the state as it was.
+    pub(crate) async fn between_entries<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut dyn Machine, u32) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let _whole = self.whole_entries.lock().await;
+        self.run(JobSize::Large, |machine, applying| job(machine.as_mut(), applying.context().version()))
+            .await
+    }
+
+    /// Restores a snapshot whose entries this replica has applied, and applies the later entries again. All of that is one job, so nobody
+    /// sees the older states.
+    pub(crate) async fn rebuild(
+        &self,
+        file: Arc<dyn SnapshotFile>,
+        log: Arc<dyn LogStore>,
+    ) -> Result<(), Stopped> {
+        let _whole = self.whole_entries.lock().await;
+        self.run(JobSize::Large, move |machine, live| {
+            // A leader's snapshot has replaced the state meanwhile.
+            if log.state().purged > Some(file.meta().last_entry()) {
+                return;
+            }
+            let position = lock(&live.position).clone();
+            let scratch = AppliedState::new(live.origin, live.telemetry.clone(), live.supported);
+            let end = position.last.map_or(0, |last| last.raft_index + 1);
+            if let Err(error) = scratch.catch_up(machine.as_mut(), &*file, &*log, end) {
+                halt(Stopped::Storage(error.to_string()));
+            }
+            std::mem::swap(&mut *lock(&live.sessions), &mut *lock(&scratch.sessions));
+            live.update_next_wake(
+                &Interpreter::after(position.numbering, position.version_entry),
+                machine.as_ref(),
+            );
+            live.tap.clear();
+            live.digests.iter().for_each(|digests| digests.disown(position.numbering.last_index));
+        })
+        .await
+    }
+}
+
+impl AppliedState {
+    /// Restores `file`, and applies the entries before the raft index `end`.
+    fn catch_up(
+        &self,
+        machine: &mut dyn Machine,
+        file: &dyn SnapshotFile,
+        log: &dyn LogStore,
+        end: u64,
+    ) -> io::Result<()> {
+        self.restore(machine, file)?;
+        let mut next = file.meta().last_entry().raft_index + 1;
+        while next < end {
+            let entries = log.read(next..end, READ_BYTES)?;
+            if entries.first().is_none_or(|first| first.header.raft_index != next) {
+                return Err(io::Error::other("the log was purged during a repair"));
+            }
+            next += entries.len() as u64;
+            let mut backlog = Backlog::new(
+                entries.into_iter().map(|entry| CommittedEntry { entry, is_awaited: false }).collect(),
+            );
+            while !backlog.is_empty() {
+                backlog.apply_some(self, machine);
+            }
+        }
+        Ok(())
+    }
+}
