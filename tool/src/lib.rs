@@ -50,7 +50,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use args::{Args, Command};
+use args::{Args, Command, Online, Repair};
 use failure::Failure;
 use output::{Output, print_failure};
 
@@ -59,6 +59,9 @@ pub fn main() -> ExitCode {
     let args = Args::parse();
     let format = args.options.format();
     let done = match args.command {
+        Command::Online(Online::Repair(Repair { data: Some(data), .. })) => {
+            offline::request_repair(&data, Output::new(format))
+        }
         Command::Online(command) => online::run(&args.options, command, Output::new(format)),
         Command::Certificates(options) => {
             certificates::run(options).and_then(|answer| Output::new(format).answer(&answer))

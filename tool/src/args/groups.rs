@@ -29,6 +29,15 @@ pub(crate) enum GroupsCommand {
     },
     /// Starts groups again with an EMPTY state, after they were lost or have lost their majority for good.
     Recreate(Recreation),
+    /// Lets a group that has lost its majority for good continue from its best replica.
+    Revive {
+        /// The groups, such as `orders/17` or `directory`.
+        #[arg(value_name = "GROUP", required = true)]
+        labels: Vec<String>,
+        /// The nodes that are lost for good. Records that only they had are gone. Never start them from their old directories.
+        #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+        lost: Vec<u64>,
+    },
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,6 +1,7 @@
 //! Command line arguments.
 
 mod feeds;
+mod repair;
 mod groups;
 
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use lovebird::{MembershipVersion, NodeId};
 use crate::output::Format;
 pub(crate) use feeds::{Beginning, FeedsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
+pub(crate) use repair::Repair;
 
 const EXIT_CODES: &str =
     "Exit codes: 0 success; 1 failure, with the reason on the standard error; 2 wrong command line.";
@@ -103,15 +105,18 @@ pub(crate) struct CertificateOptions {
 pub(crate) enum Offline {
     /// Restores a cluster from the remaining disks after the majority is lost for good. Stop all nodes first.
     ///
-    /// The command shows the state of each disk and the records that may be lost, and asks for a confirmation. Then the node with the best
-    /// disk becomes a new cluster with one node. The new cluster gets a new id, so that the lost nodes cannot rejoin.
+    /// The command shows the state of each disk and the records that may be lost, and asks for a confirmation. Then one node becomes a
+    /// new cluster, with the good parts of all directories. The new cluster gets a new id, so that the lost nodes cannot rejoin.
     Rescue {
-        /// Data directory of a remaining node. Repeat the option to name the directories of all remaining nodes.
+        /// Data directory of a remaining node. Repeat the option to name the directories of all remaining nodes, also damaged ones.
         #[arg(long, value_name = "DIR", required = true)]
         data: Vec<PathBuf>,
         /// Only show the state of the disks.
         #[arg(long = "look", conflicts_with = "confirm")]
         dry_run: bool,
+        /// Continue even if an entry has no good copy. All later records of its group are lost.
+        #[arg(long)]
+        cut_at_damage: bool,
         /// Name of the cluster, to confirm without a prompt.
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
@@ -288,6 +293,8 @@ pub(crate) enum Online {
     },
     /// Finds the first record at which the replicas differ. Shows its command, both replies, and how the states differ.
     Audit(GroupOption),
+    /// Rebuilds one replica from the other nodes, and keeps its old data aside. The node's other groups serve meanwhile.
+    Repair(Repair),
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state to a file, and verifies the file. With --out, makes backups.
@@ -321,6 +328,7 @@ impl Online {
             | Online::Members(option)
             | Online::Snapshot(option)
             | Online::Audit(option)
+            | Online::Repair(Repair { replica: option, .. })
             | Online::History { group: option, .. }
             | Online::Transfer { group: option, .. } => option.group.as_deref(),
             Online::Export { group, .. } => group.as_deref(),

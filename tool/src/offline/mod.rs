@@ -2,17 +2,23 @@
 
 mod rescue;
 mod rescue_groups;
+mod join;
 mod import;
+
+use std::path::Path;
+
+use lovebird_storage::{RealDisk, repair};
+use serde_json::json;
 
 use crate::args::Offline;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Answer, Output};
 
 /// Runs the command and prints the answer.
 pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
     let answer = match command {
-        Offline::Rescue { data, dry_run, confirm } => {
-            rescue::run(&data, dry_run, confirm.as_deref(), &mut output)?
+        Offline::Rescue { data, dry_run, cut_at_damage, confirm } => {
+            rescue::run(&data, dry_run, cut_at_damage, confirm.as_deref(), &mut output)?
         }
         Offline::Import { file, lose_missing_groups, data, cluster, id, address, model } => {
             let missing =
@@ -21,4 +27,13 @@ pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
         }
     };
     output.answer(&answer)
+}
+
+/// `repair --data`. Only the node has the addresses and the certificate to ask the others. So this only leaves it a request.
+pub(crate) fn request_repair(data: &Path, mut output: Output) -> Result<(), Failure> {
+    repair::request(&RealDisk, data).map_err(|error| rescue::offline("ask for a repair", error))?;
+    output.answer(&Answer {
+        text: "Start the node as before. It then repairs itself from the other nodes, or says why it cannot. It deletes no data.".to_owned(),
+        json: json!({ "done": "request repair", "directory": data.display().to_string() }),
+    })
 }

@@ -5,31 +5,34 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use lovebird_core::format::identity::ClusterId;
+use lovebird_core::ports::medium::ADVICE;
 use lovebird_core::ports::runtime::random_u64;
-use lovebird_storage::rescue::{Comparison, RescueReport, Survey, compare, rescue, survey};
+use lovebird_storage::rescue::{
+    CompareError, Comparison, Join, RescueReport, Standing, Survey, compare, rescue, survey,
+};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use serde_json::{Value, json};
 
+use super::join;
 use super::rescue_groups::{self, GroupLosses};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
 
-/// Surveys all directories, and shows which data would be lost. After a confirmation, restores the cluster from the best directory.
+/// Surveys all directories, and shows which data would be lost. After a confirmation, restores the cluster: from the best directory
+/// if that has everything, and otherwise from all of them.
 pub(super) fn run(
     directories: &[PathBuf],
     dry_run: bool,
+    cuts_at_damage: bool,
     confirm: Option<&str>,
     output: &mut Output,
 ) -> Result<Answer, Failure> {
-    let disk = ReadOnlyDisk;
-    let surveys: Vec<Survey> = directories
-        .iter()
-        .map(|directory| survey(&disk, directory).map_err(|error| offline("rescue the cluster", error)))
-        .collect::<Result<_, _>>()?;
-    // If an earlier rescue was interrupted, the user must finish that rescue first.
-    let unfinished = surveys.iter().position(|survey| survey.unfinished.is_some());
-    let assessment = assess(&surveys, unfinished)?;
+    let failed = |error| offline("rescue the cluster", error);
+    // A directory with a damaged identity has no survey. The join reads it, or says what else is wrong with it.
+    let surveys: Vec<Survey> =
+        directories.iter().filter_map(|directory| survey(&ReadOnlyDisk, directory).ok()).collect();
+    let assessment = assess(&surveys, directories)?;
     if dry_run {
         return Ok(assessment.answer());
     }
@@ -37,16 +40,21 @@ pub(super) fn run(
         return Err(Failure::Offline(format!("{}: nothing has been done", assessment.verdict)));
     }
     output.note(&assessment.answer())?;
-    if unfinished.is_none() && !surveys.iter().all(Survey::is_usable) {
-        return Err(Failure::Offline(
-            "nothing has been done: repair the directory that has a problem, or leave it out".to_owned(),
-        ));
-    }
-    let name = &surveys[assessment.chosen].identity.cluster_name;
-    check_confirmed(name, confirm)?;
-    let rescued = rescue(Arc::new(RealDisk), &directories[assessment.chosen], ClusterId(random_u64()))
-        .map_err(|error| offline("rescue the cluster", error))?;
-    Ok(done(&rescued, &directories[assessment.chosen]))
+    let check_holes = |join: &Join| match join::holes(join).filter(|_| !cuts_at_damage) {
+        Some(holes) => Err(Failure::Offline(format!("nothing has been done: {holes}"))),
+        None => Ok(()),
+    };
+    assessment.join.iter().try_for_each(|(join, _)| check_holes(join))?;
+    check_confirmed(&assessment.name, confirm)?;
+    let (disk, cluster) = (Arc::new(RealDisk), ClusterId(random_u64()));
+    let Some((_, order)) = assessment.join else {
+        return Ok(done(&rescue(disk, &assessment.chosen, cluster).map_err(failed)?, &assessment.chosen));
+    };
+    // A node may have run since the first look.
+    let join = Join::lock(&RealDisk, &order).map_err(failed)?;
+    check_holes(&join)?;
+    let chosen = join.directory().to_owned();
+    Ok(done(&join.rescue(disk, cluster).map_err(failed)?, &chosen))
 }
 
 pub(super) fn offline(task: &str, error: impl std::fmt::Display) -> Failure {
@@ -56,41 +64,95 @@ pub(super) fn offline(task: &str, error: impl std::fmt::Display) -> Failure {
 /// Result of the survey, which the user sees before anything changes.
 struct Assessment<'a> {
     surveys: &'a [Survey],
-    chosen: usize,
+    chosen: PathBuf,
+    /// The name of the cluster.
+    name: String,
     verdict: String,
     has_quorum: bool,
     comparison: Option<Comparison>,
+    /// The join, if one is needed, and its directories.
+    join: Option<(Join, Vec<PathBuf>)>,
 }
 
-fn assess(surveys: &[Survey], unfinished: Option<usize>) -> Result<Assessment<'_>, Failure> {
-    if let Some(chosen) = unfinished {
-        let directory = surveys[chosen].directory.display();
-        let verdict = format!("an earlier rescue of {directory} was interrupted: this run finishes it");
-        return Ok(Assessment { surveys, chosen, verdict, has_quorum: false, comparison: None });
+fn assess<'a>(surveys: &'a [Survey], directories: &[PathBuf]) -> Result<Assessment<'a>, Failure> {
+    let from = |survey: &Survey, verdict, comparison: Option<Comparison>| {
+        let (chosen, name) = (survey.directory.clone(), survey.identity.cluster_name.clone());
+        let has_quorum = comparison.as_ref().is_some_and(|comparison| comparison.is_majority);
+        Assessment { surveys, chosen, name, verdict, has_quorum, comparison, join: None }
+    };
+    // If an earlier rescue was interrupted, the user must finish that rescue first.
+    if let Some(survey) = surveys.iter().find(|survey| survey.unfinished.is_some()) {
+        return Ok(from(
+            survey,
+            format!(
+                "an earlier rescue of {} was interrupted: this run finishes it",
+                survey.directory.display()
+            ),
+            None,
+        ));
     }
-    let unusable = || surveys.iter().filter(|survey| !survey.is_usable());
-    let warn = |survey: &Survey| {
-        let directory = survey.directory.display();
-        format!(
-            ". {directory} has a problem and is not compared, but it may hold later records: do not empty it while no majority runs"
-        )
+    let comparison = match compare(surveys) {
+        Err(CompareError::Nothing) => None,
+        compared => Some(compared.map_err(|error| offline("rescue the cluster", error))?),
     };
-    let warnings: String = unusable().map(warn).collect();
-    let comparison = compare(surveys).map_err(|error| {
-        let details: String = unusable().map(|survey| format!("\n{}", text_of(survey))).collect();
-        offline("rescue the cluster", format!("{error}{warnings}{details}"))
+    let mut order = directories.to_vec();
+    order.sort_by_key(|directory| {
+        comparison.as_ref().is_none_or(|comparison| comparison.directory != *directory)
+    });
+    let join = Join::look(&ReadOnlyDisk, &order).map_err(|error| {
+        let details: String = surveys
+            .iter()
+            .filter(|survey| !survey.is_usable())
+            .map(|survey| format!("\n{}", text_of(survey)))
+            .collect();
+        offline("rescue the cluster", format!("{error}{details}"))
     })?;
-    let verdict = match GroupLosses::of(&comparison) {
-        Some(losses) => format!("for group 0, {comparison}{}{warnings}", losses.advice(&comparison)),
-        None => format!("{comparison}{warnings}"),
-    };
-    Ok(Assessment {
-        surveys,
-        chosen: comparison.chosen,
-        verdict,
-        has_quorum: comparison.is_majority,
-        comparison: Some(comparison),
-    })
+    let are_sound = surveys.len() == directories.len()
+        && surveys.iter().all(|survey| survey.is_usable() && survey.metadata.is_some());
+    match comparison {
+        Some(comparison) if needs_no_join(&comparison, &surveys[comparison.chosen], &join, are_sound) => {
+            let verdict = match GroupLosses::of(&comparison) {
+                Some(losses) => format!("for group 0, {comparison}{}", losses.advice(&comparison)),
+                None => comparison.to_string(),
+            };
+            let repair = if are_sound {
+                ""
+            } else {
+                ". Do not empty a damaged directory, but run `lovebird repair --data` on it"
+            };
+            Ok(from(&surveys[comparison.chosen], verdict + repair, Some(comparison)))
+        }
+        comparison => {
+            let (chosen, name) = (join.directory().to_owned(), join.identity().cluster_name.clone());
+            Ok(Assessment {
+                surveys,
+                chosen,
+                name,
+                verdict: join::verdict(&join),
+                has_quorum: false,
+                comparison,
+                join: Some((join, order)),
+            })
+        }
+    }
+}
+
+/// Whether the sound directories can go on without a rescue, or the chosen one has all that the join would keep.
+fn needs_no_join(comparison: &Comparison, chosen: &Survey, join: &Join, are_sound: bool) -> bool {
+    if comparison.is_majority {
+        return are_sound
+            || join
+                .groups()
+                .range(1..)
+                .all(|(id, _)| comparison.groups.get(id).is_some_and(|group| group.is_majority));
+    }
+    let own =
+        |id: &u32| if *id == 0 { Some(chosen.last_index) } else { Some(chosen.groups.get(id)?.last_index) };
+    let is_newest =
+        comparison.groups.values().all(|group| group.standing(comparison.chosen) == Standing::Newest);
+    are_sound
+        && is_newest
+        && join.groups().iter().all(|(id, group)| !group.has_hole && own(id) == group.last_index)
 }
 
 impl Assessment<'_> {
@@ -109,7 +171,7 @@ impl Assessment<'_> {
             json: json!({
                 "directories": self.surveys.iter().map(json_of).collect::<Vec<_>>(),
                 "verdict": self.verdict,
-                "chosen": self.surveys[self.chosen].directory.display().to_string(),
+                "chosen": self.chosen.display().to_string(),
                 "majority": comparison.map(|comparison| comparison.is_majority),
                 "lost_from": comparison.and_then(Comparison::lost_from),
                 "in_doubt": comparison.and_then(Comparison::in_doubt).map(|range| [*range.start(), *range.end()]),
@@ -120,6 +182,7 @@ impl Assessment<'_> {
             (0..self.surveys.len())
                 .for_each(|at| answer.json["directories"][at]["groups"] = json!(groups(at)));
         }
+        self.join.iter().for_each(|(joined, _)| join::add_to(&mut answer, joined));
         answer
     }
 }
@@ -134,8 +197,11 @@ fn text_of(survey: &Survey) -> String {
         or_none(survey.snapshot.as_ref().map(|snapshot| format!("up to log index {}", snapshot.last_index)));
     let voters: Vec<String> =
         survey.membership.voters.iter().flatten().map(|voter| voter.to_string()).collect();
-    let problems: String =
-        survey.problems.iter().map(|problem| format!("\n  problem    {problem}")).collect();
+    let problems: String = survey
+        .problems
+        .iter()
+        .map(|problem| format!("\n  problem    {}", problem.replace(&format!(". {ADVICE}"), "")))
+        .collect();
     format!(
         "{}\n  node       {} of the cluster {:?} ({})\n  vote       {vote}\n  last       entry {last}, log index {last_index}\n  \
          committed  known up to log index {committed_index}\n  snapshot   {snapshot}\n  voters     {}{problems}",
@@ -213,7 +279,7 @@ fn done(rescued: &RescueReport, directory: &std::path::Path) -> Answer {
         text: format!(
             "Node {node} in {directory} is now a cluster of its own, with all records up to log index {last_index}{further}. The cluster id \
              is {cluster}; it was {old_cluster}.\nStart this node as before, while the others are stopped. The other directories belong to \
-             the old cluster: start those nodes with empty directories and --join {address}, then add them.\nCheck: {check}"
+             the old cluster: move them aside, start those nodes with empty directories and --join {address}, then add them.\nCheck: {check}"
         ),
         json: json!({
             "done": "rescue",

@@ -65,7 +65,8 @@ impl GroupLosses {
         };
         match comparison.is_majority {
             true => format!(
-                "{gone}. After the start, `lovebird groups` shows which groups cannot continue without the lost nodes"
+                "{gone}. After the start, `lovebird groups` shows which groups cannot continue without the lost nodes, and `lovebird groups revive` \
+                 lets them continue from their last replicas"
             ),
             false => gone,
         }

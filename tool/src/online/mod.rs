@@ -13,6 +13,7 @@ mod groups;
 mod feeds;
 mod history;
 mod audit;
+mod repair;
 mod live;
 
 use std::cell::RefCell;
@@ -178,6 +179,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
             return backups::run(cluster, &directory, every, keep, output).await;
         }
         Online::Status(_) => status::run(cluster, output).await,
+        Online::Repair(arguments) => repair::run(cluster, arguments).await,
         Online::Members(_) => members::run(cluster).await,
         Online::Groups { change: Some(change), .. } => change_groups(cluster, change, output).await,
         Online::Groups { selection, all, .. } => groups::list(cluster, selection.as_deref(), all).await,
@@ -206,6 +208,9 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
                 groups::check_only_group(cluster, &change.to_string(), advice).await?;
             }
             versions::run(cluster, change).await
+        }
+        Online::History { forget: None, .. } if !is_one_group => {
+            groups::add_history(cluster, history::run(cluster, None).await?).await
         }
         Online::History { forget, .. } => history::run(cluster, forget.as_deref()).await,
         Online::Audit(_) => return audit::run(cluster, is_one_group, output).await,
@@ -239,6 +244,7 @@ async fn change_groups(
         GroupsCommand::Limit { name, limits } => {
             groups::limit(cluster, &name, |before| limits.applied_to(before), output).await
         }
+        GroupsCommand::Revive { labels, lost } => repair::revive(cluster, &labels, &lost, output).await,
         GroupsCommand::Recreate(recreation) => groups::recreate(cluster, recreation, output).await,
     }
 }

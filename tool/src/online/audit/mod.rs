@@ -61,7 +61,9 @@ pub(super) async fn run(cluster: &Cluster, is_one_group: bool, output: &mut Outp
     if !is_one_group && let Some(map) = GroupMap::find(cluster, TASK).await? {
         report.groups = Some(groups_that_differ(cluster, &map).await.map_err(failed)?);
     }
-    output.answer(&report.answer(&cluster.command_line("audit")))?;
+    let mut answer = report.answer(&cluster.command_line("audit"));
+    answer.text += &report.advice(|command| cluster.command_line(command));
+    output.answer(&answer)?;
     if report.has_differences() { Err(Failure::Diverged) } else { Ok(()) }
 }
 

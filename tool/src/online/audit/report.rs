@@ -134,6 +134,23 @@ impl Report {
         ))
     }
 
+    /// The commands that let the stopped replicas serve again. `command_line` adds the options for this cluster.
+    pub(super) fn advice(&self, command_line: impl Fn(&str) -> String) -> String {
+        let repair = |node: &NodeId| {
+            format!(
+                "\nTo give node {node} the state of the others: {}",
+                command_line(&format!("repair {node}"))
+            )
+        };
+        match self.stopped.is_empty() {
+            true => String::new(),
+            false => {
+                self.stopped.iter().map(repair).collect::<String>()
+                    + "\nIf its own state is the right one, add --keep-state instead."
+            }
+        }
+    }
+
     /// What the replays say about the cause.
     fn cause(&self, found: &Finding) -> Option<String> {
         let replayed =
@@ -147,14 +164,13 @@ impl Report {
             }
             None if self.stopped.is_empty() && are_states_equal => {
                 "Replays agree, and so do the states now. A restart or a later command may have repaired the state.\n\
-                 Or `apply` is not always deterministic. Without a majority's verdict, the nodes warn even after a restart."
+                 Or `apply` is not always deterministic."
             }
             None if self.outvoted.is_empty() => {
                 "Replays agree. So the live state of one node was damaged, or `apply` is not always deterministic."
             }
             None => {
-                "Replays agree. So the live state was damaged, for example in memory, or `apply` is not always deterministic.\n\
-                 Save this report. Then move the data directory of each outvoted node aside, and start that node with --replace."
+                "Replays agree. So the live state was damaged, for example in memory, or `apply` is not always deterministic."
             }
         };
         Some(text.to_owned())

@@ -9,10 +9,12 @@ mod wait;
 mod arrange;
 mod rebalance;
 mod holds;
+mod history;
 mod backup;
 
 pub(super) use arrange::{create, lead, limit, recreate};
 pub(super) use backup::{GroupBackup, backup};
+pub(super) use history::add_history;
 pub(super) use holds::{Holds, run as holds};
 pub(super) use list::{Overview, run as list};
 pub(super) use map::{GroupMap, GroupState};
