@@ -24,7 +24,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use imbl::OrdMap;
-use lovebird::{Key, Member, NAME_BYTES_MAX, Primary, ProposeError, QueryError, Read, Service, Standing};
+use lovebird::{
+    Key, Member, NAME_BYTES_MAX, OnceKey, Primary, ProposeError, QueryError, Read, Service, Standing,
+};
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -190,11 +192,25 @@ pub fn timeout(timeout_ms: u64) -> Result<Duration, String> {
     Ok(Duration::from_millis(timeout_ms))
 }
 
+/// A shorter key without a number is probably a name whose number was forgotten.
+const PLAIN_KEY_BYTES_MIN: usize = 16;
+
+enum AnyKey {
+    Numbered(Key),
+    Plain(OnceKey),
+}
+
 /// Returns the request's idempotency key, if it has one. If a client repeats a request with the same key, the command is executed only
 /// once.
-fn key(headers: &HeaderMap) -> Result<Option<Key>, String> {
+fn key(headers: &HeaderMap) -> Result<Option<AnyKey>, String> {
     let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
-    let wrong = || format!("invalid Idempotency-Key {value:?}: expected NAME/NUMBER, such as alice/17");
+    let wrong =
+        || format!("invalid Idempotency-Key {value:?}: expected NAME/NUMBER, such as alice/17, or a UUID");
+    if let Some(text) =
+        value.to_str().ok().filter(|text| text.len() >= PLAIN_KEY_BYTES_MIN && !text.contains('/'))
+    {
+        return Ok(Some(AnyKey::Plain(OnceKey::plain(text))));
+    }
     let (name, number) = value.to_str().ok().and_then(|text| text.rsplit_once('/')).ok_or_else(wrong)?;
     let number = number.parse::<u64>().ok().filter(|number| *number > 0).ok_or_else(wrong)?;
     if name.is_empty() {
@@ -203,13 +219,13 @@ fn key(headers: &HeaderMap) -> Result<Option<Key>, String> {
     if name.len() > NAME_BYTES_MAX {
         return Err(format!("name in Idempotency-Key too long: at most {NAME_BYTES_MAX} bytes are allowed"));
     }
-    Ok(Some(Key { name: name.to_owned(), number }))
+    Ok(Some(AnyKey::Numbered(Key { name: name.to_owned(), number })))
 }
 
 async fn propose<S: Calculator>(
     variables: &Variables<S>,
     timeout: Duration,
-    key: Option<Key>,
+    key: Option<AnyKey>,
     command: Command,
 ) -> Response {
     let group = variables.group_of(&command.name);
@@ -219,7 +235,8 @@ async fn propose<S: Calculator>(
     };
     let reply = |status, body| reply(status, in_group(group, body));
     let outcome = match key {
-        Some(key) => client.propose_as(&key, command).await,
+        Some(AnyKey::Numbered(key)) => client.propose_as(&key, command).await,
+        Some(AnyKey::Plain(key)) => client.propose_once(&key, command).await,
         None => client.propose(command).await,
     };
     match outcome {

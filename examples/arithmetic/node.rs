@@ -66,6 +66,9 @@ pub struct Options {
     /// under its old id.
     #[arg(long)]
     pub replace: bool,
+    /// Leave damaged files and replicas to `lovebird repair`. By default, the node repairs itself.
+    #[arg(long)]
+    pub no_repair: bool,
     #[command(flatten)]
     pub tls: TlsOptions,
     /// Accept connections without TLS on any --raft address. Anybody who reaches it can then read and destroy the data.
@@ -222,6 +225,9 @@ async fn start<S: Calculator>(
     }
     if let Some(records) = options.audit_states_every {
         builder = builder.audit_states_every(records);
+    }
+    if !options.no_repair {
+        builder = builder.repair_automatically();
     }
     if options.replace {
         builder = builder.replace();

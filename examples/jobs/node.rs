@@ -3,7 +3,7 @@ use lovebird::{NodeBuilder, Read};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("name the node, for example 1")?.parse()?;
-    let mut builder = NodeBuilder::new(Jobs::default)
+    let mut builder = NodeBuilder::new(Jobs::default).repair_automatically()
         .cluster("jobs")
         .id(id)
         .listen(format!("127.0.0.1:{}", 7000 + id))

@@ -26,6 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut nodes = Vec::new();
     for (id, address) in (1..).zip(&addresses) {
         let mut builder = NodeBuilder::new(Leases::default)
+            .repair_automatically()
             .cluster("leases")
             .id(id)
             .listen(address)

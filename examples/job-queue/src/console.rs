@@ -17,6 +17,7 @@ pub async fn main() -> Result<(), Box<dyn Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("name the node: 1, 2 or 3")?.parse()?;
     let address = |id| format!("127.0.0.1:720{id}");
     let node = NodeBuilder::new(Queue::default)
+        .repair_automatically()
         .cluster("job-queue")
         .id(id)
         .member(1, address(1))

@@ -16,6 +16,7 @@ pub async fn main() -> Result<(), Box<dyn Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("name the node: 1, 2 or 3")?.parse()?;
     let address = |id| format!("127.0.0.1:730{id}");
     let node = NodeBuilder::new(Book::default)
+        .repair_automatically()
         .cluster("order-book")
         .id(id)
         .member(1, address(1))
