@@ -86,7 +86,11 @@ where
         Some(Ok(Frame::Open(open))) => open,
         Some(Ok(Frame::Message(_))) => return Err(malformed("the stream does not begin with its opening")),
         Some(Err(error)) => return Err(error),
-        None => return Err(malformed("the stream ended before its opening")),
+        // An honest caller may give up at any moment.
+        None => {
+            let reason = "the stream ended before its opening".to_owned();
+            return Err(TransportError::Broken { address: "the sender".to_owned(), reason });
+        }
     };
     let error_slot = ErrorSlot::default();
     let recorded = error_slot.clone();
@@ -177,7 +181,7 @@ mod tests {
             read(vec![message(1)]).unwrap_err().to_string(),
             "malformed: the stream does not begin with its opening"
         );
-        assert_eq!(read(vec![]).unwrap_err().to_string(), "malformed: the stream ended before its opening");
+        assert!(matches!(read(vec![]), Err(TransportError::Broken { .. })));
     }
 
     #[test]
