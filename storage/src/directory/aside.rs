@@ -1,4 +1,4 @@
-//! The folder `aside` in a data directory. Repairs delete no data, but move it here. Only an operator deletes this folder.
+//! The folder `aside` in a data directory. Repairs move snapshots and directories here. Only an operator deletes this folder.
 //!
 //! | name | content |
 //! |---|---|

@@ -107,6 +107,17 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<IdentityFile, StartEr
     })
 }
 
+/// Reads a file in which one bit has flipped. In so short a file, the checksum tells which one.
+pub(crate) fn read_corrected(disk: &dyn Disk, path: &Path) -> Option<Identity> {
+    let mut bytes = [0; 1024];
+    let length = disk.open(&path.join(IDENTITY)).ok()?.read_at(0, &mut bytes).ok()?;
+    (0..8 * length).find_map(|bit| {
+        let mut flipped = bytes;
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        decode(str::from_utf8(&flipped[..length]).ok()?).ok()?.finished(path).ok()
+    })
+}
+
 fn encode(identity_file: &IdentityFile) -> String {
     let IdentityFile { identity, unfinished } = identity_file;
     let (format, unfinished) = match unfinished {

@@ -5,7 +5,7 @@
 //! | `lock` | locked while a node uses the directory |
 //! | `identity` | the cluster and the node, as text; see `identity.rs` for its lines |
 //! | `metadata` | facts that the node stores outside its log, as text; see `metadata.rs` for its lines |
-//! | `audit` | the audit's disputes, and the last snapshot from a leader, as text. Missing if there never were any |
+//! | `audit` | the last snapshot from another node, and the disputes of release 0.2.0, as text. Missing if there never were any |
 //! | `subscribers` | the registered subscribers, as text. Missing if there never were any |
 //! | `receipts` | digests of the replies since each group's newest snapshot, as text. May be missing |
 //! | `repair-requested` | an empty file: `lovebird repair` allows the next run to repair the directory |
@@ -170,6 +170,10 @@ impl DataDirectory {
             _ => {
                 let identity = identity::read(&*disk, path)?.finished(path)?;
                 check(path, &identity, expected)?;
+                if let Some(damage) = receipts::shortened_log(&*disk, path) {
+                    let text = format!("{damage}. {ADVICE}");
+                    return Err(StartError::Storage(io::Error::new(io::ErrorKind::InvalidData, text)));
+                }
                 identity
             }
         };

@@ -1,8 +1,9 @@
-//! The file with the [receipts](Receipt) of a node's replicas. It is text. Each line has the group, the replica's incarnation, two log
-//! indexes and the digest:
+//! The file with the [receipts](Receipt) of a node's replicas. It is text. The line `synced` says how many bytes the log had synced since
+//! its beginning. Each later line has the group, the replica's incarnation, two log indexes and the digest:
 //!
 //! ```text
 //! lovebird receipts 1
+//! synced 81920
 //! 0 00c7d659f86d0818 5000 5312 9f86d081884c7d65
 //! checksum 5a1b0c2d
 //! ```
@@ -18,9 +19,23 @@ use super::text_file::{self, decimal, hexadecimal};
 use crate::disk::Disk;
 
 pub(crate) const RECEIPTS: &str = "receipts";
-const TITLE: &str = "lovebird receipts 1\n";
+const TITLE: &str = "lovebird receipts 1\nsynced ";
 
-pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Option<Receipts> {
+/// Describes the damage if the log's last file is shorter than it was. The log itself would take that for an unfinished write.
+pub(crate) fn shortened_log(disk: &dyn Disk, dir: &Path) -> Option<String> {
+    let (synced, _) = read(disk, dir)?;
+    let (path, room) = crate::log::scrub::end_of_files(disk, &dir.join(super::LOG))?;
+    (room < synced).then(|| {
+        format!(
+            "{} was cut short: at least {} bytes that had been synced are missing",
+            path.display(),
+            synced - room
+        )
+    })
+}
+
+/// Returns the number of synced bytes, and the receipts.
+pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Option<(u64, Receipts)> {
     let read_line = |line: &str| {
         let [group, incarnation, after, last, digest] = line.split(' ').collect::<Vec<_>>()[..] else {
             return None;
@@ -32,14 +47,22 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Option<Receipts> {
         ))
     };
     let text = text_file::read(disk, &dir.join(RECEIPTS)).ok()?;
-    text_file::unseal(&text)?.strip_prefix(TITLE)?.lines().map(read_line).collect()
+    let mut lines = text_file::unseal(&text)?.strip_prefix(TITLE)?.lines();
+    Some((decimal(lines.next()?)?, lines.map(read_line).collect::<Option<_>>()?))
 }
 
-pub(crate) fn write(disk: &dyn Disk, dir: &Path, receipts: &Receipts, syncs: bool) -> io::Result<()> {
+pub(crate) fn write(
+    disk: &dyn Disk,
+    dir: &Path,
+    synced: u64,
+    receipts: &Receipts,
+    syncs: bool,
+) -> io::Result<()> {
     let lines = receipts.iter().map(|(group, Receipt { incarnation, after, last, digest })| {
         format!("{group} {incarnation:016x} {after} {last} {digest:016x}\n")
     });
-    let (path, text) = (dir.join(RECEIPTS), text_file::seal(TITLE.to_owned() + &lines.collect::<String>()));
+    let (path, text) =
+        (dir.join(RECEIPTS), text_file::seal(format!("{TITLE}{synced}\n") + &lines.collect::<String>()));
     let file = if disk.exists(&path)? { disk.open(&path)? } else { disk.create(&path)? };
     file.write_at(0, text.as_bytes())?;
     file.set_len(text.len() as u64)?;

@@ -54,7 +54,7 @@ impl fmt::Display for LossList<'_> {
 pub enum OpenError {
     /// Acknowledged data has a wrong checksum.
     #[error(
-        "{} is damaged at byte {offset}, and {proof}: acknowledged data is lost{}. {ADVICE}",
+        "{} is damaged at byte {offset}, and {proof}: this copy lacks acknowledged data{}. {ADVICE}",
         path.display(),
         LossList(affected)
     )]

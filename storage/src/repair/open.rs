@@ -86,11 +86,11 @@ impl Medium for OpenFiles {
     }
 
     fn load_receipts(&self) -> Receipts {
-        receipts::read(&*self.disk, &self.path).unwrap_or_default()
+        receipts::read(&*self.disk, &self.path).unwrap_or_default().1
     }
 
     fn save_receipts(&self, all: &Receipts, syncs: bool) -> io::Result<()> {
-        self.change(|disk| receipts::write(disk, &self.path, all, syncs))
+        self.change(|disk| receipts::write(disk, &self.path, self.scrub.synced(), all, syncs))
     }
 
     fn close(&self) {

@@ -65,6 +65,9 @@ impl RefusedDirectory for RefusedFiles {
         if text_file::is_damaged(disk, &path.join(METADATA))? {
             return found(METADATA, "is damaged");
         }
+        if let Some(text) = directory::receipts::shortened_log(disk, path) {
+            return Ok(Some(Diagnosis { text, wanted: Vec::new() }));
+        }
         let (metadata, is_requested) = (metadata::read(disk, path)?, is_requested(disk, path));
         // The original may still exist. So only an operator gives a copy up.
         if metadata.is_old_copy {

@@ -38,7 +38,7 @@ pub struct Comparison {
     pub voters_missing: BTreeSet<RaftId>,
     /// Nodes that do not count as present. The directory of such a node is an older copy, or its metadata file is damaged.
     pub not_counted: BTreeSet<RaftId>,
-    /// Nodes with a replica that the audit has stopped. If that replica belongs to group 0 or to the directory, the node cannot start, and
+    /// Nodes with a replica that the audit has stopped. If that replica belongs to group 0 or to the directory, the node needs a repair, and
     /// does not count as present.
     pub diverged: BTreeSet<RaftId>,
     /// Whether `voters_present` are a majority. If they are, no acknowledged data is lost. These voters can elect a leader, so no rescue is

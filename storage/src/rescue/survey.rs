@@ -107,7 +107,9 @@ pub(super) fn read_directory(disk: &dyn Disk, path: &Path) -> Result<DirectorySt
         Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
         read => Some(read.map_err(RescueError::Disk)?),
     };
-    Ok(summarize(path, &identity, unfinished, metadata, &inspection, &snapshots))
+    let mut state = summarize(path, &identity, unfinished, metadata, &inspection, &snapshots);
+    state.survey.problems.extend(crate::directory::receipts::shortened_log(disk, path));
+    Ok(state)
 }
 
 /// Checks that `path` is a data directory. Call this before you take the lock. Taking the lock creates a file, even if `path` is not a data

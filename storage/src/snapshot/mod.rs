@@ -135,6 +135,10 @@ impl SnapshotDirectory {
         group: GroupId,
         options: SnapshotOptions,
     ) -> io::Result<Arc<dyn SnapshotStore>> {
+        // A directory that is created as a parent would not be private.
+        if !disk.exists(dir)? {
+            disk.create_dir(dir)?;
+        }
         let dir = group_dir(dir, group);
         disk.create_dir(&dir)?;
         let mut files = Files::new(disk, dir, group, options);
@@ -327,7 +331,7 @@ impl fmt::Debug for SnapshotDirectory {
 impl Files {
     /// Creates a file with a temporary name.
     fn begin(&self) -> io::Result<PartialFile> {
-        if self.is_lazy && !self.is_created.load(Ordering::Acquire) {
+        if (self.is_lazy && !self.is_created.load(Ordering::Acquire)) || !self.disk.exists(&self.dir)? {
             let _permit = self.gate.permit()?;
             self.disk.create_dir(&self.dir)?;
             self.is_created.store(true, Ordering::Release);

@@ -140,7 +140,7 @@ fn flipped_bit_before_acknowledged_data_is_refused() {
                 _ => format!("group 0 from log index {raft_index} to 5 at least"),
             };
             assert!(text.contains(&lost), "{text}");
-            assert!(text.contains("replace this replica"), "{text}");
+            assert!(text.contains("lovebird repair --data"), "{text}");
             assert_eq!(contents(&*file(&disk, &name)), before, "a refusal must not change the file");
         }
     }
@@ -170,7 +170,7 @@ fn flipped_bit_in_a_sealed_segment_is_refused_when_it_is_read() {
             Err(error) => {
                 let text = error.to_string();
                 assert!(text.contains("0000000000000001.segment is damaged at byte"), "{text}");
-                assert!(text.contains("replace this replica"), "{text}");
+                assert!(text.contains("lovebird repair --data"), "{text}");
                 refused += 1;
             }
         }

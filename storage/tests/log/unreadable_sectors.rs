@@ -41,7 +41,7 @@ fn an_unreadable_sector_with_possibly_acknowledged_data_is_reported_and_nothing_
         // the mark is unreadable.
         let error = try_open(&disk).unwrap_err().to_string();
         assert!(error.contains(&format!("{FIRST}: cannot read at byte {at}")), "{error}");
-        assert!(error.contains("replace this replica"), "{error}");
+        assert!(error.contains("lovebird repair --data"), "{error}");
     }
     assert_eq!(open(&disk).group(0).state().last, Some(id(1, 5)));
 }

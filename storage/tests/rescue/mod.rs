@@ -8,4 +8,5 @@ mod rescues;
 mod imports;
 mod crashes;
 mod groups;
+mod joins;
 mod node_start;

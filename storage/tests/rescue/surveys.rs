@@ -152,7 +152,7 @@ fn damaged_snapshot_is_reported_as_a_problem() {
     let snapshot = |path: &Path| path.extension().is_some_and(|extension| extension == "snapshot");
     memory.flip_bit(1000, snapshot).unwrap();
     let problems = survey_of(&disk, &path).problems;
-    assert!(problems[0].contains("replace this replica"), "{problems:?}");
+    assert!(problems[0].contains("lovebird repair --data"), "{problems:?}");
 }
 
 #[test]

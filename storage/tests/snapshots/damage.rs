@@ -10,7 +10,7 @@ use lovebird_storage::{Compression, Disk, MemoryDisk};
 use super::reference_encoder::{ReferenceChunk, ReferenceFile, meta_of_group};
 use super::support::{BOTH, MIB, content, disk_with_file, files, latest, name, open, read, take, try_open};
 
-const REPLACE: &str = "replace this replica";
+const REPLACE: &str = "lovebird repair --data";
 const HEADER: &str = "its header does not match its checksum";
 const UNFINISHED: &str = "it has no footer, so it was never finished";
 const FOOTER: &str = "its footer does not match its checksum";

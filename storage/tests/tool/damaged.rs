@@ -71,7 +71,7 @@ fn damage_is_reported_with_its_position_and_all_other_records_are_shown() {
     let (advice, kind) = refused(node.path());
     assert_eq!(kind, "damaged");
     assert!(advice.contains(&format!("{} is damaged at byte {at}", path.display())), "{advice}");
-    assert!(advice.contains("replace this replica"), "{advice}");
+    assert!(advice.contains("lovebird repair --data"), "{advice}");
 
     for arguments in [&["dump"][..], &["dump", "--operations"], &["list"]] {
         let printed = tool(arguments, node.path());
@@ -135,7 +135,7 @@ fn damaged_snapshots_are_reported() {
     let (advice, _) = refused(node.path());
     assert!(advice.contains(&newest.display().to_string()), "{advice}");
     assert!(advice.contains("does not match its checksum"), "{advice}");
-    assert!(advice.contains("replace this replica"), "{advice}");
+    assert!(advice.contains("lovebird repair --data"), "{advice}");
     // `list` does not read the chunks, so it does not find this damage.
     assert_eq!(tool(&["list"], node.path()).code, 0);
 

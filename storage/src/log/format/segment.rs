@@ -103,6 +103,10 @@ impl SegmentHeader {
             (false, false) => return HeaderVerdict::Foreign,
             _ => return HeaderVerdict::Damaged,
         }
+        // The checksum does not cover the version. So no later version may be one bit away from this one.
+        if (version ^ SEGMENT_VERSION).is_power_of_two() {
+            return HeaderVerdict::Damaged;
+        }
         if version != SEGMENT_VERSION {
             return HeaderVerdict::Version(version);
         }

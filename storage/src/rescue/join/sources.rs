@@ -9,8 +9,8 @@ use lovebird_core::format::identity::{GroupId, Identity};
 use lovebird_core::ports::metadata_store::Metadata;
 
 use super::chain::{Holding, Snapshot};
-use crate::directory::identity::IDENTITY;
-use crate::directory::{DataDirectory, LOG, SNAPSHOTS, aside, metadata, text_file};
+use crate::directory::identity::{self, IDENTITY};
+use crate::directory::{DataDirectory, LOG, SNAPSHOTS, aside, metadata, receipts, text_file};
 use crate::disk::Disk;
 use crate::log::salvage::salvage;
 use crate::repair::has_data;
@@ -59,9 +59,11 @@ pub(super) fn read_all(disk: &dyn Disk, directories: &[PathBuf]) -> Result<Vec<S
         ));
     }
     let witnesses: Vec<Metadata> = sources.iter().filter_map(|source| source.metadata.clone()).collect();
-    for Source { identity, metadata, groups, .. } in &mut sources {
+    for Source { identity, metadata, groups, path, .. } in &mut sources {
         let current = identity.as_ref().zip(metadata.as_ref()).filter(|(identity, own)| {
-            !own.is_old_copy && !witnesses.iter().any(|witness| witness.is_older_copy(identity.id, &own.runs))
+            receipts::shortened_log(disk, path).is_none()
+                && !own.is_old_copy
+                && !witnesses.iter().any(|witness| witness.is_older_copy(identity.id, &own.runs))
         });
         groups.values_mut().for_each(|holding| holding.disk = current.map(|(identity, _)| identity.id));
     }
@@ -75,7 +77,8 @@ fn read(disk: &dyn Disk, named: &Path, path: &Path) -> Result<Source, RescueErro
     let identity = is_good(IDENTITY)
         .map_err(unreadable)?
         .then(|| DataDirectory::read_identity(disk, path))
-        .transpose()?;
+        .transpose()?
+        .or_else(|| identity::read_corrected(disk, path));
     let metadata = is_good(metadata::METADATA)
         .and_then(|is_good| is_good.then(|| metadata::read(disk, path)).transpose())
         .map_err(unreadable)?;
