@@ -209,7 +209,7 @@ fn key(headers: &HeaderMap) -> Result<Option<AnyKey>, String> {
     if let Some(text) =
         value.to_str().ok().filter(|text| text.len() >= PLAIN_KEY_BYTES_MIN && !text.contains('/'))
     {
-        return Ok(Some(AnyKey::Plain(OnceKey::plain(text))));
+        return Ok(Some(AnyKey::Plain(OnceKey::plain(text.trim_matches('"')))));
     }
     let (name, number) = value.to_str().ok().and_then(|text| text.rsplit_once('/')).ok_or_else(wrong)?;
     let number = number.parse::<u64>().ok().filter(|number| *number > 0).ok_or_else(wrong)?;

@@ -73,7 +73,7 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// Names the build of your program, for example by its commit. Only nodes with the same build can outvote a replica. By default, the
+    /// Names the build of your program, for example by its commit. Nodes of another build stop a replica only if its own replays agree with them. By default, the
     /// node takes the name from the bytes of its executable. Use this if each machine compiles the program itself.
     pub fn build_id(mut self, id: &str) -> Self {
         let mut hasher = DefaultHasher::new();
@@ -101,7 +101,7 @@ pub(super) fn log_bytes_max(keep: Option<Keep>, further_groups: u64) -> u64 {
 pub(super) fn build_of_executable() -> u64 {
     static BUILD: LazyLock<u64> = LazyLock::new(|| {
         hash_executable().unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the executable, so the audit only warns: call `NodeBuilder::build_id`");
+            tracing::warn!(%error, "cannot read the executable, so the audit stops a replica only for damaged memory: call `NodeBuilder::build_id`");
             runtime::random_u64()
         })
     });

@@ -22,8 +22,8 @@ impl<S: Service> NodeBuilder<S> {
     ///   majority without it, it moves its data aside and copies everything again. [`NodeBuilder::start`] waits 10 s for the others.
     /// - If the audit finds its memory damaged, it takes the state of another node.
     ///
-    /// The node logs each repair, and counts it in `lovebird_repairs_total`. Data that it takes out of use stays in the folder `aside` of
-    /// the data directory, until you delete it.
+    /// The node logs each repair, and counts it in `lovebird_repairs_total`. Snapshots and directories that it takes out of use stay in
+    /// the folder `aside` of the data directory, until you delete them.
     pub fn repair_automatically(mut self) -> Self {
         self.settings.repairs = true;
         self
@@ -71,13 +71,17 @@ impl Settings {
                     known_addresses(&RealDisk, &path, id),
                 ))
             };
-            let (directory, mut contacts) = runtime::blocking(lock).await.ok_or(error)?;
+            let Some((directory, mut contacts)) = runtime::blocking(lock).await else { return Err(error) };
             self.remembered = contacts.clone();
             let others = self.members.iter().filter(|(member, _)| **member != id).map(|(_, address)| address);
             contacts.extend(others.chain(&self.contacts).cloned());
             let transport = Arc::new(GrpcTransport::with_security(self.security()));
             let node = RefusedNode { directory: Arc::new(directory), transport, contacts, cluster, id };
-            self.mended = Some(node.mend().await.map_err(StartError::Storage)?);
+            let repairs = node.mend().await.map_err(StartError::Storage)?;
+            if repairs.is_empty() && matches!(error, StartError::OldCopy { .. }) {
+                return Err(error);
+            }
+            self.mended = Some(repairs);
             Ok(())
         })
     }

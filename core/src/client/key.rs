@@ -30,8 +30,8 @@ const NAMES_MAX: usize = 16 << 10;
 /// same time must not be further apart than that.
 ///
 /// A name expires if it has no new command for [`crate::client::ClientOptions::key_expiry`]. The cluster then refuses the name, so that an old
-/// command cannot take effect twice. A group of a [`GroupClient`](super::GroupClient) refuses only the numbers up to the highest one that it
-/// has seen, because a busy caller may use it seldom. A group remembers only the [`crate::session::GONE_NAMES_MAX`] names that expired most
+/// command cannot take effect twice. From [version 4](crate::format::versions) on, a group refuses only the numbers up to the highest one
+/// that it has seen. A group remembers only the [`crate::session::GONE_NAMES_MAX`] names that expired most
 /// recently. **An earlier name is new again, and its commands can run twice.** So for one key per request, use a [`OnceKey`](super::OnceKey).
 ///
 /// The cluster never removes a name before the name expires. All names together may take [`crate::session::KEY_BYTES_MAX`] bytes. This is

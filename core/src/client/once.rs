@@ -42,7 +42,8 @@ impl OnceKey {
         OnceKey { text: text.into(), life: Life::Default }
     }
 
-    /// The same key as [`OnceKey::plain`], remembered for `time`, at most 366 days. The time of its first use counts.
+    /// The same key as [`OnceKey::plain`], remembered for `time`: at most 366 days, and at least the client's timeout. The time of
+    /// its first use counts.
     pub fn plain_for(text: impl Into<String>, time: Duration) -> OnceKey {
         OnceKey { text: text.into(), life: Life::For(time) }
     }
@@ -86,6 +87,10 @@ impl<S: Service> Client<S> {
                 "invalid key: expected a text, and a time from a millisecond to 366 days".to_owned(),
             ));
         };
+        // The client may send the command again until its timeout.
+        let floor =
+            if is_timed { 0 } else { self.timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
+        let seconds = seconds.max(floor as u32);
         let (_calling, number) = (self.core.calling(), Once::number(&key.text, is_timed, seconds));
         let payload = Payload::encode(&proposal)?;
         self.send_keyed(number, payload, Instant::now() + self.timeout).await.map_err(|error| match error {
@@ -97,6 +102,10 @@ impl<S: Service> Client<S> {
             ProposeError::Expired { .. } => {
                 let reason = "the leader does not know this kind of key: upgrade all nodes".to_owned();
                 ProposeError::Unknown { reason, cause: Cause::Refused, has_key: true }
+            }
+            ProposeError::Unknown { reason, cause, has_key } if reason.starts_with("no leader took") => {
+                let reason = format!("{reason}. A group's first such key also needs an upgraded, running node for each member");
+                ProposeError::Unknown { reason, cause, has_key }
             }
             error => error,
         })

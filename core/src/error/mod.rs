@@ -58,7 +58,7 @@ pub enum ProposeError {
         /// Whether the command was proposed under a key.
         has_key: bool,
     },
-    /// The session has expired. The command may have been applied before the session expired. The command cannot be applied later.
+    /// The session has expired, or the deadline of a timed key has passed. The command may have been applied before the session expired. The command cannot be applied later.
     #[error("the session has expired: {reason}")]
     Expired {
         /// Explains what is known about the command, and what to do next.
@@ -318,8 +318,8 @@ pub enum StartError {
     /// The data directory is an older copy. The copy lacks votes and entries that the node wrote later.
     #[error(
         "the data directory of node {node} is an older copy: {reason}. It lacks votes and entries, so the node must not use it. \
-         Start the node on its real directory. If that is lost, move the copy aside, and start node {node} on an empty directory with \
-         --replace (`NodeBuilder::replace`). Never restore a copy of a data directory"
+         Start the node on its real directory. If that is lost, run `lovebird repair --data DIRECTORY` on the copy, and start the \
+         node again. Unlike --replace (`NodeBuilder::replace`), that first checks that the others can spare the copy. Never restore a copy of a data directory"
     )]
     OldCopy {
         /// This node.

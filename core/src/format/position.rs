@@ -58,6 +58,14 @@ impl Position {
     }
 }
 
+/// A revival that may lose records raises its group's term to the next multiple of this number.
+pub(crate) const TERMS_PER_LIFE: u64 = 1 << 30;
+
+/// The key that a group shows in this term. After such a revival, it is another one, because log indexes may then name other records.
+pub(crate) fn key_in_term(key: u64, term: u64) -> u64 {
+    if key == 0 { 0 } else { key.wrapping_add(term / TERMS_PER_LIFE).max(1) }
+}
+
 /// The identity of a group's log. A rescue or an import changes `cluster`, and a group that begins again draws another `key`.
 pub(crate) fn log_identity(cluster: ClusterId, key: u64, group: GroupId) -> u64 {
     mix(mix(mix(cluster.0) ^ key) ^ u64::from(group))

@@ -210,7 +210,7 @@ impl Formation {
         crate::throttled!(
             error,
             "this data directory seems to be an older copy: {reason}. That node cannot be asked, so this node only ignores it. If the \
-             directory is a copy, start this node on an empty directory with --replace"
+             directory is a copy, start this node on its real directory, or else run `lovebird repair --data` on this one"
         );
         Ok(false)
     }

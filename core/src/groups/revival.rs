@@ -2,7 +2,8 @@
 //!
 //! 1. A replica is *gone* if an operator has given up its disk, and its node does not answer.
 //! 2. All other nodes show their replicas. The best has the highest last entry, as in an election.
-//! 3. If the gone replicas leave that replica's membership no majority, it makes itself the only member.
+//! 3. If the gone replicas leave that replica's membership no majority, their nodes are removed from the cluster, so that they cannot
+//!    return with their own log. Then the replica makes itself the only member.
 //! 4. As the leader, it adds the other members that the directory names, as after any move.
 //!
 //! If the gone replicas were no majority either, such as one of two, the best replica has all acknowledged records. Only then does the
@@ -11,16 +12,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 
 use super::Groups;
+use super::directory::{Command, Move, NO_GROUP};
 use super::operating::REPLY_TIMEOUT;
+use super::planner::{Planner, groups};
 use crate::format::directory::{DIRECTORY_GROUP, is_on_disk};
 use crate::format::identity::{GroupId, NodeId, RaftId};
+use crate::format::position::TERMS_PER_LIFE;
 use crate::instance::Instance;
 use crate::monitoring::journal::Severity;
 use crate::ports::runtime;
 use crate::ports::transport::calls::{self, LogEnd};
+use crate::ports::transport::{Change, ChangeReply, ChangeRequest};
 
 /// The new term lies this far after all known terms, because the gone replicas may have had later ones.
 const TERMS_SKIPPED: u64 = 1 << 20;
@@ -77,7 +83,17 @@ impl Groups {
         self.first().catch_up(REPLY_TIMEOUT).await.map_err(|reason| {
             format!("group 0 must have a majority, or else use `lovebird rescue`: {reason}")
         })?;
-        let plan = self.plan(group, lost).await?;
+        let (consensus, peers) = (&self.first().consensus, &self.first().peers);
+        if let Some(leader) = consensus.leadership().leader.filter(|leader| *leader != self.disk()) {
+            let endpoint = peers.endpoint_of(leader, &consensus.membership());
+            let revived = calls::revive(&*endpoint, 0, group, lost.iter().copied().collect()).await;
+            return revived.map_err(|error| format!("the leader of group 0 does not answer: {error}"))?;
+        }
+        self.plan(group, lost).await?;
+        for disk in &self.remaining_disks(&BTreeSet::new()) - &self.remaining_disks(lost) {
+            self.remove_at_once(disk.node).await?;
+        }
+        let plan = self.plan(group, &BTreeSet::new()).await?;
         self.carry_out(group, &plan).await?;
         let loss = if plan.may_lose {
             "Later records that only the lost nodes had are gone"
@@ -88,6 +104,29 @@ impl Groups {
             "the group continues from node {}, with all records up to log index {}. {loss}",
             plan.disk.node, plan.best.last_index
         ))
+    }
+
+    /// Removes a node without waiting for its groups to move. Only the leader of the first group can do that.
+    async fn remove_at_once(&self, node: NodeId) -> Result<(), String> {
+        let request = ChangeRequest {
+            group: 0,
+            change: Change::Remove { node },
+            expected: None,
+            forwarded: true,
+            incarnation: 0,
+        };
+        let mut replies = self.first().changer.serve(request).await;
+        let reason = loop {
+            match replies.next().await {
+                Some(Ok(ChangeReply::Done { .. })) => return Ok(()),
+                Some(Ok(ChangeReply::Refused { reason, .. } | ChangeReply::Unknown { reason })) => {
+                    break reason;
+                }
+                Some(Ok(_)) => {}
+                _ => break "the leader has changed".to_owned(),
+            }
+        };
+        Err(format!("cannot remove node {node}: {reason}"))
     }
 
     /// The members of the first group, except those of `lost` that do not answer. A replaced disk is no member any more.
@@ -125,6 +164,7 @@ impl Groups {
             .voters
             .iter()
             .any(|set| 2 * set.iter().filter(|id| !remains(**id)).count() > set.len());
+        let term = if may_lose { term.next_multiple_of(TERMS_PER_LIFE) } else { term };
         Ok(Plan { best, disk, gone, term, may_lose })
     }
 
@@ -145,11 +185,33 @@ impl Groups {
             .map(|end| (disk, end)))
     }
 
+    /// Lets the directory name other replicas than the gone ones. The steward does that only for groups that have a majority.
+    async fn place_anew(&self, group: GroupId) -> Result<(), String> {
+        let disks = self.remaining_disks(&BTreeSet::new());
+        let current = || {
+            self.directory()
+                .filter(|directory| directory.nodes.values().all(|node| disks.contains(&node.disk)))
+        };
+        let directory = runtime::timeout(REPLY_TIMEOUT, self.local.changes.until(current))
+            .await
+            .map_err(|_| "the directory is not up to date: try again, or revive `directory` first")?;
+        let (name, _, placement) = groups(&directory).find(|(_, id, _)| *id == group).ok_or(NO_GROUP)?;
+        let Some(to) = Planner::new(&directory, &self.availability(&directory)).repair_of(name, placement)
+        else {
+            return Ok(());
+        };
+        let command = Command::Move(vec![Move { group, version: placement.version, to }]);
+        self.propose(command).await.map(drop).map_err(|refusal| refusal.reason)
+    }
+
     async fn carry_out(
         &self,
         group: GroupId,
         Plan { best, disk, gone, term, .. }: &Plan,
     ) -> Result<(), String> {
+        if group != DIRECTORY_GROUP {
+            self.place_anew(group).await?;
+        }
         if *disk == self.disk() {
             return self.continue_alone(group, best.last, *gone, *term).await;
         }
@@ -193,7 +255,7 @@ impl Groups {
         let Instance { identity, log, consensus, replica, peers, .. } = &*servers.instance;
         let is_planned = |end: LogEnd| {
             end.last == last
-                && term.checked_sub(end.term).is_some_and(|ahead| ahead > 0 && ahead <= 2 * TERMS_SKIPPED)
+                && term.checked_sub(end.term).is_some_and(|ahead| ahead > 0 && ahead <= 2 * TERMS_PER_LIFE)
         };
         if !self.log_end(group)?.is_some_and(is_planned)
             || peers.seems_up(gone)

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::audit::Audited;
 use crate::format::identity::{GroupId, Identity};
-use crate::format::position::{Position, log_identity};
+use crate::format::position::{Position, key_in_term, log_identity};
 use crate::format::versions::VersionEntry;
 use crate::formation::Formation;
 use crate::history::History;
@@ -127,8 +127,13 @@ impl Instance {
         let Identity { cluster, cluster_name, initial_members, model, .. } = self.identity.clone();
         // A further group shows its own key. So its subscribers notice if an operator creates the group again.
         let is_further = self.consensus.on_demand().is_some();
-        let key =
-            if is_further { self.replica.version_entry().cluster_key } else { self.peers.cluster().key() };
+        let key = if is_further {
+            let log = self.log.state();
+            let term = log.vote.map(|vote| vote.term).max(log.last.map(|last| last.term));
+            key_in_term(self.replica.version_entry().cluster_key, term.unwrap_or(0))
+        } else {
+            self.peers.cluster().key()
+        };
         ClusterInfo { id: cluster, key, name: cluster_name, initial_members, model }
     }
 

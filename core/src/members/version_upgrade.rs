@@ -87,7 +87,7 @@ impl Changer {
             let entry = self.replica.version_entry();
             entry.raised_to(supported) != entry.versions
         };
-        if !would_rise(self.replica.supported()) || !self.is_idle() {
+        if !would_rise(self.replica.wanted_versions()) || !self.is_idle() {
             return;
         }
         let Ok((version, members)) = self.latest_membership().await else { return };
@@ -131,7 +131,7 @@ impl Changer {
     /// The newest versions that all members support. Returns `None` if a member does not answer.
     async fn supported_by_all(&self, members: &Membership) -> Option<Versions> {
         if planted::is(Bug::RaiseEarly) {
-            return Some(self.replica.supported());
+            return Some(self.replica.wanted_versions());
         }
         let own = self.peers.local();
         let asked = members
@@ -140,7 +140,7 @@ impl Changer {
             .filter(|id| **id != own)
             .map(|id| async move { Some(self.peers.greet(*id, members, REPLY_TIMEOUT).await?.versions) });
         let answers: Option<Vec<Versions>> = join_all(asked).await.into_iter().collect();
-        Some(answers?.into_iter().fold(self.replica.supported(), Versions::common))
+        Some(answers?.into_iter().fold(self.replica.wanted_versions(), Versions::common))
     }
 
     /// Refuses a node that does not support the versions in force.

@@ -220,6 +220,6 @@ impl Lenders {
                 Err(error) => reasons += &format!(" (node {}: {error})", lender.status.id),
             }
         }
-        Err(format!("no running node has sent a snapshot{reasons}"))
+        Err(format!("no running node has sent a snapshot{reasons}. Nodes of an older release lend none"))
     }
 }

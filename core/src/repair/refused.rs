@@ -43,7 +43,7 @@ impl RefusedNode {
                     (diagnosis.text.replace(&format!(". {ADVICE}"), ""), Instant::now() + PATIENCE);
                 tracing::warn!(target: "lovebird", "{damage}. Asking the other nodes for help");
                 loop {
-                    let nodes = self.nodes().await;
+                    let (nodes, stranger) = self.nodes().await;
                     if self.patch(&diagnosis, &nodes).await? {
                         crate::sometimes!("a log that does not open gets its entries back");
                         repairs.push(format!("{damage}; copied the entries from other nodes"));
@@ -60,6 +60,13 @@ impl RefusedNode {
                     match self.check_spare(&nodes).await {
                         Ok(()) => break,
                         Err(_) if Instant::now() < deadline => runtime::sleep(PAUSE).await,
+                        Err(_) if let Some(id) = stranger => {
+                            let text = format!(
+                                "{damage}. Node {id} belongs to another cluster of this name. If that comes from a rescue or a restore, move \
+                                 this directory aside, start this node on an empty one with --join, and add it"
+                            );
+                            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+                        }
                         Err(reason) => {
                             let text = format!(
                                 "{damage}. This node cannot be rebuilt from the others, because {reason}. {WAYS_OUT}"
@@ -89,17 +96,17 @@ impl RefusedNode {
         runtime::blocking(move || job(&*directory)).await
     }
 
-    /// The running nodes of this node's cluster.
-    async fn nodes(&self) -> Lenders {
+    /// The running nodes of this node's cluster, and one node of another cluster with the same name.
+    async fn nodes(&self) -> (Lenders, Option<NodeId>) {
         let identity = self.directory.identity();
         let disk = identity.as_ref().map_or(RaftId::new(self.id, 0), |identity| identity.id);
         let mut nodes =
             Lenders::at(self.contacts.clone(), |address| self.transport.endpoint(address), disk).await;
-        nodes.0.retain(|node| {
-            node.status.cluster.name == self.cluster
-                && identity.iter().all(|own| own.cluster == node.route.cluster)
-        });
-        nodes
+        nodes.0.retain(|node| node.status.cluster.name == self.cluster);
+        let strangers =
+            nodes.0.extract_if(.., |node| identity.iter().any(|own| own.cluster != node.route.cluster));
+        let stranger = strangers.map(|node| node.status.id).min();
+        (nodes, stranger)
     }
 
     /// A node may have other entries at the same raft indexes. So each node's copies get a turn in the first place.

@@ -281,13 +281,17 @@ impl Replica {
         self.validator
     }
 
-    /// The versions to which this node would switch its group. A group that needs no later one can still go back to release 0.2.0.
+    /// The versions that this node's program offers. A group that needs no later one can still go back to release 0.2.0.
     pub(crate) fn supported(&self) -> Versions {
-        let wanted =
-            [(self.offers_links, LINKS_VERSION), (self.needs_keys.load(Ordering::Relaxed), KEYS_VERSION)];
-        let wanted = wanted.into_iter().filter_map(|(is_wanted, version)| is_wanted.then_some(version));
-        let library = wanted.fold(self.version_entry().versions.library, u32::max);
+        let library =
+            self.version_entry().versions.library.max(if self.offers_links { LINKS_VERSION } else { 0 });
         self.applying.supported.latest(Versions { library, service: 0 })
+    }
+
+    /// The versions to which this replica switches its group if it leads.
+    pub(crate) fn wanted_versions(&self) -> Versions {
+        let library = if self.needs_keys.load(Ordering::Relaxed) { KEYS_VERSION } else { 0 };
+        self.supported().latest(Versions { library, service: 0 })
     }
 
     /// The cursor of a link into this group.

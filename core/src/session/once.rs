@@ -93,3 +93,42 @@ impl OnceReplies {
         self.bytes -= self.kept.remove(&id).and_then(|kept| kept.bytes).map_or(0, |bytes| bytes.len());
     }
 }
+
+#[cfg(all(test, not(madsim), target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    fn resident_mib() -> u64 {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1).unwrap().parse::<u64>().unwrap()
+            >> 10
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn a_full_table_fits_into_256_mib_and_refuses_only_new_keys() {
+        let key = |number: u32| Once {
+            id: [number.wrapping_mul(0x9e37_79b1), number, 0],
+            is_timed: false,
+            seconds: 10 + number.min(1),
+        };
+        let (before, full) = (resident_mib(), ONCE_KEYS_MAX as u32);
+        let (mut keys, mut replies) = (OnceKeys::default(), OnceReplies::default());
+        for number in 0..full {
+            keys.enter(key(number), 0);
+            replies.keep(&keys, key(number).id, number.into(), &[7; 16]);
+        }
+        // A leader has a working copy, too.
+        let mut working = keys.clone();
+        let grown = resident_mib().saturating_sub(before);
+        println!("{full} keys take {grown} MiB");
+        assert!(grown <= 256);
+
+        let mut admit_at = |second: u64| {
+            working.advance(second * 1_000_000_000, |id| assert_eq!(id, key(0).id));
+            [0, 1, full].map(|number| working.admit(key(number), second * 1_000_000_000))
+        };
+        assert_eq!(admit_at(10), [Admission::Duplicate, Admission::Duplicate, Admission::Full]);
+        assert_eq!(admit_at(11), [Admission::New, Admission::Duplicate, Admission::New]);
+    }
+}

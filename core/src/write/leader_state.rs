@@ -373,6 +373,9 @@ impl LeaderState {
 
     fn admit_key(&self, key: Once, number: Number) -> Result<(), Decision> {
         if !self.version_entry.versions.allow_once_keys() {
+            if self.version_entry.hold.is_some() {
+                return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
+            }
             self.needs_keys.store(true, Ordering::Relaxed);
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }

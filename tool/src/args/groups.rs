@@ -34,7 +34,7 @@ pub(crate) enum GroupsCommand {
         /// The groups, such as `orders/17` or `directory`.
         #[arg(value_name = "GROUP", required = true)]
         labels: Vec<String>,
-        /// The nodes that are lost for good. Records that only they had are gone. Never start them from their old directories.
+        /// The nodes that are lost for good. They are removed from the cluster, and records that only they had are gone.
         #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         lost: Vec<u64>,
     },

@@ -202,6 +202,10 @@ fn text_of(survey: &Survey) -> String {
         .iter()
         .map(|problem| format!("\n  problem    {}", problem.replace(&format!(". {ADVICE}"), "")))
         .collect();
+    // The numbers of a log that does not open would look like those of an empty disk.
+    if matches!(survey.verdict, lovebird_storage::log::inspect::Verdict::Refused(_)) {
+        return format!("{}\n  node       {}{problems}", survey.directory.display(), identity.id);
+    }
     format!(
         "{}\n  node       {} of the cluster {:?} ({})\n  vote       {vote}\n  last       entry {last}, log index {last_index}\n  \
          committed  known up to log index {committed_index}\n  snapshot   {snapshot}\n  voters     {}{problems}",
@@ -269,7 +273,7 @@ fn done(rescued: &RescueReport, directory: &std::path::Path) -> Answer {
     let further = match kept.is_empty() {
         true => String::new(),
         false => format!(
-            " in group 0. It keeps the groups with the ids {}. All other groups are lost: keep the other directories, which may hold \
+            " in group 0. It keeps the groups with the ids {}. If the cluster had others, they are lost: keep the other directories, which may hold \
              their only copies",
             render::ranges(&kept)
         ),

@@ -35,23 +35,27 @@ pub(super) async fn revive(
     output: &mut Output,
 ) -> Result<Answer, Failure> {
     let map = GroupMap::require(cluster, "revive the groups").await?;
+    // One refusal must not hold up the other groups. So the command can be repeated, too.
+    let mut outcome = Ok(());
     for label in labels {
-        let failed = |error| cluster.failure(format!("revive {label}"), error, "groups");
-        let result = cluster
-            .operator
-            .for_group(map.group(label).map_err(failed)?)
-            .revive(lost)
-            .await
-            .map_err(failed)?;
+        let reviving = async { cluster.operator.for_group(map.group(label)?).revive(lost).await };
+        let result = match reviving.await {
+            Ok(result) => result,
+            Err(error) => {
+                outcome = Err(cluster.failure(format!("revive {label}"), error, "groups"));
+                continue;
+            }
+        };
         output.note(&Answer {
             text: format!("{label}: {result}."),
             json: json!({ "revived": label, "result": result }),
         })?;
     }
+    outcome?;
     let check = cluster.command_line("groups");
     Ok(Answer {
         text: format!(
-            "Now remove or replace the lost nodes, so that the groups get new replicas.\nCheck: {check}"
+            "The lost nodes are no members any more. Add new nodes in their place.\nCheck: {check}"
         ),
         json: json!({ "done": "revive", "groups": labels, "check": check }),
     })

@@ -44,13 +44,18 @@ impl Operator {
             _ => OperatorError::Refused(format!("node {id} is no member")),
         })?;
         let node = transport.endpoint(address);
-        in_time(address, node.status(0)).await.map_err(failure)?;
+        in_time(address, node.status(0)).await.map_err(|error| match failure(error) {
+            OperatorError::Unavailable(reason) => OperatorError::Unavailable(format!(
+                "{reason}. If node {id} cannot start, use `lovebird repair --data DIRECTORY`"
+            )),
+            error => error,
+        })?;
         let repairing = calls::repair(&*node, 0, id, self.group, keeps_state);
         within(self.timeout, address, repairing).await.map_err(failure)?.map_err(OperatorError::Refused)
     }
 
     /// Lets [this group](Operator::for_group) continue from its best replica, after it has lost its majority for good. `lost` names the
-    /// nodes that you give up. **Records that only they had are gone. Never start them from their old directories.** Returns a sentence
+    /// nodes that you give up. **They are removed from the cluster, and records that only they had are gone.** Returns a sentence
     /// that says how much is kept.
     ///
     /// # Errors

@@ -130,6 +130,10 @@ fn answer(map: &GroupMap, listed: Option<Vec<GroupRow>>) -> Answer {
         }
         parts.push(table);
     }
+    if !overview.troubled.is_empty() && spread.iter().any(|share| !share.answers) {
+        let advice = "Start the nodes that do not answer. If a group's majority is lost for good, see `lovebird groups revive --help`.";
+        parts.push(advice.to_owned());
+    }
     parts.push(overview.summary.clone());
     let mut json = json!(overview);
     json["names"] = names().map(|(text, name)| name_json(map, text, name)).collect();
