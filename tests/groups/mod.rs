@@ -12,5 +12,6 @@ mod neighbours;
 mod readiness;
 mod reports;
 mod restarts;
+mod revivals;
 mod sleep;
 mod unread_replies;

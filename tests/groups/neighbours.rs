@@ -70,18 +70,12 @@ async fn the_audit_of_the_first_group_takes_no_majority_from_another_group() {
     cluster.kill(holders[2]).await;
     cluster.nodes[&holders[0]].client().with_timeout(LONG).propose(1).await.unwrap();
     let damaged = cluster.nodes[&holders[1]].clone();
-    let is_outvoted = || damaged.divergences().iter().any(|(_, found)| found.outvoted == [holders[1]]);
-    cluster.until("the node knows that it is outvoted", is_outvoted).await;
+    cluster.until("the audit stops the node", || damaged.health() == Health::Stopped).await;
     write_to_all(&client, 1).await;
-    assert_ne!(damaged.health(), Health::Stopped);
-    cluster.restart(holders[2]).await;
-    cluster
-        .until("the node stops, because the group can spare it", || damaged.health() == Health::Stopped)
-        .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_has_stopped_does_not_count_as_one_that_stays() {
+async fn a_node_that_the_audit_has_stopped_still_completes_a_majority() {
     let define = |node| {
         let hook = Arc::new(move |_: &Count| assert_ne!(node, 2, "a planted panic"));
         vec![GroupDefinition::new(NAME, 1, move |group| Counts::hooked(group, hook.clone()))]
@@ -94,8 +88,6 @@ async fn a_replica_that_has_stopped_does_not_count_as_one_that_stays() {
     let has_stopped = |replica: &ReplicaStatus| matches!(replica.activity, ReplicaActivity::Stopped(_));
     cluster.until("the replica on node 2 has stopped", || cluster.replicas(2).iter().any(has_stopped)).await;
     cluster.nodes[&1].client().with_timeout(LONG).propose(1).await.unwrap();
-    let is_outvoted = || cluster.nodes[&3].divergences().iter().any(|(_, found)| found.outvoted == [3]);
-    cluster.until("node 3 knows that it is outvoted", is_outvoted).await;
-    assert!(cluster.nodes[&3].divergences().iter().all(|(_, found)| !found.has_stopped));
+    cluster.until("the audit stops node 3", || cluster.nodes[&3].health() == Health::Stopped).await;
     write_to_all(&client, 2).await;
 }

@@ -28,13 +28,13 @@ fn panicked(cluster: &Cluster, id: NodeId) -> usize {
     cluster.replicas(id).iter().filter(has_panicked).count()
 }
 
-async fn replace_disk(cluster: &mut Cluster, id: NodeId) {
+pub(super) async fn replace_disk(cluster: &mut Cluster, id: NodeId) {
     cluster.kill(id).await;
     cluster.lose_disk(id);
     cluster.start_again(id, IfEmpty::Replace).await.unwrap();
 }
 
-fn votes_in_group_0(cluster: &Cluster, id: NodeId) -> bool {
+pub(super) fn votes_in_group_0(cluster: &Cluster, id: NodeId) -> bool {
     let status = cluster.nodes[&id].status();
     status.role != Role::Learner && !status.is_joint() && status.members.len() == 3 && status.leader.is_some()
 }
@@ -179,4 +179,22 @@ async fn a_cluster_that_has_lost_its_directory_does_not_start_its_names_again() 
     .await;
     assert!(!matches!(removal, Ok(Ok(_))), "node 1 was removed with the only copy of the groups");
     assert_stays_unready(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_node_whose_disk_hangs_is_not_ready_although_group_0_is_idle() {
+    let cluster = with_counts(3, 1, None).await;
+    let hanging = cluster.leaders()[&super::support::FIRST] % 3 + 1;
+    let gate = lovebird_tests::in_memory::Gate::default();
+    let (closed, syncs) = (gate.close(), gate.clone());
+    cluster.disk(hanging).on_call(move |call| {
+        if matches!(call, lovebird_storage::disk::Call::Sync(_)) {
+            syncs.pass();
+        }
+    });
+    write_to_all(&cluster.counts().await, 1).await;
+    cluster.until("the node is not ready", || cluster.nodes[&hanging].health() != Health::Ready).await;
+    drop(closed);
+    until_ready(&cluster, hanging).await;
 }

@@ -85,6 +85,21 @@ pub fn unpack(from: &Path, to: &Path) {
     }
 }
 
+/// Copies a data directory into a fixture, without the zeros at the ends of its segments.
+pub fn pack(from: &Path, to: &Path) {
+    unpack(from, to);
+    for segment in fs::read_dir(to.join("log")).unwrap().map(|entry| entry.unwrap().path()) {
+        if segment.extension().is_some_and(|extension| extension == "segment") {
+            let bytes = fs::read(&segment).unwrap();
+            fs::write(
+                segment,
+                &bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)],
+            )
+            .unwrap();
+        }
+    }
+}
+
 /// Checks that the group has the old state, and that each timer of that state fires once, and not early.
 async fn assert_continues<S: Diaries>(client: &Client<S>, old: &Pages) {
     let now = pages(client, Read::AtLeast((old.lines.len() + old.reminders.len()) as u64)).await;

@@ -8,7 +8,7 @@ use lovebird::{Client, Read};
 
 use super::restores::Site;
 use super::shop::*;
-use crate::promises::data::unpack;
+use crate::promises::data::{pack, unpack};
 
 fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("promises/fixtures/format-3")
@@ -98,15 +98,5 @@ async fn create_the_fixture() {
     )
     .unwrap();
     node.shutdown().await;
-    unpack(&site.folder.path().join("data"), &fixture().join("data"));
-    for segment in fs::read_dir(fixture().join("data/log")).unwrap().map(|entry| entry.unwrap().path()) {
-        if segment.extension().is_some_and(|extension| extension == "segment") {
-            let bytes = fs::read(&segment).unwrap();
-            fs::write(
-                segment,
-                &bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)],
-            )
-            .unwrap();
-        }
-    }
+    pack(&site.folder.path().join("data"), &fixture().join("data"));
 }

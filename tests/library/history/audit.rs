@@ -143,24 +143,31 @@ async fn an_extra_event_is_a_difference() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn only_a_majority_of_the_same_build_stops_a_node() {
-    for other in [Options { build: 7, ..options() }, Options { audit: Audit::Warn, ..options() }] {
-        let (mut cluster, probes) = start(3, options()).await;
-        cluster.kill(3).await;
-        cluster.set_options(other);
-        cluster.restart(3).await;
-        flip(&probes, 3);
-        write(&cluster.client(), 1..=60).await;
-        for node in ALL {
-            assert!(!finding(&cluster, node, |found| found.outvoted == [3]).await.has_stopped);
-            wait_for_alarm(&cluster, node, |text| {
-                text.contains("node 3 differs from a majority at record 53")
-            })
+async fn a_node_goes_on_if_its_audit_only_warns() {
+    let cluster = with_damage_on_a_node_with(Options { audit: Audit::Warn, ..options() }).await;
+    for node in ALL {
+        assert!(!finding(&cluster, node, |found| found.outvoted == [3]).await.has_stopped);
+        wait_for_alarm(&cluster, node, |text| text.contains("node 3 differs from a majority at record 53"))
             .await;
-        }
-        write(&cluster.client(), 61..=70).await;
-        cluster.applied(70).await;
     }
+    write(&cluster.client(), 61..=70).await;
+    cluster.applied(70).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_convicts_a_damaged_node_during_an_upgrade() {
+    let cluster = with_damage_on_a_node_with(Options { build: 7, ..options() }).await;
+    assert_eq!(finding(&cluster, 3, |found| found.has_stopped).await.first, 53);
+}
+
+async fn with_damage_on_a_node_with(other: Options) -> Cluster<Mixer> {
+    let (mut cluster, probes) = start(3, options()).await;
+    cluster.kill(3).await;
+    cluster.set_options(other);
+    cluster.restart(3).await;
+    flip(&probes, 3);
+    write(&cluster.client(), 1..=60).await;
+    cluster
 }
 
 #[tokio::test(start_paused = true)]

@@ -51,14 +51,10 @@ async fn a_copy_of_the_damaged_leader_does_not_outvote_the_sound_replica() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn a_dispute_survives_a_restart_and_ends_when_the_other_replica_is_replaced() {
+async fn a_difference_is_found_again_after_a_restart_and_ends_when_the_others_are_replaced() {
     let mut cluster = cluster_with_a_copy(59).await;
     cluster.kill(2).await;
     cluster.restart(2).await;
-    wait_for_alarm(&cluster, 2, |text| {
-        text.contains("before this restart, node 2 differed from node 1 at log index 53")
-    })
-    .await;
     assert_the_copy_decides_nothing(&cluster).await;
     cluster.make_leader(2).await;
     for node in [1, 3] {
@@ -84,7 +80,6 @@ async fn a_restart_does_not_turn_a_copy_into_a_witness() {
         cluster.restart(node).await;
     }
     cluster.applied(60).await;
-    wait_for_alarm(&cluster, 2, |text| text.contains("before this restart")).await;
     assert_the_copy_decides_nothing(&cluster).await;
 }
 
@@ -140,7 +135,6 @@ async fn damage_a_replica_after_an_old_dispute(options: Options) {
     for node in ALL {
         cluster.kill(node).await;
         cluster.restart(node).await;
-        wait_for_alarm(&cluster, node, |text| text.contains("before this restart")).await;
     }
     flip(&probes, 3);
     write(&client, 41..=70).await;
@@ -150,9 +144,8 @@ async fn damage_a_replica_after_an_old_dispute(options: Options) {
 async fn assert_no_warning_after_a_restart(cluster: &mut Cluster<Mixer>) {
     cluster.kill(2).await;
     cluster.restart(2).await;
-    // The audit takes a dispute over in its first round.
     tokio::time::sleep(options().election * 2).await;
-    assert!(!alarms(cluster, 2).await.contains("before this restart"));
+    assert!(!alarms(cluster, 2).await.contains("differ"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,8 @@ mod service;
 
 mod audit;
 mod disputes;
+mod repairs;
+pub(crate) mod unsound_programs;
 mod slow_services;
 mod keeping;
 mod outputs;

@@ -167,5 +167,5 @@ async fn a_node_with_a_damaged_log_does_not_start_and_reports_the_position() {
     let error =
         Node::open(Sum::default(), parts, Options::default()).await.map(drop).unwrap_err().to_string();
     assert!(error.contains("0000000000000001.segment is damaged at byte"), "{error}");
-    assert!(error.contains("replace this replica"), "{error}");
+    assert!(error.contains("lovebird repair --data"), "{error}");
 }
