@@ -65,6 +65,16 @@ impl Auditor {
         }
     }
 
+    /// Forgets the differences with a replica that now serves with a later snapshot from another node.
+    pub(super) async fn forget_if_repaired(&self, audited: &Audited, found: Comparison) {
+        let Some((_, testimony)) = self.ask_replica(found).await else { return };
+        if testimony.counts_for_stop && digest_in(&testimony, found.probe).is_none() {
+            audited.forget(|known| {
+                known.comparison.to == found.to && known.divergence.last <= testimony.received_at
+            });
+        }
+    }
+
     /// Polls the voters about a difference, and publishes the result. Returns whether another poll would add nothing.
     async fn judge(&self, audited: &Arc<Audited>, found: Comparison, mut divergence: Divergence) -> bool {
         let Audited { id, group, .. } = &**audited;

@@ -295,7 +295,7 @@ impl Auditor {
             (0..usize::MAX).take_while(|_| self.mode != Audit::Off && self.first.stop.get().is_none())
         {
             runtime::sleep(self.election / 2).await;
-            let mut open = Vec::new();
+            let (mut open, mut differing) = (Vec::new(), Vec::new());
             let mut batches: BTreeMap<RaftId, Batch> = BTreeMap::new();
             let replicas = (self.replicas)();
             let has_diverged = replicas.iter().any(|audited| audited.replica.is_suspended());
@@ -305,6 +305,9 @@ impl Auditor {
                 if lock(&audited.state).findings.iter().any(|finding| finding.is_open) {
                     open.push(audited.clone());
                 }
+                differing.extend(
+                    lock(&audited.state).findings.iter().map(|finding| (audited.clone(), finding.comparison)),
+                );
                 for comparison in self.due_comparisons(&audited) {
                     match self.disk_of(comparison.to) {
                         Some(disk) => batches.entry(disk).or_default().push((audited.clone(), comparison)),
@@ -324,6 +327,9 @@ impl Auditor {
                 open.get(round % open.len().max(1)).filter(|audited| audited.stop.refusal().is_none())
             {
                 self.reopen(audited).await;
+            }
+            if let Some((audited, found)) = differing.get(round % differing.len().max(1)) {
+                self.forget_if_repaired(audited, *found).await;
             }
         }
     }
@@ -375,12 +381,6 @@ impl Auditor {
         let mut halted = None;
         let (build, testimonies) = asked.unwrap_or_default();
         for ((audited, comparison), testimony) in batch.iter().zip(testimonies) {
-            // A replica that serves with a later snapshot no longer has the state that has differed.
-            audited.forget(|Finding { comparison: found, divergence, .. }| {
-                found.to == comparison.to
-                    && testimony.counts_for_stop
-                    && testimony.received_at >= divergence.last
-            });
             let pair = Some((comparison.group, comparison.to));
             let Some(digests) = audited.replica.digests().filter(|_| pair != halted) else { continue };
             let (passed, agreed) = match testimony.proof {

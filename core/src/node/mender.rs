@@ -14,7 +14,7 @@ use crate::ports::medium::Scrubbed;
 use crate::ports::runtime::{self, Instant};
 use crate::repair::files::{BorrowedEntries, borrow_entries};
 use crate::repair::lenders::Lenders;
-use crate::repair::{Mend, Upkeep};
+use crate::repair::{Mend, Upkeep, WAYS_OUT};
 
 /// Pause between two looks at the replicas, and between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -100,18 +100,25 @@ impl Mender {
                     .zip(incarnation)
                     .ok_or("this node holds no replica of this group")?;
                 let replica = RaftId::new(self.first.instance.identity.id.node, incarnation);
-                Lenders::nodes(&self.first.instance.peers)
-                    .await
-                    .of_group(group, replica)
-                    .await
-                    .check_majority()?;
+                let lenders = Lenders::nodes(&self.first.instance.peers).await.of_group(group, replica).await;
+                let (mend, done) = match lenders.check_majority() {
+                    Ok(()) => (
+                        Mend::State,
+                        "it runs again with the state of another node, and the old snapshots are aside",
+                    ),
+                    // Damaged files need only one good copy, because the log and the vote stay.
+                    Err(_) if groups.replicas.damaged().contains(&group) => {
+                        (Mend::Files, "it runs again, and its damaged files are mended")
+                    }
+                    Err(reason) => return Err(reason),
+                };
                 groups
                     .replicas
-                    .reopen(group, Mend::State)
+                    .reopen(group, mend)
                     .await
-                    .map_err(|reason| format!("{reason}; the node's log says why"))?;
+                    .map_err(|reason| format!("{reason}; the node's log says why. {WAYS_OUT}"))?;
                 self.check_log().await?;
-                Ok("it runs again with the state of another node, and the old snapshots are aside".to_owned())
+                Ok(done.to_owned())
             }
         }
     }

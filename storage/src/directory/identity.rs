@@ -103,7 +103,14 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<IdentityFile, StartEr
     let text = text_file::read(disk, &path.join(IDENTITY)).map_err(StartError::Storage)?;
     decode(&text).map_err(|reason| {
         lovebird_core::sometimes!("a damaged identity file is refused");
-        foreign(path, if reason == DAMAGED { format!("{reason}. {ADVICE}") } else { reason })
+        // Damage can also hit the title or the format. A log shows that a node has used the directory.
+        let may_be_damage =
+            text_file::unseal(&text).is_none() && disk.exists(&path.join(super::LOG)).unwrap_or(false);
+        match (reason == DAMAGED, may_be_damage) {
+            (true, _) => foreign(path, format!("{reason}. {ADVICE}")),
+            (false, true) => foreign(path, format!("{reason}. Or the file is damaged. {ADVICE}")),
+            (false, false) => foreign(path, reason),
+        }
     })
 }
 

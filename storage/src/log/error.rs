@@ -98,7 +98,7 @@ pub enum OpenError {
         dir: PathBuf,
     },
     /// A file in the log's directory does not belong to this log.
-    #[error("{} {reason}: put back the file that belongs there", path.display())]
+    #[error("{} {reason}: put back the file that belongs there, if you have it. {ADVICE}", path.display())]
     Foreign {
         /// Path of the file.
         path: PathBuf,
