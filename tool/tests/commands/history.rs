@@ -78,7 +78,7 @@ fn without_times(text: &str) -> Vec<&str> {
 #[test]
 #[ignore = "slow"]
 fn the_incident_of_the_guide_goes_as_it_is_written() {
-    let mut cluster = Cluster::start_shared(3, &[]);
+    let mut cluster = Cluster::start_shared(3, &["--no-repair"]);
     let node = at(&cluster, &[1]);
     run(&format!("transfer 1 {node}")).done();
     assert_eq!(transcript().len(), 15);
@@ -103,7 +103,7 @@ fn the_incident_of_the_guide_goes_as_it_is_written() {
                     "{output:?}"
                 );
                 // Nodes 1 and 2 are equal, and the report names the one that node 3 has asked first.
-                output.out.replace("ode 2", "ode 1")
+                output.out.replace("ode 2", "ode 1").replace(&node, "--node 127.0.0.1:7001")
             }
             _ => {
                 until("node 2 has the records", || (cluster.nodes[1].stale("stock").0 >= 6).then_some(()));
@@ -116,19 +116,16 @@ fn the_incident_of_the_guide_goes_as_it_is_written() {
     assert_eq!(cluster.http(3).get("/variables/cents?read=stale&timeout_ms=200").unwrap().status, 503);
     assert!(run(&format!("top --once {node}")).done().contains("differs from a majority at record 7"));
 
-    cluster.node(3).terminate();
-    fs::remove_dir_all(&cluster.nodes[2].data).unwrap();
-    cluster.node(3).flags.push("--replace".to_owned());
-    cluster.node(3).start();
+    run(&format!("repair 3 {node}")).done();
     cluster.node(3).wait_for_readiness(200);
     assert_eq!(cluster.agree(&["cents".to_owned()]), (7, vec![7_300_000_101]));
-    until("the finding has gone with the disk", || (run(&format!("audit {node}")).code == 0).then_some(()));
+    until("the finding has gone", || (run(&format!("audit {node}")).code == 0).then_some(()));
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_replica_of_one_group_is_stopped_and_named() {
-    let mut cluster = Cluster::start_shared(3, &["--groups", "4"]);
+    let mut cluster = Cluster::start_shared(3, &["--groups", "4", "--no-repair"]);
     let (node, group) = (at(&cluster, &[1]), format!("variables/{}", lovebird::group_of(b"x", 4)));
     cluster.propose_with_retries(1, "x+=73000001");
     cluster.propose(1, "x*=100");
