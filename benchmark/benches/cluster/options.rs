@@ -43,6 +43,8 @@ pub(crate) enum PartName {
     Memory,
     /// Writes with and without the audit, and beside replays.
     History,
+    /// Writes with and without the scrub.
+    Scrub,
     /// Many groups on one cluster.
     Groups,
     /// Feeds, links, and readers that never read.

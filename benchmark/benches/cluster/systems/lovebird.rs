@@ -48,6 +48,9 @@ pub(crate) struct NodeOptions {
     /// Switches the audit off.
     #[arg(long)]
     without_audit: bool,
+    /// Scrubs the files in the background.
+    #[arg(long)]
+    scrub: bool,
     /// Applies small batches on the async runtime.
     #[arg(long)]
     apply_in_place: bool,
@@ -70,6 +73,8 @@ pub(crate) struct Settings {
     pub(crate) uses_tls: bool,
     /// Whether the audit is off.
     pub(crate) without_audit: bool,
+    /// Whether nodes call `NodeBuilder::repair_automatically`.
+    pub(crate) scrubs: bool,
     /// Whether nodes call `NodeBuilder::apply_in_place`.
     pub(crate) applies_in_place: bool,
     /// Whether nodes record a trace.
@@ -94,6 +99,9 @@ impl Lovebird {
             }
             if settings.without_audit {
                 command.arg("--without-audit");
+            }
+            if settings.scrubs {
+                command.arg("--scrub");
             }
             if settings.applies_in_place {
                 command.arg("--apply-in-place");
@@ -242,6 +250,9 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
     }
     if options.without_audit {
         builder = builder.audit(lovebird::Audit::Off);
+    }
+    if options.scrub {
+        builder = builder.repair_automatically();
     }
     if options.apply_in_place {
         builder = builder.apply_in_place();
