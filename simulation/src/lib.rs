@@ -121,6 +121,8 @@
 //! With the option `--feeds`, the nodes also run the workload's `feeds`, or else those of `feeds/standard.rs`. No feed may be lost, and all
 //! must reach the end of the log. In half of these runs the network has small windows, and subscribers leave streams unread.
 //!
+//! The module `disasters` has runs of another kind, with repairs, rescues and restores. It lists its own rules and gaps.
+//!
 //! # Repeatable runs
 //!
 //! Each run computes a hash of its events ([`trace`]). The same seed gives the same hash in every process. `cargo sim replay` runs a seed
@@ -178,6 +180,8 @@ pub mod linearizable;
 pub mod trace;
 #[cfg(madsim)]
 pub mod run;
+#[cfg(madsim)]
+mod disasters;
 #[cfg(madsim)]
 pub mod command;
 

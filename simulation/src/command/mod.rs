@@ -12,6 +12,7 @@ mod delta_debugging;
 #[cfg(feature = "planted")]
 mod bugs;
 mod speed;
+mod disasters;
 
 pub use saved_plan::SavedPlan;
 
@@ -48,6 +49,8 @@ enum Command {
     Coverage(coverage::Options),
     /// Measure the speed of the simulator, with five nodes, faults and a steady load.
     Speed(speed::Options),
+    /// Damage several nodes, restore backups, and follow the advice of the nodes. This tests the library with a service of its own.
+    Disasters(disasters::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -139,6 +142,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Explain(options) => replay::explain(scenarios, &options),
         Command::Coverage(options) => coverage::coverage(scenarios, &options),
         Command::Speed(options) => speed::speed(scenarios, &options),
+        Command::Disasters(options) => disasters::run(&options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
         Command::Subprocess => subprocess::child_main(scenarios),

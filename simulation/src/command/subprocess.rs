@@ -19,7 +19,7 @@ use crate::plan::Plan;
 use crate::run::{self, Outcome, Run, Scenario};
 
 /// Time limit for a run in real time. In an endless loop, simulated time does not advance, so only a limit in real time ends such a run.
-const TIMEOUT: Duration = Duration::from_secs(180);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Options for a run.
 #[derive(Args, Clone, Debug, Default)]
@@ -79,12 +79,7 @@ pub(super) fn child_main(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
         .keep(if keep_events { Retention::Events } else { Retention::Stats })
         .until(until);
     let run = with_bug(run, bug.as_deref())?;
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        // An error means that the time limit has passed. This case is reported below.
-        let _ = sender.send(run.run());
-    });
-    let outcome = receiver.recv_timeout(TIMEOUT).unwrap_or_else(|_| {
+    let outcome = in_thread(move || run.run()).unwrap_or_else(|_| {
         let message =
             format!("the run has not ended after {TIMEOUT:?} of real time: look for an endless loop");
         failure_outcome(&plan, Invariant::Liveness, message)
@@ -97,6 +92,15 @@ pub(super) fn child_main(scenarios: &[Scenario]) -> Result<Verdict, Failure> {
     out.write_all(&serde_json::to_vec(&report)?)?;
     out.flush()?;
     Ok(Verdict::Pass)
+}
+
+/// Calls `run` in a new thread. Fails if it panics, or takes longer than [`TIMEOUT`].
+pub(super) fn in_thread<T: Send + 'static>(
+    run: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, mpsc::RecvTimeoutError> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || sender.send(run()));
+    receiver.recv_timeout(TIMEOUT)
 }
 
 #[cfg(feature = "planted")]
@@ -149,7 +153,7 @@ pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result
 }
 
 /// Processor time of this process. This time does not depend on other processes on the machine.
-fn processor_time() -> Duration {
+pub(super) fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

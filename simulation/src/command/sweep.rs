@@ -145,7 +145,7 @@ pub(super) fn sweep(scenarios: &[Scenario], options: &Options) -> Result<Totals,
 }
 
 /// A random seed that probably nobody has tried. The seed has at most eight digits, so that you can easily share it with a colleague.
-fn random_seed() -> u64 {
+pub(super) fn random_seed() -> u64 {
     RandomState::new().build_hasher().finish() % 100_000_000
 }
 

@@ -1,0 +1,97 @@
+//! A machine with one disk. Starts and kills the process of its node.
+
+use std::sync::{Arc, Mutex};
+
+use lovebird_core::format::identity::NodeId;
+use lovebird_core::node::Node;
+use lovebird_core::ports::runtime;
+use lovebird_storage::MemoryDisk;
+use madsim::runtime::{Handle, NodeHandle};
+use tokio::sync::oneshot;
+
+use super::list::List;
+use super::process::Process;
+use super::world::{NODES, World};
+use crate::cluster::address;
+use crate::lock;
+use crate::plan::Rng;
+
+/// What the operator sees of a node's process.
+#[derive(Clone)]
+pub(super) enum State {
+    Down,
+    Starting,
+    Running(Node<List>),
+    /// The node has refused to start, or has stopped, with this message.
+    Ended(String),
+}
+
+/// The command line of a node.
+#[derive(Clone)]
+pub(super) enum Arguments {
+    Peers(Vec<NodeId>),
+    Join(NodeId),
+}
+
+pub(super) struct Machine {
+    pub(super) id: NodeId,
+    pub(super) disk: MemoryDisk,
+    /// The data directory. Each machine has another path, so that a rescue can name all of them.
+    pub(super) path: std::path::PathBuf,
+    pub(super) arguments: Mutex<Arguments>,
+    state: Mutex<State>,
+    process: Mutex<Option<NodeHandle>>,
+}
+
+impl Machine {
+    pub(super) fn new(id: NodeId) -> Arc<Machine> {
+        Arc::new(Machine {
+            id,
+            disk: MemoryDisk::new(),
+            path: format!("/data-{id}").into(),
+            arguments: Mutex::new(Arguments::Peers(NODES.into())),
+            state: Mutex::new(State::Down),
+            process: Mutex::default(),
+        })
+    }
+
+    pub(super) fn state(&self) -> State {
+        lock(&self.state).clone()
+    }
+
+    pub(super) fn set(&self, state: State) {
+        *lock(&self.state) = state;
+    }
+
+    /// Starts a new process, in place of the current one.
+    pub(super) fn start(self: &Arc<Self>, world: &Arc<World>) {
+        self.kill(world);
+        world.journal.note(format!("node {} starts", self.id));
+        self.set(State::Starting);
+        let host = Handle::current().create_node().build();
+        host.spawn(Process::new(world.clone(), self.clone(), host.clone()).run());
+        *lock(&self.process) = Some(host);
+    }
+
+    pub(super) fn kill(&self, world: &World) {
+        // Tasks may write when they are dropped. So they lose the disk first.
+        self.disk.kill();
+        let Some(process) = lock(&self.process).take() else { return };
+        Handle::current().kill(process.id());
+        world.network.unregister(&address(self.id));
+        self.set(State::Down);
+    }
+
+    /// Lets the power fail during the `nth` next change of the disk, unless the process is killed before.
+    pub(super) fn lose_power_at(self: &Arc<Self>, world: &Arc<World>, nth: u64, mut rng: Rng) {
+        let (lose, lost) = oneshot::channel();
+        self.disk.crash_at(nth, move || rng.coin_flip(), move || _ = lose.send(()));
+        let (machine, world) = (self.clone(), world.clone());
+        runtime::spawn(async move {
+            if lost.await.is_ok() {
+                world.journal.record("power losses", format!("node {}", machine.id));
+                machine.kill(&world);
+            }
+        });
+    }
+}

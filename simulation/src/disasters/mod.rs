@@ -1,0 +1,49 @@
+//! Disasters: damage on several nodes, restores under running clients, and an operator who follows the advice.
+//!
+//! Three nodes hold lists, in one group or in several. Clients append to these lists during the whole run. A seed then chooses one or
+//! two disasters (`story`). The operator does not know what was damaged, and does only what the nodes' messages say.
+//!
+//! # Invariants
+//!
+//! 1. Each acknowledged command is on all replicas in the end: once, and at the position that its reply named. A restore may lose only
+//!    commands that were acknowledged after its backup began.
+//! 2. Each message with which a node ends has advice. The advice leads to three voters that serve each group.
+//! 3. Each client is served again. Only after a rescue or a restore may it get a final error, and then have to connect again.
+//!
+//! # What is missing
+//!
+//! Each group is on all nodes, so no group needs a revival. No fault interrupts a rescue or an import. Memory is never damaged. `process`,
+//! `rescue` and `backup` follow the steps of the node builder and of the tool, whose own code needs real files.
+
+mod story;
+mod world;
+mod machine;
+mod process;
+mod list;
+mod clients;
+mod damage;
+mod copies;
+mod operator;
+mod rescue;
+mod all_disks;
+mod backup;
+mod oracle;
+mod journal;
+
+use lovebird_core::ports::runtime::Simulation;
+
+pub(crate) use journal::{Journal, Summary};
+
+/// A broken invariant, as a text for the user.
+type Broken = Box<dyn std::error::Error + Send + Sync>;
+
+/// Runs one seed. Needs a new thread, because madsim seeds the order of hash tables only once for each thread.
+pub(crate) fn run(seed: u64, journal: Journal) {
+    Simulation::new(seed).block_on(async move {
+        let world = world::World::new(seed, journal);
+        if let Err(broken) = story::play(&world).await {
+            world.journal.fail(broken);
+        }
+        world.kill_all();
+    });
+}
