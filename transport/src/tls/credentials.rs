@@ -29,6 +29,8 @@ pub(super) struct Credentials {
     pub(super) owner: Owner,
     /// Seconds since the Unix epoch.
     pub(super) expiry_s: u64,
+    /// The same for the trusted CA that expires first. TLS does not check that date, and a refusal would stop a working cluster.
+    pub(super) first_ca_expiry_s: u64,
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) own: Arc<SingleCertAndKey>,
     pub(super) server: Arc<ServerConfig>,
@@ -72,9 +74,15 @@ impl Files {
             .with_cert_resolver(own.clone());
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.send_tls13_tickets = 0;
-        // TLS does not check the dates of a CA, and refusing it here would stop a working cluster. So an old CA causes the warning.
-        let expiry_s = expiry_s.min(first_ca_expiry_s);
-        let credentials = Credentials { owner, expiry_s, provider, own, server: Arc::new(server), roots };
+        let credentials = Credentials {
+            owner,
+            expiry_s,
+            first_ca_expiry_s,
+            provider,
+            own,
+            server: Arc::new(server),
+            roots,
+        };
         // If this node would refuse its own certificate, so would its peers.
         if credentials.owner.caller.role == CallerRole::Node {
             for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {

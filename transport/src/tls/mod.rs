@@ -126,11 +126,13 @@ impl Tls {
 
     /// The time at which the certificate or one of its intermediate CAs expires.
     pub fn expiry(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_secs(self.expiry_s())
+        SystemTime::UNIX_EPOCH + Duration::from_secs(self.credentials().expiry_s)
     }
 
+    /// The time about which a node warns. It also counts the trusted CAs.
     pub(crate) fn expiry_s(&self) -> u64 {
-        self.credentials().expiry_s
+        let credentials = self.credentials();
+        credentials.expiry_s.min(credentials.first_ca_expiry_s)
     }
 
     fn credentials(&self) -> Arc<Credentials> {

@@ -92,3 +92,19 @@ fn a_running_cluster_switches_to_tls_node_by_node() {
     assert!(run(&plain).err.contains("requires TLS"));
     load.check(&cluster);
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_node_warns_about_an_expired_ca() {
+    let mut cluster = Cluster::stopped_shared(1, &[]);
+    let certificates = Certificates::create(&cluster, "tls");
+    let mut params = rcgen::CertificateParams::default();
+    (params.is_ca, params.not_after) =
+        (rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained), rcgen::date_time_ymd(2020, 1, 1));
+    let (expired, file) =
+        (params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap(), certificates.0.join("ca.pem"));
+    fs::write(&file, fs::read_to_string(&file).unwrap() + &expired.pem()).unwrap();
+    certificates.give_to(&mut cluster, 1, "");
+    cluster.start_all();
+    cluster.node(1).wait_for_line("has expired: renew it. This also counts each CA");
+}
