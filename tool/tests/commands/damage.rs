@@ -14,6 +14,8 @@ const HEAD: &str = "# Damage, and what happens
 is damaged after its log was purged; with three nodes, the log is kept. The last column counts the acknowledged records that any node lacks \
 afterwards.
 
+*Mended*: in place. *Rebuilt*: the node copies everything from the others. *Rescued*: the nodes ask for `lovebird rescue`.
+
 | damage | nodes | groups | while the nodes run | while all nodes are stopped | lost |
 |---|---|---|---|---|---|
 ";
@@ -146,7 +148,7 @@ impl Site {
         let Some(output) = refused else {
             let is_rebuilt =
                 self.cluster.nodes.iter().any(|node| node.output().contains("moved the data to"));
-            return if is_rebuilt { "the node is rebuilt from the others" } else { "repaired at the start" };
+            return if is_rebuilt { "rebuilt" } else { "mended" };
         };
         assert!(
             output.contains(
@@ -160,7 +162,7 @@ impl Site {
             .pop()
             .unwrap();
         self.cluster.node(rescued["node"].as_u64().unwrap()).start();
-        "the nodes ask for `rescue`, which joins the directories"
+        "rescued"
     }
 }
 
@@ -202,11 +204,7 @@ fn row(damage: Damage, name: &str, nodes: u64, layout: Layout) -> String {
 
     (1..=nodes).for_each(|id| site.damage(id, damage));
     let outcome = site.recover();
-    format!(
-        "| {name} | {nodes} | {} | repaired by the scrub | {outcome} | {} |\n",
-        layout.groups(),
-        site.lost()
-    )
+    format!("| {name} | {nodes} | {} | mended | {outcome} | {} |\n", layout.groups(), site.lost())
 }
 
 /// Compares the rows of one kind of damage with the table. With `LOVEBIRD_WRITE_TABLE=1`, writes them into it.
@@ -235,23 +233,23 @@ fn check_rows(damage: Damage, name: &str) {
 #[test]
 #[ignore = "slow"]
 fn a_flipped_bit_in_logs_loses_nothing() {
-    check_rows(Damage::LogBit, "log: a bit of a record");
+    check_rows(Damage::LogBit, "log, bit");
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_lost_sector_in_logs_loses_nothing() {
-    check_rows(Damage::LogSector, "log: a whole sector");
+    check_rows(Damage::LogSector, "log, sector");
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_flipped_bit_in_snapshots_loses_nothing() {
-    check_rows(Damage::Snapshot, "snapshot: a bit");
+    check_rows(Damage::Snapshot, "snapshot, bit");
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_flipped_bit_in_metadata_loses_nothing() {
-    check_rows(Damage::Metadata, "metadata: a bit");
+    check_rows(Damage::Metadata, "metadata, bit");
 }

@@ -58,7 +58,7 @@ fn answer(view: &View) -> Answer {
     lines.extend(
         view.groups
             .iter()
-            .map(|grid| format!("The figures above describe group 0. {}\n", grid.overview.summary)),
+            .map(|grid| format!("Role, term and applied describe group 0. {}\n", grid.overview.summary)),
     );
     for lane in &view.nodes {
         lines.extend(lane.troubles.iter().map(|trouble| format!("! node {}: {trouble}", or_dash(lane.node))));
