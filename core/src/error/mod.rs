@@ -424,8 +424,8 @@ fn removal(node: &NodeId, peer: &NodeId, cluster: &str, is_replaced: &bool) -> S
              --replace (`NodeBuilder::replace`)"
         ),
         false => format!(
-            "node {node} was removed from the cluster {cluster}, says node {peer}. You can delete its data. To add the node again, \
-             start it on an empty directory with --join (`NodeBuilder::join`), and then add it"
+            "node {node} was removed from the cluster {cluster}, says node {peer}. Keep its data if a group was revived or lost. To \
+             add the node again, start it on an empty directory with --join (`NodeBuilder::join`), and then add it"
         ),
     }
 }

@@ -49,6 +49,9 @@ pub(super) fn verdict(join: &Join) -> String {
     if !lost(join).is_empty() {
         text += &format!(". No survivor holds these groups: {}", render::ranges(&lost(join)));
     }
+    if let Some(highest @ 1..) = join.groups().keys().next_back() {
+        text += &format!(". If the cluster had groups with ids above {highest}, they are lost");
+    }
     holes(join).map_or(text.clone(), |holes| format!("{text}. But {holes}"))
 }
 

@@ -39,10 +39,13 @@ fn a_survivor_continues_after_the_majority_is_lost() {
     let stray =
         std::path::Path::new(survivor.split_whitespace().last().unwrap()).join("snapshots/group-0/stray");
     std::fs::write(&stray, "").unwrap();
-    let alone = run(&format!("rescue {survivor} --look")).refused();
-    assert!(alone.contains("move it out of this directory") && alone.contains("do not empty it"), "{alone}");
-    let beside = run(&format!("rescue {} --confirm test", data(&cluster, &[1, 2]))).refused();
-    assert!(beside.contains("nothing has been done"), "{beside}");
+    let alone = run(&format!("rescue {survivor} --look")).done();
+    assert!(
+        alone.contains("move it out of this directory") && alone.contains("ends at log index 20"),
+        "{alone}"
+    );
+    let beside = run(&format!("rescue {} --look", data(&cluster, &[1, 2]))).done();
+    assert!(beside.contains("lose no acknowledged record"), "{beside}");
     std::fs::remove_file(stray).unwrap();
     let asked = run(&format!("rescue {survivor}")).refused();
     assert!(asked.contains("confirm it with --confirm \"test\""), "{asked}");

@@ -144,16 +144,17 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     assert_eq!(look["directories"][1]["groups"]["missing"], ids(&|row| is_on(row, 1) && !is_on(row, 2)));
     let text = run(&format!("{rescue} --look")).done();
     assert!(
-        text.contains("\n  behind in  ") && text.contains("Verdict: for group 0, continue from"),
+        text.contains("\n  behind in  ") && text.contains("with the good parts of all directories"),
         "{text}"
     );
     assert_eq!(json(&format!("{rescue} --confirm test"))["node"], 2);
 
     nodes.resume(2);
     nodes.wait_until_settled();
-    let lost = ids(&|row| !is_on(row, 2));
+    let survives = |row: &Value| is_on(row, 1) || is_on(row, 2);
+    let lost = ids(&|row| !survives(row));
     let attention = nodes.json("groups")["groups"].take();
-    assert_eq!((column(&attention, "id"), column(&attention, "state")), (lost, json!(vec!["lost"; 4])));
+    assert_eq!((column(&attention, "id"), column(&attention, "state")), (lost, json!(vec!["lost"; 2])));
     let label = attention[0]["group"].as_str().unwrap();
     assert!(nodes.tool(&format!("status --group {label}")).refused().contains("it is lost"));
     let backup = nodes.json(&format!("export --out {}", nodes.path("backups").display()));
@@ -162,10 +163,10 @@ fn a_rescue_shows_what_each_survivor_has_and_lost_groups_start_again() {
     assert!(nodes.tool("groups recreate --lost").refused().contains("add --destroy-data"));
     let alive = nodes.tool(&format!("groups recreate orders/{shared} --destroy-data")).refused();
     assert!(alive.contains("may still have a majority"), "{alive}");
-    assert_eq!(nodes.json("groups")["states"]["lost"], 4);
+    assert_eq!(nodes.json("groups")["states"]["lost"], 2);
     nodes.tool(&format!("groups recreate {label} --destroy-data")).done();
-    assert_eq!(nodes.json("groups recreate --lost --destroy-data")["groups"].as_array().unwrap().len(), 3);
-    let kept = rows.iter().zip(sums).map(|(row, sum)| if is_on(row, 2) { sum } else { 0 });
+    assert_eq!(nodes.json("groups recreate --lost --destroy-data")["groups"].as_array().unwrap().len(), 1);
+    let kept = rows.iter().zip(sums).map(|(row, sum)| if survives(row) { sum } else { 0 });
     let expected: Vec<u64> = kept.zip(1..).map(|(sum, added)| sum + added).collect();
     assert_eq!(nodes.fill("orders"), expected);
 }
