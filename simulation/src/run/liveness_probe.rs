@@ -244,7 +244,11 @@ impl<S: Subject> Probe<S> {
 
     /// Finds the oldest record that any log still has. Checks that a subscriber can get this record from every node.
     async fn check_oldest_record(&self, replicas: &[(u64, Replica<S>)]) {
-        let first = || replicas.iter().filter_map(|(_, replica)| Some(replica.status()?.first)).min();
+        let first = || {
+            let statuses = replicas.iter().filter_map(|(_, replica)| replica.status());
+            // A log without records begins at the index that its next record will get.
+            statuses.filter(|status| status.first <= status.applied).map(|status| status.first).min()
+        };
         for (id, _) in replicas {
             let client = self.cluster.client(ADDRESS, self.group(), [*id]);
             loop {
