@@ -41,6 +41,13 @@ impl RefusedNode {
             'damage: while let Some(diagnosis) = self.on_disk(|directory| directory.diagnose()).await? {
                 let (damage, deadline) =
                     (diagnosis.text.replace(&format!(". {ADVICE}"), ""), Instant::now() + PATIENCE);
+                if self.contacts.is_empty() {
+                    let text = format!(
+                        "{damage}. This node knows no other node that could help. If the cluster has others, name one with `--join`. If not, stop all nodes, and run `lovebird rescue` with one \
+                         `--data` for each data directory, or restore a backup"
+                    );
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+                }
                 tracing::warn!(target: "lovebird", "{damage}. Asking the other nodes for help");
                 loop {
                     let (nodes, stranger) = self.nodes().await;

@@ -21,15 +21,15 @@ use crate::disk::Disk;
 pub(crate) const RECEIPTS: &str = "receipts";
 const TITLE: &str = "lovebird receipts 1\nsynced ";
 
-/// Describes the damage if the log's last file is shorter than it was. The log itself would take that for an unfinished write.
+/// Describes the damage if the log has lost its end. The log itself would take that for an unfinished write.
 pub(crate) fn shortened_log(disk: &dyn Disk, dir: &Path) -> Option<String> {
     let (synced, _) = read(disk, dir)?;
-    let (path, room) = crate::log::scrub::end_of_files(disk, &dir.join(super::LOG))?;
-    (room < synced).then(|| {
+    let (path, end) = crate::log::end::end_of_log(disk, &dir.join(super::LOG))?;
+    (end < synced).then(|| {
         format!(
-            "{} was cut short: at least {} bytes that had been synced are missing",
+            "{} has lost its end: at least {} bytes that had been synced are missing",
             path.display(),
-            synced - room
+            synced - end
         )
     })
 }

@@ -74,6 +74,7 @@ mod error;
 
 // Finds damage, and mends it: in an open log, in a refused one, and from what is left of several.
 pub(crate) mod scrub;
+pub(crate) mod end;
 pub(crate) mod patch;
 pub(crate) mod salvage;
 

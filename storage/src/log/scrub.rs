@@ -7,7 +7,6 @@
 //! 2. The writer begins a new segment, writes the entries [forward](super::write::forward), and removes the old segments.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +19,7 @@ use super::Log;
 use super::format::frame::{FRAME_HEADER_BYTES, Frame};
 use super::format::index::Extent;
 use super::format::operation::{Point, advance_numbering};
-use super::format::segment::{self, HeaderVerdict, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
+use super::format::segment::{SEGMENT_HEADER_BYTES, Segment};
 use super::group::Group;
 use super::recovery::replay::header;
 use crate::disk::{Disk, read_exact_at};
@@ -188,16 +187,6 @@ impl Scrub {
         let _ = self.log.group(0).append(Vec::new(), Box::new(drop));
         false
     }
-}
-
-/// The last segment in `dir`, and the stream offset at which its file ends. `None` if its header cannot be read.
-pub(crate) fn end_of_files(disk: &dyn Disk, dir: &Path) -> Option<(PathBuf, u64)> {
-    let path =
-        segment::path(dir, disk.list(dir).ok()?.iter().filter_map(|name| segment::number_of(name)).max()?);
-    let (file, mut bytes) = (disk.open(&path).ok()?, [0; SEGMENT_HEADER_BYTES]);
-    read_exact_at(&*file, 0, &mut bytes).ok()?;
-    let HeaderVerdict::Good(header) = SegmentHeader::decode(&bytes) else { return None };
-    Some((path, header.stream.saturating_add(file.len().ok()?.saturating_sub(FIRST_FRAME))))
 }
 
 fn read_range(segment: &Segment, from: u64, to: u64) -> io::Result<Bytes> {

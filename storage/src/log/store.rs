@@ -189,6 +189,8 @@ impl LogStore for GroupLog {
     }
 
     fn append(&self, mut entries: Vec<Entry>, done: Completion) -> io::Result<()> {
+        // The cache keeps this vector.
+        entries.shrink_to_fit();
         self.change(Some(done), |state| {
             state.assign_log_indexes(&mut entries)?;
             Ok(Some(Operation::Append(entries)))

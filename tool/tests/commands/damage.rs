@@ -27,6 +27,8 @@ pub(crate) enum Damage {
     LogBit,
     LogSector,
     LogEnd,
+    /// The file keeps its length, as after writes that the disk has lost.
+    ZeroedLogEnd,
     Snapshot,
     Metadata,
 }
@@ -111,7 +113,7 @@ impl Site {
         let data = &self.cluster.nodes[id as usize - 1].data;
         let in_log = variable(self.records - RECORDS_PER_ROUND + 2 * id as usize);
         let (paths, text) = match damage {
-            Damage::LogBit | Damage::LogSector | Damage::LogEnd => {
+            Damage::LogBit | Damage::LogSector | Damage::LogEnd | Damage::ZeroedLogEnd => {
                 (files(&data.join("log"), "segment"), in_log)
             }
             Damage::Snapshot => (files(&data.join("snapshots"), "snapshot"), "record_".to_owned()),
@@ -125,6 +127,7 @@ impl Site {
         for (at, path) in places {
             match damage {
                 Damage::LogSector => overwrite(&path, at / 512 * 512, &[0; 512]),
+                Damage::ZeroedLogEnd => overwrite(&path, at / 512 * 512, &vec![0; 1 << 20]),
                 Damage::LogEnd => fs::File::options()
                     .write(true)
                     .open(path)

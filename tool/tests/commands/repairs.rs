@@ -22,7 +22,14 @@ fn with_tls(layout: Layout, mode: &str) -> (Site, String) {
 #[ignore = "slow"]
 fn the_advice_of_a_node_that_cannot_start_works_for_each_kind_of_damage() {
     let (mut site, tls) = with_tls(Layout::OneGroup, "primary-backup");
-    for damage in [Damage::LogBit, Damage::LogSector, Damage::LogEnd, Damage::Snapshot, Damage::Metadata] {
+    for damage in [
+        Damage::LogBit,
+        Damage::LogSector,
+        Damage::LogEnd,
+        Damage::ZeroedLogEnd,
+        Damage::Snapshot,
+        Damage::Metadata,
+    ] {
         if damage == Damage::Snapshot {
             site.take_snapshots(&tls);
         }
@@ -78,4 +85,18 @@ fn a_directory_with_the_files_of_a_platform_works_and_a_wrong_flag_repairs_nothi
     assert_eq!(site.lost(), 0);
     assert!(!data.join("aside").exists());
     assert_eq!(fs::metadata(data.join("snapshots")).unwrap().permissions().mode() & 0o077, 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lone_node_gives_up_the_lost_end_of_its_log_only_on_request() {
+    let mut site = Site::start(Cluster::stopped_shared(1, &[]), Layout::OneGroup);
+    site.cluster.node(1).terminate();
+    site.damage(1, Damage::ZeroedLogEnd);
+    let node = site.cluster.node(1);
+    let refusal = node.refusal();
+    assert!(refusal.contains("has lost its end") && refusal.contains("knows no other node"), "{refusal}");
+    let rescue = format!("rescue --data {} --confirm test", node.data.display());
+    assert!(run(&rescue).refused().contains("--cut-at-damage"));
+    run(&format!("{rescue} --cut-at-damage")).done();
 }

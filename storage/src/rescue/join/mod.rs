@@ -22,7 +22,7 @@ use super::log_batch::unchecked;
 use super::{FIRST_GROUP, RescueReport, rescue};
 use crate::directory::metadata::MetadataFile;
 use crate::directory::subscribers::SUBSCRIBERS;
-use crate::directory::{self, LOG, SNAPSHOTS, aside};
+use crate::directory::{self, LOG, SNAPSHOTS, aside, receipts};
 use crate::disk::{Disk, DiskLock};
 use crate::log::{Log, Options, Prepare};
 use crate::snapshot::inspect::directory_of;
@@ -79,6 +79,14 @@ impl Join {
                 (None, _) => {
                     _ = groups
                         .insert(group, JoinedGroup { last_index: None, lost_from: Some(1), has_hole: true })
+                }
+            }
+        }
+        // A log that has lost its end shows no hole. But its receipts say which records it had.
+        for source in sources.iter().filter(|source| receipts::shortened_log(disk, &source.path).is_some()) {
+            for (group, receipt) in receipts::read(disk, &source.path).unwrap_or_default().1 {
+                if let Some(joined) = groups.get_mut(&group).filter(|joined| joined.lost_from.is_some()) {
+                    joined.has_hole |= joined.last_index < Some(receipt.last);
                 }
             }
         }
