@@ -212,7 +212,8 @@ impl Audited {
             telemetry.labels.counter(metrics::AUDIT_MISMATCHES).increment(1);
             let text = format!(
                 "the records {} to {last} give other replies or events than before this start. If this build has changed what a command \
-                 does, go back to the old build before the next snapshot, and make the change under a new `VERSION`",
+                 does, go back to the old build at once, and make the change under a new `VERSION`. If the old build then warns, too, a snapshot \
+                 has kept the wrong state: restore a backup",
                 after + 1
             );
             telemetry.raise_alarm("receipt", text, WARNING_TIME);
@@ -434,7 +435,7 @@ impl Auditor {
         let question = Question::Compare { route: peers.route(disk), comparisons };
         let request = HistoryRequest { cluster: ClusterName::default(), group: self.first.group, question };
         let endpoint = peers.endpoint_of(disk, &membership);
-        let answer = match runtime::timeout(self.election, ask_node(&*endpoint, request, &|_| {})).await {
+        let answer = match peers.in_time(disk, self.election, ask_node(&*endpoint, request, &|_| {})).await {
             Ok(Ok(HistoryReply::Compared { build, testimonies })) => Some((build, testimonies)),
             _ => None,
         };

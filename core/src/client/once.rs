@@ -103,7 +103,7 @@ impl<S: Service> Client<S> {
                 let reason = "the leader does not know this kind of key: upgrade all nodes".to_owned();
                 ProposeError::Unknown { reason, cause: Cause::Refused, has_key: true }
             }
-            ProposeError::Unknown { reason, cause, has_key } if reason.starts_with("no leader took") => {
+            ProposeError::Unknown { reason, cause: cause @ Cause::Temporary, has_key } => {
                 let reason = format!("{reason}. A group's first such key also needs an upgraded, running node for each member");
                 ProposeError::Unknown { reason, cause, has_key }
             }

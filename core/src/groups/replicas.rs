@@ -338,7 +338,12 @@ impl Replicas {
                 }
                 error => (Stopped::Internal(error.to_string()), false),
             };
-            tracing::error!(target: "lovebird", group = label, %reason, "a group cannot start on this node");
+            // The advice for damage comes from `on_stop`.
+            let text = match &reason {
+                Stopped::Storage(cause) if is_damage => cause.clone(),
+                reason => reason.to_string(),
+            };
+            tracing::error!(target: "lovebird", group = label, reason = %text, "a group cannot start on this node");
             let summary = Stop::of_group(label.clone()).summary(&reason);
             self.parts.on_stop(group, &label, reason, is_damage);
             summary

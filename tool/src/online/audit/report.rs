@@ -164,7 +164,7 @@ impl Report {
             }
             None if self.stopped.is_empty() && are_states_equal => {
                 "Replays agree, and so do the states now. A restart or a later command may have repaired the state.\n\
-                 Or `apply` is not always deterministic."
+                 Or a new build has changed a rule, or `apply` is not always deterministic."
             }
             None if self.outvoted.is_empty() => {
                 "Replays agree. So the live state of one node was damaged, or `apply` is not always deterministic."
