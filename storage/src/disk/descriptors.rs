@@ -2,38 +2,53 @@
 //!
 //! A process has only a limited number of file descriptors, and its network connections may use all of them. If the log cannot open
 //! its next segment, the node stops. So this module keeps some descriptors open. If the process needs a descriptor and has no free one,
-//! the module releases one of them.
+//! the module releases one of them. If none is left, the caller waits for one.
 
 use std::fs::File;
 use std::io;
 use std::sync::Mutex;
+use std::time::Duration;
+
+use lovebird_core::ports::runtime;
 
 use crate::sync::lock;
 
 /// Number of descriptors in the reserve. A log and its snapshots need two or three new descriptors at the same time.
 const RESERVE_SIZE: usize = 8;
 
-/// Error code of the operating system if the process has no free file descriptor.
+/// Error codes of the operating system if the system or the process has no free file descriptor.
+const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
+
+/// A caller waits for a descriptor for up to 30 s.
+const PAUSE: Duration = Duration::from_millis(20);
+const PAUSES_MAX: u32 = 1500;
 
 static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Calls `open` to open a file. If the process has no free descriptor, releases one from the reserve and calls `open` again.
 pub(super) fn with_reserve<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let mut pauses = 0;
     loop {
         let opened = open();
-        let is_out = opened.as_ref().is_err_and(|error| error.raw_os_error() == Some(EMFILE));
+        let is_out =
+            opened.as_ref().is_err_and(|error| matches!(error.raw_os_error(), Some(ENFILE | EMFILE)));
         if !is_out {
             refill();
             return opened;
         }
-        let Some(reserved) = lock(&RESERVE).pop() else { return opened };
         lovebird_core::throttled!(
             warn,
             "this process has no file descriptors left: close some, or raise the limit (ulimit -n)"
         );
         // Another thread may take the released descriptor first. In that case, the loop releases another descriptor.
-        drop(reserved);
+        if lock(&RESERVE).pop().is_none() {
+            if pauses == PAUSES_MAX {
+                return opened;
+            }
+            pauses += 1;
+            runtime::rest(PAUSE);
+        }
     }
 }
 

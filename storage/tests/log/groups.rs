@@ -129,7 +129,7 @@ fn snapshot_stays_readable_after_its_group_is_erased() {
 
 #[test]
 fn further_groups_share_one_cache_with_their_newest_entries() {
-    let (disk, cache_bytes) = (MemoryDisk::new(), 64 << 10);
+    let (disk, cache_bytes) = (MemoryDisk::new(), 128 << 10);
     let options = Options { cache_bytes, segment_bytes: 1 << 20, ..options() };
     let log = Log::open(Arc::new(disk.mount()), Path::new(DIR), &options).unwrap();
     append_batches(&*log.group(0), 20, 200);

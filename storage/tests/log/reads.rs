@@ -10,7 +10,7 @@ use crate::support::*;
 
 /// Opens a log with a small cache for only a few entries.
 fn open_small(disk: &MemoryDisk) -> Log {
-    let options = Options { cache_bytes: 1000, ..options() };
+    let options = Options { cache_bytes: 3000, ..options() };
     Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap()
 }
 

@@ -54,6 +54,17 @@ struct CachedEntry {
     append: u64,
 }
 
+/// The memory that an entry takes in the cache beside its bytes. The tail may have room for twice as many entries as it holds.
+const ENTRY_OVERHEAD_BYTES: usize = size_of::<Entry>() + 2 * size_of::<CachedEntry>();
+
+/// The same for an append, with its counters, its place in the shared cache, and the allocator's own bytes.
+const APPEND_OVERHEAD_BYTES: usize = size_of::<Operation>() + 128;
+
+/// The memory that the entry `at` of an append takes in the cache.
+pub(crate) fn cached_bytes(at: usize, entry: &Entry) -> usize {
+    entry.encoded_bytes() + ENTRY_OVERHEAD_BYTES + if at == 0 { APPEND_OVERHEAD_BYTES } else { 0 }
+}
+
 impl CachedEntry {
     fn entry(&self) -> &Entry {
         match &*self.operation {
@@ -240,7 +251,7 @@ impl GroupState {
             let (numbering, _) = advance_numbering(self.end_numbering(), &entry.header)
                 .expect("log indexes are assigned before the append");
             self.last = Some(Point { id: entry.id(), numbering });
-            self.tail_bytes += entry.encoded_bytes();
+            self.tail_bytes += cached_bytes(at, entry);
             let (operation, append) = (operation.clone(), self.append);
             self.tail.push_back(CachedEntry { operation, at, numbering, append });
         }
@@ -272,7 +283,7 @@ impl GroupState {
 
     fn drop_first_of_tail(&mut self) {
         if let Some(stored) = self.tail.pop_front() {
-            self.tail_bytes -= stored.entry().encoded_bytes();
+            self.tail_bytes -= cached_bytes(stored.at, stored.entry());
         }
     }
 
@@ -318,7 +329,7 @@ impl GroupState {
         let dropped = end + u64::from(planted::is(Bug::KeepCutEntry));
         while self.tail.back().is_some_and(|stored| stored.entry().header.raft_index >= dropped) {
             if let Some(stored) = self.tail.pop_back() {
-                self.tail_bytes -= stored.entry().encoded_bytes();
+                self.tail_bytes -= cached_bytes(stored.at, stored.entry());
             }
         }
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::queue::QueuedOperation;
 use crate::log::format::operation::Operation;
-use crate::log::group::Group;
+use crate::log::group::{Group, cached_bytes};
 
 /// The written appends that may still be in a cache, oldest first.
 pub(crate) struct SharedCache {
-    /// The group, the number of the append, and the size of its entries.
+    /// The group, the number of the append, and its memory.
     appends: VecDeque<(Arc<Group>, u64, usize)>,
     bytes: usize,
     bytes_max: usize,
@@ -25,7 +25,7 @@ impl SharedCache {
         if group.id == 0 || !matches!(**operation, Operation::Append(_)) {
             return;
         }
-        let bytes = operation.bytes();
+        let bytes = operation.entries().iter().enumerate().map(|(at, entry)| cached_bytes(at, entry)).sum();
         self.appends.push_back((group.clone(), *append, bytes));
         self.bytes += bytes;
         while self.bytes > self.bytes_max
