@@ -23,6 +23,7 @@
 //! | size of a request | operator | [`OPERATOR_MESSAGE_BYTES_MAX`] | the call ends |
 //! | time until the first allowed call on a connection | all | [`FIRST_CALL_TIMEOUT`] | the node closes the connection |
 //! | time without an answer to a ping | all | [`KEEPALIVE_INTERVAL`] and [`KEEPALIVE_TIMEOUT`] | the node closes the connection |
+//! | time without a TCP acknowledgement | all | [`UNACKNOWLEDGED_TIMEOUT`] | the node closes the connection |
 //! | open calls and streams | all | memory, [`CALL_BYTES`] each; [`STREAMS_MAX`] on a connection | if no memory is left, the node refuses the call; above [`STREAMS_MAX`], the call waits |
 //! | received bytes that no handler has read yet | all | [`CONNECTION_WINDOW_BYTES`] on a connection, [`STREAM_WINDOW_BYTES`] on a stream, in addition to memory | the caller must wait |
 //! | a message that has only partly arrived | all | memory, and [`MESSAGE_BYTES_MAX`] | the call ends |
@@ -60,5 +61,5 @@ pub use lovebird_transport::limits::{
     CALL_BYTES, CONNECTION_WINDOW_BYTES, FIRST_CALL_TIMEOUT, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL,
     KEEPALIVE_TIMEOUT, MESSAGE_BYTES_MAX, NEW_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_MAX,
     OPERATOR_MESSAGE_BYTES_MAX, STRANGER_BYTES_MAX, STRANGER_CONNECTIONS_MAX, STREAM_WINDOW_BYTES,
-    STREAMS_MAX,
+    STREAMS_MAX, UNACKNOWLEDGED_TIMEOUT,
 };

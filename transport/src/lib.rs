@@ -42,14 +42,14 @@
 //! [`limits`] lists all limits. **Callers must set their own timeouts**: on a healthy connection, a call lasts as long as its handler runs.
 //! The transport limits only:
 //!
-//! - handshakes: [`limits::HANDSHAKE_TIMEOUT`]. With TLS, this is also the timeout for connecting;
+//! - handshakes: [`limits::HANDSHAKE_TIMEOUT`]. With TLS, this is also the timeout for connecting. A name look-up has no limit;
 //! - idle connections: the first call must come within [`limits::FIRST_CALL_TIMEOUT`];
 //! - connecting: [`limits::CONNECT_TIMEOUT`], or the timeout given to [`GrpcTransport::with_connect_timeout`]. If several calls start while
 //!   a connection is being opened, all of them wait for the same attempt. This attempt continues even if the first caller gives up. A later
 //!   call joins the same attempt, so this call may fail before its whole timeout has passed;
 //! - silence: both sides send a ping every [`limits::KEEPALIVE_INTERVAL`], and close the connection if no answer comes within
-//!   [`limits::KEEPALIVE_TIMEOUT`]. So a connection that works in only one direction breaks on both sides after about three seconds. The
-//!   next call opens a new connection;
+//!   [`limits::KEEPALIVE_TIMEOUT`]. A link that loses all packets in one direction breaks its connections sooner, after
+//!   [`limits::UNACKNOWLEDGED_TIMEOUT`]. The next call opens a new connection;
 //! - unread data: if a handler does not read its stream, the sender stops after [`limits::STREAM_WINDOW_BYTES`]. Calls and other streams
 //!   continue, until the connection has [`limits::CONNECTION_WINDOW_BYTES`] of unread data. Unread subscriptions never get that far. A
 //!   client's call whose replies stay unread ends after [`limits::UNREAD_TIMEOUT`];
@@ -76,6 +76,8 @@ mod grpc;
 mod tls;
 #[cfg(not(madsim))]
 mod connection;
+#[cfg(not(madsim))]
+mod dial;
 mod calls;
 mod lanes;
 pub mod limits;

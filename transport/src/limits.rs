@@ -17,14 +17,19 @@ pub const OPERATOR_MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// gRPC also encodes the texts, and this may triple their length.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Default connect timeout of a proxy.
+/// Default connect timeout of a proxy, without the name look-up. It grows up to four times while attempts time out.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between keep-alive pings. Both sides of a connection send them.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout for the answer to a keep-alive ping. If no answer comes in this time, the connection is closed.
-pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for the answer to a keep-alive ping. If no answer comes in this time, the connection is closed. It is long, because a ping
+/// waits behind the data on a narrow link.
+pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 20 });
+
+/// On Linux, a connection is closed if the other machine acknowledges none of its bytes for this time. So a dead link is found long
+/// before [`KEEPALIVE_TIMEOUT`].
+pub const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time in which open calls and streams can finish when a server shuts down.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);

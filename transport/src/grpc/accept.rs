@@ -200,7 +200,7 @@ async fn identify(
     security: &Security,
     has_spoken: &AtomicBool,
 ) -> io::Result<Identified> {
-    stream.set_nodelay(true)?;
+    crate::dial::configure(&stream)?;
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());

@@ -20,6 +20,7 @@ use tonic::{Code, Request, Status, Streaming};
 use super::codec::{PACKAGE, Untyped};
 use super::status::from_status;
 use crate::calls::{Carrier, Proxy, once};
+use crate::dial::Dialer;
 use crate::lanes::{Lanes, Windows};
 use crate::limits::{
     CONNECT_TIMEOUT, FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
@@ -57,7 +58,7 @@ impl GrpcTransport {
         GrpcTransport::with_connect_timeout(CONNECT_TIMEOUT)
     }
 
-    /// Creates a transport with this connect timeout, which includes the name look-up.
+    /// Creates a transport with this connect timeout, in place of [`CONNECT_TIMEOUT`].
     pub fn with_connect_timeout(connect_timeout: Duration) -> Self {
         GrpcTransport { connect_timeout, security: Security::Plaintext, proxies: Mutex::default() }
     }
@@ -76,12 +77,16 @@ impl GrpcTransport {
             return proxy;
         }
         proxies.retain(|_, proxy| proxy.strong_count() > 0);
-        let (address, timeout) = (address.to_owned(), self.connect_timeout);
+        let (address, dialer) = (address.to_owned(), Dialer::new(self.connect_timeout));
         let allows_plaintext = matches!(self.security, Security::Mixed(_));
-        let connector =
-            tls.map(|tls| Connector { tls, address: address.clone(), expected, allows_plaintext, timeout });
-        let carrier =
-            GrpcCarrier { address, connect_timeout: timeout, connector, channels: Lanes::default() };
+        let connector = tls.map(|tls| Connector {
+            tls,
+            address: address.clone(),
+            expected,
+            allows_plaintext,
+            dialer: dialer.clone(),
+        });
+        let carrier = GrpcCarrier { address, dialer, connector, channels: Lanes::default() };
         let proxy = Arc::new(Proxy(Box::new(carrier)));
         proxies.insert(target, Arc::downgrade(&proxy));
         proxy
@@ -112,8 +117,8 @@ impl Transport for GrpcTransport {
 #[derive(Debug)]
 struct GrpcCarrier {
     address: String,
-    connect_timeout: Duration,
-    /// Opens TLS connections. Without TLS, tonic opens the connections itself.
+    dialer: Dialer,
+    /// Opens TLS connections.
     connector: Option<Connector>,
     /// Creating the channel starts a task, which needs a runtime. So the first call creates the channel. The channel connects when needed,
     /// and reconnects after a failure.
@@ -140,7 +145,7 @@ impl Carrier for GrpcCarrier {
             _ => from_status(&address, &status),
         };
         let ticket = self.channels.choose(&method, |windows| {
-            open_channel(&self.address, self.connect_timeout, self.connector.clone(), windows)
+            open_channel(&self.address, self.dialer.clone(), self.connector.clone(), windows)
         });
         let channel = Result::clone(&ticket.connection)
             .map_err(|reason| TransportError::Unreachable { address: self.address.clone(), reason })?;
@@ -194,7 +199,7 @@ impl Stream for Requests {
 /// within [`KEEPALIVE_INTERVAL`] + [`KEEPALIVE_TIMEOUT`].
 fn open_channel(
     address: &str,
-    connect_timeout: Duration,
+    dialer: Dialer,
     connector: Option<Connector>,
     windows: Windows,
 ) -> Result<Channel, String> {
@@ -217,6 +222,6 @@ fn open_channel(
         .http2_max_local_error_reset_streams(usize::MAX);
     Ok(match connector {
         Some(connector) => endpoint.connect_with_connector_lazy(connector),
-        None => endpoint.connect_timeout(connect_timeout).tcp_nodelay(true).connect_lazy(),
+        None => endpoint.connect_with_connector_lazy(dialer),
     })
 }

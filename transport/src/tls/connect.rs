@@ -4,7 +4,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures_util::future::{BoxFuture, pending};
 use hyper_util::rt::TokioIo;
@@ -27,6 +26,7 @@ use webpki::KeyUsage;
 use super::credentials::Credentials;
 use super::{ALPN, PeerCertificate, Tls};
 use crate::connection::Connection;
+use crate::dial::Dialer;
 
 /// The reason why a handshake has failed, and will fail again until an operator acts.
 #[derive(Debug, thiserror::Error)]
@@ -42,19 +42,20 @@ pub(crate) struct Connector {
     pub(crate) expected: Option<NodeId>,
     /// Whether to use plain TCP if the node has no TLS.
     pub(crate) allows_plaintext: bool,
-    pub(crate) timeout: Duration,
+    pub(crate) dialer: Dialer,
 }
 
 impl Connector {
-    async fn connect(&self) -> Result<Connection<()>, StdError> {
-        let error = match self.shake_hands().await {
+    async fn connect(&self, uri: &Uri) -> Result<Connection<()>, StdError> {
+        let socket = self.dialer.dial(uri).await?;
+        let error = match runtime::timeout(self.dialer.timeout(), self.shake_hands(socket)).await? {
             Ok(connection) => return Ok(connection),
             Err(error) => error,
         };
         let address = &self.address;
         let reason = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
             Some(Error::InvalidMessage(_)) if self.allows_plaintext => {
-                return Ok(Connection::new(Box::new(self.open_socket().await?), (), pending()));
+                return Ok(Connection::new(Box::new(self.dialer.dial(uri).await?), (), pending()));
             }
             Some(Error::InvalidMessage(_)) => format!("the node at {address} does not use TLS"),
             Some(Error::InvalidCertificate(CertificateError::Other(problem))) => {
@@ -72,14 +73,7 @@ impl Connector {
         Err(HandshakeRefused(reason).into())
     }
 
-    async fn open_socket(&self) -> io::Result<TcpStream> {
-        let stream = TcpStream::connect(&self.address).await?;
-        stream.set_nodelay(true)?;
-        Ok(stream)
-    }
-
-    async fn shake_hands(&self) -> io::Result<Connection<()>> {
-        let socket = self.open_socket().await?;
+    async fn shake_hands(&self, socket: TcpStream) -> io::Result<Connection<()>> {
         let credentials = self.tls.credentials();
         let verifier = NodeVerifier { credentials: credentials.clone(), expected: self.expected };
         let mut config = ClientConfig::builder_with_provider(credentials.provider.clone())
@@ -124,9 +118,9 @@ impl Service<Uri> for Connector {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, _: Uri) -> Self::Future {
+    fn call(&mut self, uri: Uri) -> Self::Future {
         let this = self.clone();
-        Box::pin(async move { runtime::timeout(this.timeout, this.connect()).await?.map(TokioIo::new) })
+        Box::pin(async move { this.connect(&uri).await.map(TokioIo::new) })
     }
 }
 
