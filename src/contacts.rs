@@ -7,7 +7,7 @@ use lovebird_core::error::StartError;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ClusterInfo, Transport};
 
-/// Timeout for the answer of one contact.
+/// Timeout for the answer of one contact in the first attempt. It grows by as much with each further one.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of attempts before the start fails.
@@ -28,7 +28,9 @@ pub(crate) async fn ask(
         if round > 0 {
             runtime::sleep(PAUSE).await;
         }
-        let answers = join_all(contacts.iter().map(|contact| ask_one(transport, contact, group))).await;
+        let timeout = ANSWER_TIMEOUT * (round + 1);
+        let answers =
+            join_all(contacts.iter().map(|contact| ask_one(transport, contact, group, timeout))).await;
         let mut found: Option<(&String, ClusterInfo)> = None;
         for (contact, answer) in contacts.iter().zip(answers) {
             match (answer, &found) {
@@ -51,15 +53,20 @@ pub(crate) async fn ask(
     Err(StartError::NoContact { contacts: contacts.join(", "), reason })
 }
 
-async fn ask_one(transport: &dyn Transport, contact: &str, group: u32) -> Result<ClusterInfo, String> {
+async fn ask_one(
+    transport: &dyn Transport,
+    contact: &str,
+    group: u32,
+    timeout: Duration,
+) -> Result<ClusterInfo, String> {
     let endpoint = transport.endpoint(contact);
-    match runtime::timeout(ANSWER_TIMEOUT, endpoint.status(group)).await {
+    match runtime::timeout(timeout, endpoint.status(group)).await {
         Ok(Ok(status)) if !status.cluster.initial_members.is_empty() => Ok(status.cluster),
         Ok(Ok(_)) => {
             Err(format!("{contact} runs an old version that cannot describe its cluster: upgrade it first"))
         }
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("{contact} did not answer within {ANSWER_TIMEOUT:?}")),
+        Err(_) => Err(format!("{contact} did not answer within {timeout:?}")),
     }
 }
 

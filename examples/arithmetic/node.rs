@@ -100,6 +100,9 @@ pub struct Options {
     /// Maximum size in bytes of the old records that the log keeps after a snapshot.
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 20)]
     pub keep_bytes: u64,
+    /// With `--groups`: maximum size in bytes of the logs of all groups together. By default 2 GiB, unless other flags ask for a longer log.
+    #[arg(long, value_name = "BYTES")]
+    pub log_budget: Option<u64>,
     /// Keep the history of this many hours, for past states. Without this option, the history begins at the newest snapshot.
     #[arg(long, value_name = "HOURS")]
     pub history_hours: Option<u32>,
@@ -213,6 +216,9 @@ async fn start<S: Calculator>(
         .keep_bytes(options.keep_bytes)
         .heartbeat(Duration::from_millis(options.heartbeat_ms))
         .election_timeout(Duration::from_millis(options.election_ms));
+    if let Some(bytes) = options.log_budget {
+        builder = builder.log_budget(bytes);
+    }
     for peer in &options.peers {
         builder = builder.member(peer.id, &peer.address);
     }
@@ -226,6 +232,7 @@ async fn start<S: Calculator>(
     if let Some(records) = options.audit_states_every {
         builder = builder.audit_states_every(records);
     }
+    builder = builder.follow_clock_jumps(Duration::from_hours(24));
     if !options.no_repair {
         builder = builder.repair_automatically();
     }

@@ -82,6 +82,16 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Limits the logs of this node's named groups, all together. Beyond it, the groups with the longest logs take a snapshot early, and keep
+    /// fewer records. The files take up to three times this. History that is kept, or held for feeds, does not count and stays.
+    ///
+    /// The default is 2 GiB. There is none if you raise [`snapshot_every`](Self::snapshot_every), [`keep_records`](Self::keep_records) or
+    /// [`keep_bytes`](Self::keep_bytes). Allow at least the size of the states, or the node writes more snapshots than log.
+    pub fn log_budget(mut self, bytes: u64) -> Self {
+        self.settings.log_bytes = Some(bytes);
+        self
+    }
+
     /// Moves groups and leaders to a new node without waiting for `lovebird rebalance`. Give all nodes the same setting.
     pub fn rebalance_automatically(mut self) -> Self {
         self.settings.groups.rebalances = true;

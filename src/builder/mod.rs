@@ -104,6 +104,8 @@ struct Settings {
     groups: GroupSettings,
     feeds: Plan,
     repairs: bool,
+    clock_jump_max: Duration,
+    log_bytes: Option<u64>,
     /// The repairs after a failed attempt to start, and the members' addresses that the damaged directory has shown.
     mended: Option<Vec<String>>,
     remembered: BTreeSet<String>,
@@ -276,6 +278,14 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Lets log time follow the wall clocks after a jump forward of at most `limit`, if most voters' clocks agree. Give all nodes the
+    /// same limit. This is off by default, because one bad time server would then fire timers and expire keys. `lovebird correct-time`
+    /// makes any other jump forward.
+    pub fn follow_clock_jumps(mut self, limit: Duration) -> Self {
+        self.settings.clock_jump_max = limit;
+        self
+    }
+
     /// Sets the options of the clients that [`Node::client`] returns, such as their timeout.
     pub fn client_options(mut self, options: ClientOptions) -> Self {
         self.settings.options.client = options;
@@ -320,7 +330,8 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     async fn start_here(self) -> Result<Node<S>, StartError> {
-        let Settings { listen, mut options, rules, data_dir, .. } = self.settings.clone();
+        let Settings { listen, mut options, rules, data_dir, clock_jump_max, log_bytes, .. } =
+            self.settings.clone();
         if options.build == 0 {
             options.build = runtime::blocking(history::build_of_executable).await;
         }
@@ -330,7 +341,7 @@ impl<S: Service> NodeBuilder<S> {
             hosting.iter().flat_map(|hosting| &hosting.definitions).filter(|name| name.name != FEEDS_NAME);
         let groups = names.map(|name| u64::from(name.count.max(1)));
         options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
-        let extras = Extras { repairs: Some(repairs), ..feeds.extras() };
+        let extras = Extras { repairs: Some(repairs), clock_jump_max, log_bytes, ..feeds.extras() };
         let node = Node::open_with_extras((self.make)(), parts, options, hosting, extras).await?;
         node.replay_with(move || (self.make)());
         feeds.start(&node.access());

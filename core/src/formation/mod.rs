@@ -40,7 +40,6 @@ use crate::peers::cluster::Cluster;
 use crate::peers::metadata::NodeMetadata;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::LogStore;
-use crate::ports::runtime;
 use crate::ports::runtime::lock;
 use crate::ports::transport::{Hello, HelloReply, MembershipVersion, TransportError, TransportResult};
 use crate::raft::{Consensus, STOPPED};
@@ -237,9 +236,10 @@ impl Formation {
     ) -> impl Stream<Item = (&'a String, HelloReply)> + Unpin + use<'a> {
         let hello = Hello { runs: peers.runs(), ..hello };
         let calls = addresses.iter().map(|address| {
-            let (endpoint, hello) = (peers.endpoint(address), hello.clone());
+            let (endpoint, hello, patience) =
+                (peers.endpoint(address), hello.clone(), peers.patience().clone());
             async move {
-                match runtime::timeout(REPLY_TIMEOUT, endpoint.hello(hello)).await {
+                match patience.timeout(REPLY_TIMEOUT, endpoint.hello(hello)).await {
                     Ok(Ok(answer)) => return Some((address, answer)),
                     Ok(Err(TransportError::Denied(reason))) => {
                         crate::throttled!(warn, "cannot talk to a peer: {reason}")

@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use crate::format::identity::{NodeId, RaftId};
 use crate::format::model::Model;
 use crate::instance::Instance;
-use crate::ports::runtime;
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{TransportError, calls};
 
@@ -25,7 +24,7 @@ pub(super) async fn all_agree(
     let membership = &first.consensus.membership();
     let ask = |id: RaftId| async move {
         let (node, route) = (first.peers.endpoint_of(id, membership), first.peers.route(id));
-        (id.node, runtime::timeout(timeout, calls::definition(&*node, route, name.to_owned())).await)
+        (id.node, first.peers.in_time(id, timeout, calls::definition(&*node, route, name.to_owned())).await)
     };
     let (telemetry, subject) = (first.replica.telemetry(), format!("settings of {name}"));
     for (node, answer) in join_all(others.iter().copied().map(ask)).await {

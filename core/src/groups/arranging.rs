@@ -10,7 +10,6 @@ use super::operating::REPLY_TIMEOUT;
 use super::planner::Planner;
 use crate::format::directory::{Arrangement, Directory, Placement, check_name, is_on_disk};
 use crate::format::identity::{GroupId, RaftId, Standing};
-use crate::ports::runtime;
 use crate::ports::transport::{ArrangeReply, Status};
 use crate::raft::Refusal;
 
@@ -114,7 +113,8 @@ impl Groups {
             return Some(self.replicas.get(group).ok()?.instance.status_now());
         }
         let endpoint = self.replicas.directory.instance.peers.endpoint_of(replica, &Default::default());
-        let status = runtime::timeout(REPLY_TIMEOUT, endpoint.status(group)).await.ok()?.ok()?;
+        let status =
+            self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(group)).await.ok()?.ok()?;
         (status.id == replica.node).then_some(status)
     }
 }

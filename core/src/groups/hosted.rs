@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use super::budgets::default_log_bytes;
 use super::directory::DirectoryMachine;
 use super::leading::ReturnPace;
 use super::sleep::{ELECTIONS_AT_ONCE, Founding, Sleeper};
@@ -36,6 +37,8 @@ const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 pub(crate) struct SharedParts {
     pub(super) first: Arc<Instance>,
     pub(super) options: Options,
+    /// The budget for the logs of all named groups.
+    pub(super) log_bytes: u64,
     pub(super) stores: Arc<OpenStores>,
     pub(super) metadata: Arc<NodeMetadata>,
     pub(super) liveness: Arc<Liveness>,
@@ -107,6 +110,7 @@ impl SharedParts {
     pub(crate) fn new(
         first: Arc<Instance>,
         options: Options,
+        log_bytes: Option<u64>,
         stores: Arc<OpenStores>,
         metadata: Arc<NodeMetadata>,
         mend: Mend,
@@ -117,6 +121,7 @@ impl SharedParts {
             workers: WorkerPool::new("lovebird-apply"),
             shares: Arc::new(NodeShares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
             not_running: Arc::new(NotRunning::new(listed)),
+            log_bytes: log_bytes.unwrap_or_else(|| default_log_bytes(&options)),
             leaderships: Arc::default(),
             election_turns: Arc::new(Semaphore::new(ELECTIONS_AT_ONCE)),
             first,

@@ -17,6 +17,7 @@
 //! | `arranging` | the node that an operator asks | changes the directory |
 //! | `revival` | the same node, or the leader of group 0 | lets a group that has lost its majority continue from its best replica |
 //! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits and the metrics |
+//! | `budgets` | each node | limits the log and the audit's memory of all groups together |
 //! | `readiness` | each node | decides when the node's groups have caught up after its start |
 //!
 //! # How a group moves
@@ -57,6 +58,7 @@ mod operating;
 mod arranging;
 mod revival;
 mod survey;
+mod budgets;
 mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,6 +276,7 @@ impl Groups {
             groups.replicas.directory.take_part(&groups.parts, None).await;
             groups.spawn(groups.replicas.clone().follow_directory());
             groups.spawn(groups.clone().survey());
+            groups.spawn(groups.clone().keep_budgets());
             groups.spawn(groups.clone().report_settled());
             groups.spawn(groups.clone().return_leaderships());
             groups.spawn(groups.clone().run_steward());

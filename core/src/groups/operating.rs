@@ -218,18 +218,25 @@ impl Groups {
     async fn check_machines(&self, node: NodeId, address: &str) -> Result<(), Refusal> {
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let endpoint = self.transport.endpoint_of(node, address);
-        let machines = match runtime::timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
-            Ok(Ok(report)) => report.machines,
-            // An older build answers this call, but not the one above.
-            Ok(Err(_)) if matches!(runtime::timeout(REPLY_TIMEOUT, endpoint.status(0)).await, Ok(Ok(_))) => {
-                match runtime::timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
-                    Ok(Ok(report)) => report.machines,
-                    _ => Vec::new(),
+        let machines =
+            match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
+                Ok(Ok(report)) => report.machines,
+                // An older build answers this call, but not the one above.
+                Ok(Err(_))
+                    if matches!(
+                        self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.status(0)).await,
+                        Ok(Ok(_))
+                    ) =>
+                {
+                    match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await
+                    {
+                        Ok(Ok(report)) => report.machines,
+                        _ => Vec::new(),
+                    }
                 }
-            }
-            // The first group refuses a node that does not answer, and says why.
-            _ => return Ok(()),
-        };
+                // The first group refuses a node that does not answer, and says why.
+                _ => return Ok(()),
+            };
         let directory = self.local.get();
         let mut needed = directory
             .names
@@ -253,7 +260,8 @@ impl Groups {
             self.directory()
                 .filter(|directory| directory.members_version >= Some((version.term, version.raft_index)))
         };
-        let shown = runtime::timeout(REPLY_TIMEOUT, self.local.changes.until(shows)).await;
+        let shown =
+            self.first().peers.patience().timeout(REPLY_TIMEOUT, self.local.changes.until(shows)).await;
         shown.map_err(|_| Refusal::temporary("the directory does not show the latest members yet"))
     }
 
@@ -280,7 +288,10 @@ impl Groups {
         }
         let index = self.propose(command).await.map_err(|refusal| Refusal::temporary(refusal.reason))?;
         let is_applied = self.local.changes.until(|| (self.local.get().index >= index).then_some(()));
-        runtime::timeout(REPLY_TIMEOUT, is_applied)
+        self.first()
+            .peers
+            .patience()
+            .timeout(REPLY_TIMEOUT, is_applied)
             .await
             .map_err(|_| Refusal::temporary("this node's directory is behind"))
     }

@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The way in which a stream of pulses has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The node has sent pulses until the stream broke. It may still run.
+    /// The node has sent pulses until the stream broke, or it answers other calls. It may still run.
     Interrupted,
     /// Something has answered, but not with pulses.
     Refused,
@@ -152,23 +152,27 @@ impl Groups {
     async fn read_pulses(&self, disk: RaftId, first_attempt: &mut Option<oneshot::Sender<()>>) -> End {
         let (first, election) = (self.first(), self.parts.options.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
+        let link = first.peers.pace.link(disk.node);
+        let after_timeout = || if link.has_replied_within(election) { End::Interrupted } else { End::Silent };
         let mut pulses =
-            match runtime::timeout(election * 3 / 2, endpoint.pulses(first.peers.route(disk))).await {
+            match first.peers.in_time(disk, election * 3 / 2, endpoint.pulses(first.peers.route(disk))).await
+            {
                 Ok(Ok(pulses)) => pulses,
                 Ok(Err(TransportError::Refused(_) | TransportError::Broken { .. })) => return End::Refused,
-                _ => return End::Silent,
+                Ok(Err(_)) => return End::Silent,
+                Err(_) => return after_timeout(),
             };
         let mut end = End::Silent;
         loop {
-            let next = match runtime::timeout(election * 5 / 4, pulses.next()).await {
+            let next = match first.peers.in_time(disk, election * 5 / 4, pulses.next()).await {
                 // Perhaps this process was paused, and the pulses wait in its socket.
-                Err(_) => runtime::timeout(election / 4, pulses.next()).await,
+                Err(_) => first.peers.in_time(disk, election / 4, pulses.next()).await,
                 next => next,
             };
             match next {
                 Ok(Some(Ok(pulse))) => self.hear(disk, pulse).await,
                 Ok(_) => return end,
-                Err(_) => return End::Silent,
+                Err(_) => return after_timeout(),
             }
             (end, *first_attempt) = (End::Interrupted, None);
         }
@@ -198,7 +202,7 @@ impl Groups {
         let (first, election) = (self.first(), self.parts.options.election);
         let endpoint = first.peers.endpoint_of(disk, &first.consensus.membership());
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
-        let lacks_groups = match runtime::timeout(election, endpoint.groups(request)).await {
+        let lacks_groups = match first.peers.in_time(disk, election, endpoint.groups(request)).await {
             Ok(Ok(report)) => report.machines.is_empty(),
             // An older build of the library does not know this call.
             Ok(Err(TransportError::Broken { .. })) => true,

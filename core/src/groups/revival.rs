@@ -174,9 +174,12 @@ impl Groups {
             true => self.log_end(group),
             false => {
                 let endpoint = peers.endpoint_of(disk, &self.first().consensus.membership());
-                let answer =
-                    runtime::timeout(REPLY_TIMEOUT, calls::log_end(&*endpoint, peers.route(disk), group))
-                        .await;
+                let answer = self
+                    .first()
+                    .peers
+                    .patience()
+                    .timeout(REPLY_TIMEOUT, calls::log_end(&*endpoint, peers.route(disk), group))
+                    .await;
                 answer.ok().and_then(Result::ok).ok_or(format!("node {node} does not answer: start or upgrade it. If it is lost for good, name it as lost"))?
             }
         };
@@ -192,7 +195,11 @@ impl Groups {
             self.directory()
                 .filter(|directory| directory.nodes.values().all(|node| disks.contains(&node.disk)))
         };
-        let directory = runtime::timeout(REPLY_TIMEOUT, self.local.changes.until(current))
+        let directory = self
+            .first()
+            .peers
+            .patience()
+            .timeout(REPLY_TIMEOUT, self.local.changes.until(current))
             .await
             .map_err(|_| "the directory is not up to date: try again, or revive `directory` first")?;
         let (name, _, placement) = groups(&directory).find(|(_, id, _)| *id == group).ok_or(NO_GROUP)?;
@@ -218,7 +225,10 @@ impl Groups {
         let peers = &self.first().peers;
         let endpoint = peers.endpoint_of(*disk, &self.first().consensus.membership());
         let calling = calls::continue_alone(&*endpoint, peers.route(*disk), group, best.last, *gone, *term);
-        runtime::timeout(REPLY_TIMEOUT, calling)
+        self.first()
+            .peers
+            .patience()
+            .timeout(REPLY_TIMEOUT, calling)
             .await
             .map_err(|_| "the best replica does not answer")?
             .map_err(|error| error.to_string())

@@ -27,7 +27,7 @@ use crate::format::identity::RaftId;
 use crate::instance::Instance;
 use crate::peers::liveness::Liveness;
 use crate::planted::{self, Bug};
-use crate::ports::runtime::{self, Instant, Signal, lock};
+use crate::ports::runtime::{Instant, Patience, Reading, Signal, lock};
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::{Leadership, OnDemand};
 
@@ -64,7 +64,7 @@ pub(super) struct Sleeper {
     leaderships: Arc<Signal>,
     election_turns: Arc<Semaphore>,
     /// This replica's turn to stand for election, and the time at which it ends. A new term does not end it.
-    turn: Mutex<Option<(OwnedSemaphorePermit, Instant)>>,
+    turn: Mutex<Option<(OwnedSemaphorePermit, Reading)>>,
     /// The last term in which this replica knew a leader, or the term at its start.
     led_term: AtomicU64,
     founding: Option<Founding>,
@@ -125,6 +125,10 @@ impl Sleeper {
         }
     }
 
+    fn patience(&self) -> &Patience {
+        self.instance.peers.patience()
+    }
+
     fn on_demand(&self) -> &OnDemand {
         self.instance.consensus.on_demand().expect("only further groups sleep")
     }
@@ -151,7 +155,7 @@ impl Sleeper {
 
     async fn wait_for_earlier_founders(&self) {
         if let Some(founding) = self.founding.as_ref().filter(|founding| founding.rank > 0) {
-            runtime::sleep(self.election * 4 * founding.rank).await;
+            self.patience().sleep(self.election * 4 * founding.rank).await;
             crate::sometimes!("a new group is founded without its intended leader");
         }
     }
@@ -171,7 +175,7 @@ impl Sleeper {
             {
                 stop.set(Stopped::Internal(format!("the group cannot be founded: {error}")));
             }
-            runtime::sleep(Instant::now().until(end)).await;
+            self.patience().sleep_until(end).await;
             self.end_turn();
         }
         self.on_demand().set_asleep(true);
@@ -183,7 +187,7 @@ impl Sleeper {
         loop {
             let (news, before) = (self.liveness.changes.count(), log.state().last);
             self.on_demand().take_demand();
-            runtime::sleep(self.heartbeat).await;
+            self.patience().sleep(self.heartbeat).await;
             if self.on_demand().is_transferring(term) {
                 return self.repeat_transfer().await;
             }
@@ -213,7 +217,7 @@ impl Sleeper {
     async fn repeat_transfer(&self) {
         let Instance { consensus, identity, .. } = &*self.instance;
         for turn in 0_usize.. {
-            runtime::sleep(self.election * 2).await;
+            self.patience().sleep(self.election * 2).await;
             let mut voters = consensus.membership().voters.pop().unwrap_or_default();
             voters.retain(|id| *id != identity.id && self.up_since(*id).is_some());
             if let Some(successor) = voters.iter().cycle().nth(turn % voters.len().max(1)) {
@@ -240,7 +244,7 @@ impl Sleeper {
                 continue;
             }
             let is_down = self.liveness.changes.until(|| self.up_since(leader).is_none().then_some(()));
-            if runtime::timeout(self.election, is_down).await.is_ok() || has_heard() {
+            if self.instance.peers.in_time(leader, self.election, is_down).await.is_ok() || has_heard() {
                 continue;
             }
             confirmed = Some(self.doubt(leader, term).await);
@@ -254,9 +258,9 @@ impl Sleeper {
         loop {
             let asked = Instant::now();
             let endpoint = peers.endpoint_of(leader, &consensus.membership());
-            let answer =
-                runtime::timeout(self.election, endpoint.read_index(peers.route(leader), Confirm::Lease))
-                    .await;
+            let answer = peers
+                .in_time(leader, self.election, endpoint.read_index(peers.route(leader), Confirm::Lease))
+                .await;
             if matches!(answer, Ok(Ok(_))) || leader_contact.has_followed_since(term, begun) {
                 return asked;
             }
@@ -274,7 +278,7 @@ impl Sleeper {
         let goes_first = |id: &&RaftId| self.up_since(**id).is_some() && order(id) < order(&identity.id);
         let rank =
             consensus.membership().voters.last().map_or(0, |voters| voters.iter().filter(goes_first).count());
-        runtime::sleep(self.election * rank as u32).await;
+        self.patience().sleep(self.election * rank as u32).await;
         while self.up_since(leader).is_none() {
             crate::sometimes!("a sleeping group elects a leader after a node has failed");
             self.campaign().await;
@@ -290,20 +294,20 @@ impl Sleeper {
         if may_win {
             let end = self.take_turn().await;
             consensus.set_ticks(true);
-            runtime::sleep(Instant::now().until(end)).await;
+            self.patience().sleep_until(end).await;
             return self.end_turn();
         }
         // An attempt that probably fails must not take the turn of one that can succeed.
         self.end_turn();
         consensus.set_ticks(stands);
         match stands {
-            true => runtime::sleep(self.election).await,
+            true => self.patience().sleep(self.election).await,
             false => self.sleep(news).await,
         }
     }
 
     /// Waits for a turn to stand for election, unless this replica has one. Returns its end. A turn is as long as the timeout of a vote.
-    async fn take_turn(&self) -> Instant {
+    async fn take_turn(&self) -> Reading {
         if let Some((_, end)) = *lock(&self.turn) {
             return end;
         }
@@ -318,7 +322,7 @@ impl Sleeper {
             .acquire_many_owned(permits)
             .await
             .expect("nobody closes the semaphore");
-        lock(&self.turn).insert((permit, Instant::now() + self.election / 2)).1
+        lock(&self.turn).insert((permit, self.patience().now() + self.election / 2)).1
     }
 
     /// Stops the election timer, and lets another replica of this node stand.

@@ -170,6 +170,7 @@ impl Instance {
 
     /// Waits until the replica has applied everything that its group had committed before this call.
     pub(crate) async fn catch_up(&self, timeout: Duration) -> Result<(), String> {
+        let timeout = self.peers.patience().stretch(timeout);
         let caught_up = async {
             let raft_index = self.reads.read_index(Instant::now() + timeout).await?;
             self.replica.wait_applied(raft_index).await;

@@ -24,7 +24,8 @@ pub struct Options {
     /// records. A leader may keep more: see [`Options::catch_up_bytes`].
     pub keep_bytes: u64,
     /// A leader keeps the entries that a follower still needs, if this follower is slow or has just received a snapshot. If these entries
-    /// have more than this many bytes, the leader purges them, and sends the follower a snapshot.
+    /// have more than this many bytes, the leader purges them, and sends the follower a snapshot. With a budget for the log, all named
+    /// groups share this limit.
     pub catch_up_bytes: u64,
     /// The rate at which this node sends the snapshots of its further groups, all together. Values below 1 MiB count as 1 MiB.
     pub move_bytes_per_second: u64,
@@ -42,11 +43,12 @@ pub struct Options {
     pub audit_states_every: Option<u64>,
     /// Identifies the program. Only nodes with the same value can outvote this one. `lovebird::NodeBuilder` takes it from the executable.
     pub build: u64,
-    /// Interval of the leader's heartbeats. Must be longer than two round trips between any two nodes. Otherwise an answer may arrive after
-    /// the next heartbeat, and the leader ignores such an answer.
+    /// Interval of the leader's heartbeats. Keep it at a fifth of the election timeout or more: an answer must arrive within it, and
+    /// it grows only together with that timeout.
     pub heartbeat: Duration,
     /// Election timeout. If a follower hears nothing from the leader, it stands for election. It first waits for a random time between one
-    /// and a half and two election timeouts. Should be several heartbeat intervals.
+    /// and a half and two election timeouts. Should be several heartbeat intervals. While a disk, a link or the processor is slow, the
+    /// node makes this and its other timeouts up to 64 times as long. A lease does not grow.
     ///
     /// A leader's lease lasts one election timeout. A node may have granted such a lease before it was restarted. So a restarted node
     /// neither votes nor stands for election until that lease has ended. If the whole cluster restarts, its former leader can be elected at

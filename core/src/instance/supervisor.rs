@@ -138,7 +138,7 @@ impl Supervisor {
                 }
                 // After three election timeouts there should be a new leader, and a leader contacts every member. This node has heard from
                 // no leader, so it may have been removed.
-                _ if is_first && leader_contact.silence() > self.election * 3 => {
+                _ if is_first && leader_contact.silence() > peers.patience().stretch(self.election * 3) => {
                     if let Some(removal) = formation.removal(consensus, peers, was_member).await {
                         crate::sometimes!("a node finds out that it was removed");
                         return stop.set(Stopped::Removed(removal));
@@ -156,7 +156,7 @@ impl Supervisor {
                 }
                 progress.at = Instant::now();
             } else {
-                let _ = runtime::timeout(self.election, watch.changed()).await;
+                let _ = peers.patience().timeout(self.election, watch.changed()).await;
             }
             if watch.has_ended() || consensus.fatal().is_some() {
                 return;
@@ -181,7 +181,7 @@ impl Supervisor {
             .stuck_since(self.instance.consensus.leadership().term)
             .map_or(progress.at, |since| since.min(progress.at));
         let usual = if replica.is_cloning() { CLONE_ELECTION_TIMEOUTS } else { STUCK_ELECTION_TIMEOUTS };
-        since.until(now) > self.election * usual * progress.tolerance
+        since.until(now) > self.instance.peers.patience().stretch(self.election * usual * progress.tolerance)
     }
 
     /// If another node still applies entries, hands over leadership to that node. If a command blocks all nodes, another leader would not

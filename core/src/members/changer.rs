@@ -74,6 +74,11 @@ impl Drop for ChangePermit<'_> {
 type ProgressSender = mpsc::Sender<TransportResult<ChangeReply>>;
 
 impl Changer {
+    /// The present election timeout.
+    pub(super) fn election(&self) -> Duration {
+        self.peers.patience().stretch(self.election)
+    }
+
     /// If this node leads, carries out the change. Otherwise forwards the request to the leader.
     pub(crate) async fn serve(self: &Arc<Self>, request: ChangeRequest) -> Replies<ChangeReply> {
         let refused = |refusal| stream::iter([Ok(to_reply(refusal))]).boxed();
@@ -106,7 +111,7 @@ impl Changer {
         let endpoint = self.peers.endpoint_of(leader, &membership);
         let forwarded =
             endpoint.change(ChangeRequest { forwarded: true, incarnation: leader.incarnation, ..request });
-        match runtime::timeout(REPLY_TIMEOUT, forwarded).await {
+        match self.peers.patience().timeout(REPLY_TIMEOUT, forwarded).await {
             Ok(Ok(replies)) => replies,
             Ok(Err(error)) => {
                 self.peers.report_failure(leader);
@@ -300,7 +305,7 @@ impl Changer {
         };
         let endpoint = self.peers.endpoint_at(node, address);
         let asked = endpoint.hello(self.peers.hello());
-        let hello = match runtime::timeout(REPLY_TIMEOUT, asked).await {
+        let hello = match self.peers.patience().timeout(REPLY_TIMEOUT, asked).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(TransportError::Denied(reason))) => return Err(Refusal::permanent(reason)),
             Ok(Err(error)) => {
@@ -372,7 +377,7 @@ impl Changer {
     /// Waits until a learner holds the log.
     async fn catch_up(&self, learner: RaftId, progress: &ProgressSender) -> Result<(), Refusal> {
         let begun = Instant::now();
-        let mut rounds = Rounds::new(self.election);
+        let mut rounds = Rounds::new(self.election());
         let (mut reported_at, mut reported_done) = (begun, None);
         loop {
             let now = self.consensus.leadership();

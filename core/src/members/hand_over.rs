@@ -89,6 +89,11 @@ pub(crate) struct HandOver {
 }
 
 impl HandOver {
+    /// The present election timeout.
+    fn election(&self) -> Duration {
+        self.peers.patience().stretch(self.election)
+    }
+
     /// If this node leads, hands over leadership. Otherwise forwards the request to the leader.
     pub(crate) async fn serve(&self, request: HandOverRequest) -> HandOverReply {
         match self.try_serve(request).await {
@@ -99,7 +104,12 @@ impl HandOver {
 
     /// Asks a majority whether this node still leads. A leader that was cut off may have been replaced without knowing it.
     pub(super) async fn confirm_leadership(&self) -> Result<(), Refusal> {
-        match runtime::timeout(self.election * 2, self.consensus.read_index(Confirm::Quorum)).await {
+        match self
+            .peers
+            .patience()
+            .timeout(self.election * 2, self.consensus.read_index(Confirm::Quorum))
+            .await
+        {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Refusal::temporary("no majority of the voters answers the leader")),
         }
@@ -163,7 +173,7 @@ impl HandOver {
 
     /// Hands over to the best of `successors`. If `successors` is `None`, chooses among all voters. Waits until the new leader leads.
     pub(crate) async fn run(&self, successors: Option<BTreeSet<RaftId>>) -> Result<RaftId, Refusal> {
-        self.run_within(successors, self.election * 4).await
+        self.run_within(successors, self.election() * 4).await
     }
 
     /// Like [`HandOver::run`], but with shorter timeouts. Used when a node shuts down. A longer wait is not worth it: even without a
@@ -198,7 +208,7 @@ impl HandOver {
         let holding = self.pause.pause();
         // If the successor has not caught up after half an election timeout, the transfer begins anyway. openraft then waits a little
         // longer for the successor.
-        self.wait_for(successor, 0, self.election / 2).await;
+        self.wait_for(successor, 0, self.election() / 2).await;
         // Only an election ends a transfer. If the successor was removed meanwhile, perhaps no other voter is left to start one. A removal
         // takes two steps, and no step begins during the pause. So a node that passes this check still votes when the transfer begins.
         let (_, membership) = self.consensus.membership_now().await.map_err(Refusal::permanent)?;
@@ -284,7 +294,7 @@ impl HandOver {
         let present = voters.iter().filter_map(|id| {
             let replication = self.consensus.replication(*id)?;
             let silent = Duration::from_millis(replication.silent_ms?);
-            (silent < self.election).then_some((replication.matched, *id))
+            (silent < self.election()).then_some((replication.matched, *id))
         });
         let present = present.collect();
         (voters, present)
@@ -300,7 +310,7 @@ impl HandOver {
     /// timeout. Returns `false` after the timeout, or if this node no longer leads.
     async fn wait_applying(&self, id: RaftId, timeout: Duration) -> bool {
         let begun = Instant::now();
-        let mut rounds = Rounds::new(self.election / 2);
+        let mut rounds = Rounds::new(self.election() / 2);
         loop {
             let last = Some(self.log.state().last_index);
             let matched = self.applied(id).await;

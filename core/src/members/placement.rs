@@ -90,7 +90,7 @@ impl Changer {
     /// Waits until new replicas have applied everything that this leader has applied now. A replica that holds the log may still fail
     /// to apply it. As a voter, it could then take the group's majority away.
     async fn until_applied_by(&self, replicas: &[RaftId], now: &Membership) -> Result<(), Refusal> {
-        let (target, deadline) = (self.replica.applied_index(), Instant::now() + self.election * 4);
+        let (target, deadline) = (self.replica.applied_index(), Instant::now() + self.election() * 4);
         for id in replicas {
             while self
                 .peers

@@ -43,7 +43,7 @@ impl Changer {
                 return Ok(());
             }
             // A new leader has not heard from the other members yet. So the leader waits a while before it refuses the change.
-            if begun.until(Instant::now()) > self.election * 2 {
+            if begun.until(Instant::now()) > self.election() * 2 {
                 crate::sometimes!("a change that would leave no majority is refused");
                 let voters: Vec<u64> = goal.voters.iter().map(|id| id.node).collect();
                 return Err(Refusal::temporary(format!(
@@ -79,7 +79,7 @@ impl Changer {
     /// Whether a member has answered this leader's appends lately.
     fn follows(&self, id: RaftId) -> bool {
         let silence = self.consensus.replication(id).and_then(|replication| replication.silent_ms);
-        id == self.peers.local() || silence.is_some_and(|ms| Duration::from_millis(ms) < self.election * 2)
+        id == self.peers.local() || silence.is_some_and(|ms| Duration::from_millis(ms) < self.election() * 2)
     }
 
     async fn not_answering(&self, members: &[RaftId], now: &Membership) -> Vec<RaftId> {

@@ -11,7 +11,7 @@ use super::changer::Changer;
 use crate::format::identity::Membership;
 use crate::format::versions::{Versions, unsupported_reason};
 use crate::planted::{self, Bug};
-use crate::ports::runtime::{self, lock};
+use crate::ports::runtime::lock;
 use crate::ports::transport::{Confirm, Role};
 use crate::raft::Refusal;
 
@@ -120,7 +120,7 @@ impl Changer {
         let ended = async { while watch.changed().await && watch.now() == before {} };
         tokio::select! {
             biased;
-            answer = runtime::timeout(ENTRY_TIMEOUT, answer) => match answer {
+            answer = self.peers.patience().timeout(ENTRY_TIMEOUT, answer) => match answer {
                 Ok(Ok(result)) => result.map_err(Refusal::permanent),
                 _ => Err(Refusal::unknown("no majority has stored the version entry in time")),
             },

@@ -98,6 +98,7 @@ mod tests {
                 silences: [(2, Duration::ZERO)].into(),
                 silence_max: Duration::from_secs(1),
                 longest_sync: Duration::ZERO,
+                slowness: None,
                 free_disk_bytes: None,
                 snapshot_fails: false,
                 clock_ahead_ms: 0,

@@ -20,6 +20,10 @@ pub(crate) struct Load {
     pub(crate) further_queued_commands: AtomicU64,
     /// The start times of the writes that are not durable yet, oldest first.
     unsynced: Mutex<VecDeque<Instant>>,
+    /// The length and the start of the longest write since [`Load::take_longest_sync`].
+    longest_sync: Mutex<Option<(Duration, Instant)>>,
+    /// How long a write takes at present, as the node tells the others.
+    pub(crate) disk_delay: Mutex<Duration>,
 }
 
 /// A write that waits for the disk until this value is dropped. So a group that ends leaves no write behind.
@@ -42,6 +46,8 @@ impl Load {
             in_flight_commands: AtomicU64::new(0),
             further_queued_commands: AtomicU64::new(0),
             unsynced: Mutex::default(),
+            longest_sync: Mutex::default(),
+            disk_delay: Mutex::default(),
         }
     }
 
@@ -52,6 +58,11 @@ impl Load {
         Unsynced(self.clone(), now)
     }
 
+    /// The start and the length of the longest write that has become durable since the last call.
+    pub(crate) fn take_longest_sync(&self) -> Option<(Instant, Duration)> {
+        lock(&self.longest_sync).take().map(|(length, begun)| (begun, length))
+    }
+
     /// Age of the oldest write that is not durable yet. A disk that hangs shows only here.
     pub(crate) fn sync_wait(&self, now: Instant) -> Duration {
         lock(&self.unsynced).front().map_or(Duration::ZERO, |began| began.until(now))
@@ -60,7 +71,10 @@ impl Load {
 
 impl Unsynced {
     pub(crate) fn end(self) {
-        self.0.syncs.record(self.1.until(Instant::now()));
+        let length = self.1.until(Instant::now());
+        self.0.syncs.record(length);
+        let mut longest = lock(&self.0.longest_sync);
+        *longest = (*longest).max(Some((length, self.1)));
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) const SYNC_SECONDS: Metric =
     Metric("lovebird_sync_seconds", "Time until new log entries are durable");
 pub(crate) const SYNC_WAIT_SECONDS: Metric =
     Metric("lovebird_sync_wait_seconds", "Age of the oldest write that is not durable yet");
+pub(crate) const TIMEOUT_FACTOR: Metric =
+    Metric("lovebird_timeout_factor", "Timeouts are this many times as long as usual");
 pub(crate) const QUEUED_COMMANDS: Metric =
     Metric("lovebird_queued_commands", "Commands that wait to be proposed or forwarded");
 pub(crate) const APPLY_QUEUE_RECORDS: Metric =

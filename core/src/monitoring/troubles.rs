@@ -25,6 +25,7 @@ pub(crate) enum Trouble {
     CatchingUp,
     LostPeer(NodeId),
     SlowDisk,
+    SlowWorld,
     FullDisk,
     NoSnapshot,
     WrongClock,
@@ -35,7 +36,7 @@ impl Trouble {
     /// A trouble counts only after it has lasted this long. So a normal start or election causes no warning.
     pub(super) fn begins_after(self) -> Duration {
         match self {
-            Trouble::NoLeader | Trouble::CatchingUp => Duration::from_secs(3),
+            Trouble::NoLeader | Trouble::CatchingUp | Trouble::SlowWorld => Duration::from_secs(3),
             Trouble::WrongClock => Duration::from_secs(1),
             _ => Duration::ZERO,
         }
@@ -44,7 +45,7 @@ impl Trouble {
     /// A trouble is over after it has been absent for this long.
     pub(super) fn ends_after(self) -> Duration {
         match self {
-            Trouble::SlowDisk => Duration::from_secs(5),
+            Trouble::SlowDisk | Trouble::SlowWorld => Duration::from_secs(5),
             _ => Duration::ZERO,
         }
     }
@@ -58,6 +59,8 @@ impl Trouble {
             Trouble::LostPeer(peer) if !sample.silences.contains_key(&peer) => return None,
             Trouble::LostPeer(peer) => format!("regained contact with node {peer}"),
             Trouble::SlowDisk => "the disk is no longer slow".to_owned(),
+            Trouble::SlowWorld if sample.longest_sync >= SYNC_MAX => return None,
+            Trouble::SlowWorld => "the cluster is no longer slow".to_owned(),
             Trouble::FullDisk => "the disk has enough free space again".to_owned(),
             Trouble::NoSnapshot => "snapshots work again".to_owned(),
             Trouble::WrongClock => "the clock of this node agrees with log time again".to_owned(),
@@ -78,6 +81,8 @@ pub(crate) struct Sample {
     pub(crate) silence_max: Duration,
     /// The longest recent wait for the disk.
     pub(crate) longest_sync: Duration,
+    /// Says what else stretches the timeouts.
+    pub(crate) slowness: Option<String>,
     pub(crate) free_disk_bytes: Option<u64>,
     pub(crate) snapshot_fails: bool,
     pub(crate) clock_ahead_ms: i64,
@@ -111,6 +116,8 @@ impl Sample {
         if self.longest_sync >= SYNC_MAX {
             let ms = self.longest_sync.as_millis();
             add(Trouble::SlowDisk, &format!("the disk is slow: a write has waited for {ms} ms"));
+        } else if let Some(slowness) = &self.slowness {
+            add(Trouble::SlowWorld, slowness);
         }
         if let Some(free @ ..FREE_DISK_BYTES_MIN) = self.free_disk_bytes {
             let mib = free >> 20;
@@ -123,11 +130,16 @@ impl Sample {
             add(Trouble::NoSnapshot, "this node cannot take snapshots, so its log grows");
         }
         if self.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MS_MAX {
-            let direction = if self.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
+            let (direction, remedy) = match self.clock_ahead_ms > 0 {
+                true => ("ahead of", ". If they are right, run `lovebird correct-time`"),
+                false => ("behind", ""),
+            };
             let difference = format!("{:.1} s {direction}", self.clock_ahead_ms.unsigned_abs() as f64 / 1e3);
             add(
                 Trouble::WrongClock,
-                &format!("the clock of this node is {difference} log time: check the clocks of all nodes"),
+                &format!(
+                    "the clock of this node is {difference} log time: check the clocks of all nodes{remedy}"
+                ),
             );
         }
         if let Some(left @ ..CERTIFICATE_SECONDS_MIN) = self.certificate_seconds_left {

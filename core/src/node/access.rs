@@ -34,6 +34,10 @@ pub struct Extras {
     pub spare: Option<GroupDefinition>,
     /// Without this, the node cannot repair itself.
     pub repairs: Option<Repairs>,
+    /// Log time follows a jump of the wall clocks up to this length.
+    pub clock_jump_max: Duration,
+    /// The budget for the logs of all named groups. `None` takes the default.
+    pub log_bytes: Option<u64>,
 }
 
 /// A running replica on this node.

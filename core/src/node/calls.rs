@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 
+use super::clock_jumps;
 use super::handler::Handler;
 use super::mender::Mender;
 use super::permissions::Origin;
@@ -15,6 +16,7 @@ use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
+use crate::ports::runtime::lock;
 use crate::ports::transport::calls::{LogEnd, encode, unknown_call};
 use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
 
@@ -119,6 +121,22 @@ impl Handler {
             Some(groups) => groups.revive(group, &lost.into_iter().collect()).await,
             None => Err("group 0 can continue without a majority only through `lovebird rescue`".to_owned()),
         })
+    }
+
+    async fn disk_delay(&self, _: Route) -> TransportResult<u32> {
+        Ok(lock(&self.instance.replica.telemetry().load.disk_delay)
+            .as_millis()
+            .try_into()
+            .unwrap_or(u32::MAX))
+    }
+
+    async fn correct_time(&self, _: GroupId) -> TransportResult<Result<String, String>> {
+        self.running()?;
+        Ok(clock_jumps::correct_all(&self.instance, &self.groups).await)
+    }
+
+    async fn catch_up_time(&self, _: Route) -> TransportResult<Result<u64, String>> {
+        Ok(clock_jumps::catch_up(&self.instance, &self.groups, Duration::MAX).await)
     }
 
     fn feeds(&self) -> TransportResult<Arc<dyn Extension>> {

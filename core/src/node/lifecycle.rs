@@ -17,10 +17,12 @@ use futures_util::future::{BoxFuture, OptionFuture};
 
 use super::access::Extras;
 use super::clients::{OwnClients, local_client};
+use super::clock_jumps;
 use super::handler::Handler;
 use super::history::watch_subscribers;
 use super::mender::Mender;
 use super::monitor::Monitor;
+use super::pacer::Pacer;
 use super::router::Router;
 use super::scrub::Scrub;
 use super::{Options, Parts, receipts};
@@ -250,7 +252,7 @@ async fn open(
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
-    Extras { extension, spare, repairs }: Extras,
+    Extras { extension, spare, repairs, clock_jump_max, log_bytes }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
@@ -299,13 +301,14 @@ async fn open(
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
     let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);
     life.tasks.add(runtime::spawn(monitor.run()));
+    life.tasks.add(runtime::spawn(Pacer::new(first.clone(), &options).run()));
     let clients = Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client));
     let closing = clients.clone();
     life.watch(move |reason| closing.close(&reason));
     let mut node = UntypedNode { first, handler, clients, groups: None, life };
     // Open the directory. The other groups open after `join`, as the directory says.
     if let Some((hosting, stores)) = hosting.zip(stores) {
-        let parts = SharedParts::new(node.first.clone(), options, stores, metadata.clone(), mend);
+        let parts = SharedParts::new(node.first.clone(), options, log_bytes, stores, metadata.clone(), mend);
         let connect =
             |servers| local_client(Handler::new(servers, options.limits, states), ClientOptions::default());
         match Groups::open(parts, hosting, spare, transport, are_ready, connect).await {
@@ -315,6 +318,10 @@ async fn open(
                 return Err(error);
             }
         }
+    }
+    if !clock_jump_max.is_zero() {
+        let groups = node.groups.as_ref().map(Arc::downgrade).unwrap_or_default();
+        node.life.tasks.add(runtime::spawn(clock_jumps::follow(node.first.clone(), groups, clock_jump_max)));
     }
     node.watch_history(metadata, &options);
     node.watch_files(&mended.unwrap_or_default());

@@ -7,6 +7,8 @@
 mod lifecycle;
 mod clients;
 mod monitor;
+mod pacer;
+mod clock_jumps;
 mod mender;
 mod scrub;
 mod receipts;

@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// The timings in a report cover this time.
 const TIMINGS_WINDOW: Duration = Duration::from_secs(1);
 
-/// A ready node has applied everything that the leader held this long ago.
+/// A ready node has applied everything that the leader held this long ago. A slow world adds to it.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
 /// If a sample is this late, the process was paused or overloaded.
@@ -45,8 +45,7 @@ pub(super) struct Monitor {
     groups_are_ready: Arc<AtomicBool>,
     telemetry: Arc<Telemetry>,
     states: watch::Sender<NodeState>,
-    /// A peer or a leader is lost after this silence.
-    silence_max: Duration,
+    election: Duration,
     began: Instant,
     journal: Journal,
     /// Recent samples of the leader's last raft index, oldest first.
@@ -75,7 +74,7 @@ impl Monitor {
             budgets,
             groups_are_ready,
             states,
-            silence_max: election * 2,
+            election,
             began: Instant::now(),
             journal: Journal::default(),
             targets: VecDeque::new(),
@@ -103,6 +102,11 @@ impl Monitor {
                 self.announce_pause(delay);
             }
         }
+    }
+
+    /// A peer or a leader is lost after this silence.
+    fn silence_max(&self) -> Duration {
+        self.instance.peers.patience().stretch(self.election * 2)
     }
 
     fn announce_pause(&mut self, pause: Duration) {
@@ -133,8 +137,9 @@ impl Monitor {
             health,
             is_member: status.members.iter().any(|member| member.id == status.id),
             silences: self.sample_peers(&status, now),
-            silence_max: self.silence_max,
+            silence_max: self.silence_max(),
             longest_sync: Duration::from_micros(measurements.sync.longest_us),
+            slowness: lock(&self.instance.peers.pace.warning).clone(),
             free_disk_bytes: measurements.free_disk_bytes,
             snapshot_fails: self.telemetry.snapshot_fails.load(Ordering::Relaxed),
             clock_ahead_ms: status.clock.and_then(|clock| clock.ahead_ms()).unwrap_or(0),
@@ -157,10 +162,10 @@ impl Monitor {
             return Health::Stopped;
         }
         let target = match status.role {
-            Role::Leader if consensus.has_majority(identity.id, self.silence_max) => log.state().last,
+            Role::Leader if consensus.has_majority(identity.id, self.silence_max()) => log.state().last,
             Role::Leader | Role::Candidate => None,
             Role::Follower | Role::Learner => {
-                status.leader.and(leader_contact.target(status.term, self.silence_max))
+                status.leader.and(leader_contact.target(status.term, self.silence_max()))
             }
         };
         let Some(target) = target.map(|entry| entry.raft_index) else {
@@ -168,7 +173,8 @@ impl Monitor {
             return Health::NoLeader;
         };
         // A new leader may have a shorter log. And after a pause, the old targets say nothing.
-        self.targets.retain(|(at, earlier)| at.until(now) <= LAG_MAX && *earlier <= target);
+        let lag_max = LAG_MAX.max(self.silence_max() - self.election * 2);
+        self.targets.retain(|(at, earlier)| at.until(now) <= lag_max && *earlier <= target);
         self.targets.push_back((now, target));
         let applied = replica.position().last.map(|entry| entry.raft_index);
         // A node that replaces its disk has no vote yet. A rolling restart must wait for it.
@@ -230,7 +236,8 @@ impl Monitor {
             let (since, last_then) = *self.peers.entry(member.id).or_insert((now, status.last));
             let expected = since.until(now);
             // Until a peer has answered this leader, its lag counts only the records since its first sample.
-            let is_known = progress.held > 0 || (progress.silent_ms.is_some() && expected > self.silence_max);
+            let is_known =
+                progress.held > 0 || (progress.silent_ms.is_some() && expected > self.silence_max());
             let held = if is_known { progress.held } else { last_then };
             let silence = progress.silent_ms.map_or(expected, Duration::from_millis);
             let peer = (silence, status.last.saturating_sub(held));
@@ -263,6 +270,7 @@ impl Monitor {
             (metrics::HISTORY_BYTES, status.history.map(|history| history.bytes)),
             (metrics::DISK_FREE_BYTES, measurements.free_disk_bytes),
             (metrics::SNAPSHOT_BYTES, Some(self.telemetry.snapshot_bytes.load(Ordering::Relaxed))),
+            (metrics::TIMEOUT_FACTOR, Some(self.instance.peers.patience().factor().into())),
             (metrics::SESSIONS, self.instance.replica.session_count()),
             (metrics::HELD_BYTES, Some(self.budgets[0].held() as u64)),
             (metrics::CERTIFICATE_EXPIRY, self.instance.peers.certificate_expiry_s()),

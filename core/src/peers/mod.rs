@@ -10,13 +10,15 @@
 //! if the member answers only there ([`Peers::look_for`]).
 //!
 //! [`cluster`] checks whether another node belongs to this cluster. [`metadata`] holds the facts that this node stores outside its log.
-//! [`liveness`] says which nodes run. [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
+//! [`liveness`] says which nodes run, and [`pace`] how long to wait for them.
+//! [`shares`] and [`pipeline`] hold the limits that the groups of a name have in common.
 //!
 //! The memberships of a node's further groups contain no addresses. These groups use the addresses and connections of the first group.
 
 pub(crate) mod cluster;
 pub(crate) mod liveness;
 pub(crate) mod metadata;
+pub(crate) mod pace;
 pub(crate) mod pipeline;
 pub(crate) mod shares;
 
@@ -29,10 +31,11 @@ use crate::format::identity::{GroupId, Identity, Membership, NodeId, RaftId};
 use crate::peers::cluster::Cluster;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
-use crate::peers::shares::{SendRate, Shares};
+use crate::peers::pace::Pace;
+use crate::peers::shares::{NodeShares, Shares};
 use crate::ports::metadata_store::Run;
 use crate::ports::runtime;
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{Elapsed, Patience, lock};
 use crate::ports::transport::{Endpoint, Hello, HelloReply, Route, SnapshotProgress, Status, Transport};
 use crate::service::Model;
 
@@ -53,6 +56,7 @@ pub(crate) struct Peers {
     /// `None` in the node's first group.
     shared: Option<Shared>,
     shares: Arc<Shares>,
+    pub(crate) pace: Arc<Pace>,
 }
 
 /// The things that a further group shares with the rest of its node.
@@ -104,7 +108,8 @@ impl Peers {
             book,
             endpoints,
             shared: None,
-            shares: Arc::new(Shares::new(Arc::new(SendRate::new(u64::MAX)))),
+            shares: NodeShares::new(u64::MAX).of_lone_group(),
+            pace: Arc::default(),
         }
     }
 
@@ -119,7 +124,27 @@ impl Peers {
         let (transport, cluster, metadata) =
             (self.transport.clone(), self.cluster.clone(), self.metadata.clone());
         let peers = Peers::new(transport, group, identity, cluster, metadata, BTreeMap::new(), Vec::new());
-        Peers { shared: Some(Shared { first: self.clone(), liveness }), shares, ..peers }
+        Peers {
+            shared: Some(Shared { first: self.clone(), liveness }),
+            shares,
+            pace: self.pace.clone(),
+            ..peers
+        }
+    }
+
+    /// The clock for timeouts that wait for a majority.
+    pub(crate) fn patience(&self) -> &Arc<Patience> {
+        &self.pace.patience
+    }
+
+    /// Waits for a member's answer. The timeout is `usual` if the link and the cluster are fast.
+    pub(crate) async fn in_time<F: Future>(
+        &self,
+        id: RaftId,
+        usual: Duration,
+        answer: F,
+    ) -> Result<F::Output, Elapsed> {
+        self.pace.link(id.node).patience.timeout(usual, answer).await
     }
 
     pub(crate) fn shares(&self) -> &Shares {
@@ -288,7 +313,7 @@ impl Peers {
         timeout: Duration,
     ) -> Option<Status> {
         let endpoint = self.known_endpoint(id, membership)?;
-        let status = runtime::timeout(timeout, endpoint.status(self.group)).await.ok()?.ok()?;
+        let status = self.in_time(id, timeout, endpoint.status(self.group)).await.ok()?.ok()?;
         let is_ours = match self.shared {
             None => !self.cluster.excludes(status.cluster.id, status.cluster.key),
             // A further group shows its own key instead of the cluster's.
@@ -318,7 +343,7 @@ impl Peers {
         id: RaftId,
         timeout: Duration,
     ) -> Option<HelloReply> {
-        let answer = runtime::timeout(timeout, endpoint.hello(self.hello())).await.ok()?.ok()?;
+        let answer = self.in_time(id, timeout, endpoint.hello(self.hello())).await.ok()?.ok()?;
         (answer.id == id
             && answer.group == self.group
             && !self.cluster.excludes(answer.cluster, answer.cluster_key))

@@ -10,8 +10,9 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::format::identity::NodeId;
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, lock};
 
@@ -21,25 +22,46 @@ const SNAPSHOTS_AT_ONCE: usize = 4;
 /// A snapshot gives up its turn after this time, and continues beside the others. So a stuck group cannot stop the snapshots of the rest.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
+/// Number of snapshots that a node sends to one other node at the same time. Each needs a file on both nodes, and 4 MiB. One name gets
+/// half of them.
+const TRANSFERS_AT_ONCE: usize = 8;
+
+/// The turns to send snapshots. Each receiver has its own, so a slow one holds up no other.
+#[derive(Debug, Default)]
+struct TransferTurns<const COUNT: usize>(Mutex<BTreeMap<NodeId, Arc<Semaphore>>>);
+
+impl<const COUNT: usize> TransferTurns<COUNT> {
+    async fn take(&self, receiver: NodeId) -> OwnedSemaphorePermit {
+        let turns = lock(&self.0).entry(receiver).or_insert_with(|| Arc::new(Semaphore::new(COUNT))).clone();
+        turns.acquire_owned().await.expect("nobody closes the semaphore")
+    }
+}
+
 /// The [`Shares`] of all names on one node.
 #[derive(Debug)]
 pub(crate) struct NodeShares {
     rate: Arc<SendRate>,
+    transfers: Arc<TransferTurns<TRANSFERS_AT_ONCE>>,
     names: Mutex<BTreeMap<String, Arc<Shares>>>,
 }
 
 impl NodeShares {
     pub(crate) fn new(sent_bytes_per_second: u64) -> Self {
-        NodeShares { rate: Arc::new(SendRate::new(sent_bytes_per_second)), names: Mutex::default() }
+        NodeShares {
+            rate: Arc::new(SendRate::new(sent_bytes_per_second)),
+            transfers: Arc::default(),
+            names: Mutex::default(),
+        }
     }
 
     pub(crate) fn of_name(&self, name: &str) -> Arc<Shares> {
-        lock(&self.names).entry(name.to_owned()).or_insert_with(|| self.of_lone_group()).clone()
+        let new = || Arc::new(Shares::new(self.rate.clone(), self.transfers.clone()));
+        lock(&self.names).entry(name.to_owned()).or_insert_with(new).clone()
     }
 
     /// For a group that has no name. It shares only the node's rate.
     pub(crate) fn of_lone_group(&self) -> Arc<Shares> {
-        Arc::new(Shares::new(self.rate.clone()))
+        Arc::new(Shares::new(self.rate.clone(), Arc::default()))
     }
 }
 
@@ -50,13 +72,22 @@ pub(crate) struct Shares {
     snapshot_turns: Semaphore,
     /// Only one piece of a name waits for the node's rate. So the names take turns, however many transfers each has.
     send_turn: Semaphore,
+    transfers: TransferTurns<{ TRANSFERS_AT_ONCE / 2 }>,
+    transfers_of_node: Arc<TransferTurns<TRANSFERS_AT_ONCE>>,
     rate: Arc<SendRate>,
 }
 
 impl Shares {
-    pub(crate) fn new(rate: Arc<SendRate>) -> Self {
+    fn new(rate: Arc<SendRate>, transfers_of_node: Arc<TransferTurns<TRANSFERS_AT_ONCE>>) -> Self {
         let (snapshot_turns, send_turn) = (Semaphore::new(SNAPSHOTS_AT_ONCE), Semaphore::new(1));
-        Shares { busy_groups: BusyGroups::default(), snapshot_turns, send_turn, rate }
+        Shares {
+            busy_groups: BusyGroups::default(),
+            snapshot_turns,
+            send_turn,
+            transfers: TransferTurns::default(),
+            transfers_of_node,
+            rate,
+        }
     }
 
     /// Waits for a turn, and then runs `snapshot`.
@@ -68,6 +99,11 @@ impl Shares {
         }
         drop(turn);
         snapshot.await
+    }
+
+    /// Waits for a turn to send a snapshot. Dropping the result ends the turn.
+    pub(crate) async fn transfer_turn(&self, receiver: NodeId) -> [OwnedSemaphorePermit; 2] {
+        [self.transfers.take(receiver).await, self.transfers_of_node.take(receiver).await]
     }
 
     /// Waits until this node may send a piece of a snapshot to another node.

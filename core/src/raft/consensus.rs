@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -27,6 +27,8 @@ use super::leadership::{Leadership, LeadershipWatch, leadership_of};
 use super::log::LogAdapter;
 use super::machine::{MachineAdapter, SnapshotHandle, to_raft_snapshot};
 use super::network::Network;
+use super::on_demand::Probes;
+use super::patient_runtime::on_clock;
 use super::reconcile::reconcile;
 use super::types::{
     Draft, LogEntry, MemberNode, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote,
@@ -40,7 +42,7 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::{LogStore, Vote};
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant, Signal};
+use crate::ports::runtime::{self, Instant, Patience, Signal};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
     AppendReply, AppendRequest, Replies, TransferRequest, TransportError, TransportResult, VoteReply,
@@ -89,8 +91,6 @@ impl ConsensusConfig {
             election_timeout_max: election,
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(planted::is(Bug::RestoreLeader)),
-            // This is the lowest value that openraft accepts: the length of the lease plus the longest election timeout.
-            quorum_loss_probe_interval: (!self.may_sleep).then_some(election * 2),
             enable_tick: !self.may_sleep,
             // Lovebird does not read these statistics. They would take 144 KiB in each group.
             log_stage_capacity: Some(1),
@@ -153,9 +153,11 @@ pub(crate) struct Consensus {
     former_lease: Option<FormerLease>,
     clock: Arc<LogClock>,
     pub(super) followers: Followers,
-    /// Duration of a leader's lease.
+    /// Duration of a leader's lease. It never grows: the leader cannot know how patient its followers are.
     pub(super) lease: Duration,
+    pub(super) patience: Arc<Patience>,
     pub(super) on_demand: Option<Arc<OnDemand>>,
+    pub(super) probes: Arc<Mutex<Probes>>,
 }
 
 impl Consensus {
@@ -177,12 +179,13 @@ impl Consensus {
         let mut log = LogAdapter::new(log, group, replica.telemetry().clone());
         log.failed_reads = Arc::new(FailedReads::new(scrub));
         machine.failed_reads = log.failed_reads.clone();
-        let (followers, lease) = (Followers::default(), config.election);
+        let (followers, lease, patience) = (Followers::default(), config.election, peers.patience().clone());
         let network =
             Network::new(peers, machine.clone(), clock.clone(), log.durable(), config, followers.clone());
         let on_demand = config.may_sleep.then(Arc::default);
         let config = Config { enable_elect: false, ..config.to_raft(cluster_name)? };
-        let raft = Raft::new(id, Arc::new(config), network, log, machine.clone()).await.map_err(|error| {
+        let starting = Raft::new(id, Arc::new(config), network, log, machine.clone());
+        let raft = on_clock(patience.clone(), Box::pin(starting)).await.map_err(|error| {
             tracing::debug!(%error, "consensus cannot start");
             let unknown = || {
                 io::Error::other(
@@ -191,7 +194,17 @@ impl Consensus {
             };
             StartError::Storage(machine.failed_reads.first().unwrap_or_else(unknown))
         })?;
-        Ok(Consensus { raft, machine, former_lease, clock, followers, lease, on_demand })
+        Ok(Consensus {
+            raft,
+            machine,
+            former_lease,
+            clock,
+            followers,
+            lease,
+            patience,
+            on_demand,
+            probes: Arc::default(),
+        })
     }
 
     /// From now on, a follower that needs a snapshot gets the oldest one that feeds hold.
@@ -425,7 +438,7 @@ impl Consensus {
             request.to,
             request.last.map(to_log_id),
         );
-        match self.raft.handle_transfer_leader(request).await {
+        match on_clock(self.patience.clone(), self.raft.handle_transfer_leader(request)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(TransportError::Refused(error.to_string())),
             Err(fatal) => Err(stopped(fatal)),

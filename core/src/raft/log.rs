@@ -35,6 +35,9 @@ use crate::ports::runtime::trace::{self, Point};
 /// throughput. Even a follower with a slow disk can store a message of this size and reply within a heartbeat interval.
 const MESSAGE_BYTES: usize = 2 << 20;
 
+/// A smaller body is copied before it enters the log's cache. Otherwise it would keep the whole buffer in which it has arrived.
+const SHARED_BYTES_MIN: usize = 4 << 10;
+
 /// Pause before a leader reads a damaged entry again.
 const REPAIR_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 
@@ -247,6 +250,9 @@ impl RaftLogStorage<Types> for LogAdapter {
             .map(|entry| {
                 let mut entry = entry.into_entry();
                 entry.header.group = group;
+                if entry.body.len() < SHARED_BYTES_MIN {
+                    entry.body = bytes::Bytes::copy_from_slice(&entry.body);
+                }
                 entry
             })
             .collect();

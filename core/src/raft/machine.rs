@@ -9,6 +9,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 
 use super::failed_reads::FailedReads;
+use super::snapshots::closed;
 use super::types::{Types, to_log_id, to_raft_meta, to_stored_membership};
 use crate::format::entry::EntryId;
 use crate::history::History;
@@ -17,7 +18,7 @@ use crate::ports::log_store::LogStore;
 use crate::ports::medium::ADVICE;
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
-use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, SnapshotStore};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotId, SnapshotMeta, SnapshotStore};
 use crate::replica::{CommittedEntry, Replica};
 
 /// Maximum number of entries that the adapter passes to the replica at a time.
@@ -59,6 +60,12 @@ impl MachineAdapter {
     /// lost once all disks had been replaced, or all replicas had moved.
     fn held(&self) -> Option<EntryId> {
         self.history.get()?.retention.held()?.last.filter(|last| *lock(&self.damaged) != Some(*last))
+    }
+
+    /// Opens a snapshot that openraft has chosen for a follower.
+    pub(super) async fn reopen(&self, id: SnapshotId) -> io::Result<SnapshotHandle> {
+        let snapshots = self.snapshots.clone();
+        runtime::blocking(move || closed::reopen(&*snapshots, id)).await
     }
 
     /// Checks the newest snapshot, and replaces it with a new one if the file is damaged. Called when a reader or a follower could not use
@@ -203,13 +210,19 @@ impl RaftStateMachine<Types> for MachineAdapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotHandle>>, io::Error> {
-        let (snapshots, held) = (self.snapshots.clone(), self.held());
-        let open = move || match held.and_then(|last| snapshots.open(last).ok()) {
-            Some(held) => Ok(Some(held)),
-            None => snapshots.latest(),
+        let (snapshots, held, is_for_sending) =
+            (self.snapshots.clone(), self.held(), self.history.get().is_some());
+        let open = move || {
+            let file = match held.and_then(|last| snapshots.open(last).ok()) {
+                None => snapshots.latest()?,
+                held => held,
+            };
+            io::Result::Ok(
+                file.map(|file| if is_for_sending { closed::close(snapshots, &*file) } else { file }),
+            )
         };
         let mut file = runtime::blocking(open).await;
-        if file.is_err() && self.history.get().is_some() {
+        if file.is_err() && is_for_sending {
             file = self.write_snapshot().await.map(Some);
         }
         Ok(file.inspect_err(|error| self.failed_reads.note(error))?.map(to_raft_snapshot))

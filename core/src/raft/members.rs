@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use openraft::ChangeMembers;
-use openraft::async_runtime::{Instant, WatchReceiver};
+use openraft::async_runtime::WatchReceiver;
 use openraft::entry::RaftPayload;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
@@ -102,8 +102,9 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref()?.get(&id)?.map(|id| id.index);
         let heard = metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
-        let silent_ms =
-            heard.map(|at| u64::try_from(at.into_inner().elapsed().as_millis()).unwrap_or(u64::MAX));
+        let by_own_clock = self.followers.get(id).silence(metrics.current_term);
+        let silence = heard.map(|at| by_own_clock.unwrap_or_else(|| at.into_inner().age(&self.patience)));
+        let silent_ms = silence.map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX));
         Some(Replication { matched, silent_ms })
     }
 

@@ -13,9 +13,10 @@
 //!   leads again in the *same* term. Then it could write two different entries with the same raft index.
 //! - A restarted voter respects the lease that it gave to its leader ([`leadership::former_lease`]). Otherwise a lease read could miss a
 //!   write that another leader had acknowledged.
-//! - `quorum_loss_probe_interval` is on. Otherwise a leader that can send but not receive would prevent elections for ever.
+//! - `quorum_loss_probe_interval` is off, because it would keep a leader mute whose answers are only late. `on_demand::Probes` replaces it.
 //! - openraft's tick costs CPU even in an idle group. So the further groups of a node run without it ([`on_demand`]).
 //! - Every call and stream has its own timeout ([`network`]).
+//! - openraft's timeouts cannot change while it runs. In a slow world, we slow its clock down instead ([`patient_runtime`]).
 //! - openraft accepts every term. [`terms`] refuses impossible terms, both in messages and in replies.
 //! - A stream of appends may send the commit index of a later term with its own, earlier vote (openraft's issue 2245). The receiver could
 //!   then apply entries that the later leader has dropped. [`terms`] refuses each message that names an entry of a later term than its vote.
@@ -59,6 +60,7 @@
 //! - `openraft-rt-sim` has no stable version. The simulated runtime needs a watch channel in place of its `SimWatch`.
 
 mod types;
+mod patient_runtime;
 mod leadership;
 mod reconcile;
 mod failed_reads;

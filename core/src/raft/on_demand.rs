@@ -3,7 +3,7 @@
 //! The leader sends no regular heartbeats, so its lease ends when the group is quiet. openraft refuses proposals without a lease. So the
 //! leader renews the lease before the first proposal after a pause. This costs one round trip.
 //!
-//! openraft's `quorum_loss_probe_interval` is off in these groups, because it would hold that renewal back. [`Probes`] replaces it.
+//! [`Probes`] applies to the first group, too.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use super::Consensus;
 use crate::format::entry::EntryId;
 use crate::format::identity::RaftId;
 use crate::planted::{self, Bug};
-use crate::ports::runtime::{self, Instant, Signal, lock};
+use crate::ports::runtime::{Instant, Signal, lock};
 use crate::ports::transport::{Confirm, Role};
 
 /// The state that a group needs to sleep and to wake.
@@ -31,7 +31,6 @@ pub(crate) struct OnDemand {
     heartbeats: AtomicU32,
     /// A term, and a time until which this leader's lease in that term needs no renewal.
     lease: Mutex<Option<(u64, Instant)>>,
-    probes: Mutex<Probes>,
     /// Number of [`Busy`] values without heartbeats.
     jobs: AtomicU32,
     /// Until this time, the group should not return to this node.
@@ -86,7 +85,7 @@ impl OnDemand {
 
 /// Mutes a leader whose heartbeats no majority answers. Otherwise a leader that can send but not receive would prevent elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Probes {
+pub(super) enum Probes {
     #[default]
     Answered,
     Since(Instant),
@@ -180,6 +179,11 @@ impl Consensus {
         }
     }
 
+    /// Stops or resumes the regular heartbeats of the first group, as [`Probes`] says. Call this once in each heartbeat interval.
+    pub(crate) fn mute_if_unanswered(&self) {
+        self.raft().runtime_config().heartbeat(self.may_probe());
+    }
+
     /// Starts or stops the election timer.
     pub(crate) fn set_ticks(&self, is_on: bool) {
         self.raft().runtime_config().tick(is_on);
@@ -192,18 +196,17 @@ impl Consensus {
 
     /// Whether this node may send heartbeats now.
     pub(super) fn may_probe(&self) -> bool {
-        let (Some(on_demand), now) = (self.on_demand(), Instant::now()) else { return true };
-        let leadership = self.leadership();
+        let (leadership, now) = (self.leadership(), Instant::now());
         if leadership.role != Role::Leader {
             return true;
         }
         let is_answered = |since| self.is_answered(leadership.term, |sent| sent >= since);
-        let mut probes = lock(&on_demand.probes);
-        if self.is_answered(leadership.term, |sent| sent.until(now) < self.lease) {
+        let (mut probes, timeout) = (lock(&self.probes), self.patience.stretch(self.lease));
+        if self.is_answered(leadership.term, |sent| sent.until(now) < timeout) {
             *probes = Probes::Answered;
             return true;
         }
-        probes.allow(now, self.lease, is_answered)
+        probes.allow(now, timeout, is_answered)
     }
 
     fn is_answered(&self, term: u64, counts: impl Fn(Instant) -> bool) -> bool {
@@ -223,11 +226,16 @@ impl Consensus {
         if self.is_answered(leadership.term, |sent| sent.until(now) < self.lease / 2) {
             return *lock(&on_demand.lease) = Some((leadership.term, now + self.lease / 4));
         }
+        let answered = self.raft().metrics().borrow_watched().last_quorum_acked;
+        let age = answered.map(|at| at.into_inner().age(&self.patience));
+        if self.patience.factor() > 1 && age.is_some_and(|age| age < self.lease / 2) {
+            return;
+        }
         // The answers to entries in flight renew the lease, too.
         let last = self.raft().metrics().borrow_watched().last_log_index;
         if last <= self.committed().map(|committed| committed.raft_index) {
             crate::sometimes!("a sleeping leader renews its lease");
-            let _ = runtime::timeout(self.lease, Box::pin(self.read_index(Confirm::Quorum))).await;
+            let _ = self.patience.timeout(self.lease, Box::pin(self.read_index(Confirm::Quorum))).await;
         }
     }
 }

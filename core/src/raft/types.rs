@@ -15,7 +15,6 @@ use crate::format::entry::{Entry, EntryId, EntryKind};
 use crate::format::identity::{Membership, RaftId};
 use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
-use crate::ports::runtime;
 use crate::ports::snapshot_store::SnapshotMeta;
 use crate::replica::AppliedEntry;
 
@@ -30,7 +29,7 @@ openraft::declare_raft_types!(
         LeaderId = LeaderId<u64, RaftId>,
         Payload = Draft,
         Entry = LogEntry,
-        AsyncRuntime = runtime::Raft,
+        AsyncRuntime = super::patient_runtime::PatientRuntime,
 );
 
 /// openraft's type for a membership, with the ids and addresses of this crate.

@@ -14,7 +14,7 @@ use crate::format::identity::{ClusterName, GroupId, Membership, NodeId, RaftId};
 use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::metadata_store::Need;
-use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::runtime::{Instant, lock};
 use crate::ports::transport::{
     Endpoint, HistoryReply, HistoryRequest, IfPurged, Question, Replies, Status, SubscribeReply,
     SubscribeRequest,
@@ -111,7 +111,7 @@ impl OtherLogs {
             let question = Question::Register { name: name.to_owned(), need, incarnation: id.incarnation };
             let request = HistoryRequest { cluster: ClusterName::default(), group: self.group, question };
             let endpoint = self.peers.endpoint_of(*id, membership);
-            let reply = runtime::timeout(REPLY_TIMEOUT, ask_node(&*endpoint, request, &|_| {})).await;
+            let reply = self.peers.in_time(*id, REPLY_TIMEOUT, ask_node(&*endpoint, request, &|_| {})).await;
             (!matches!(reply, Ok(Ok(HistoryReply::Registered(_))))).then_some(id.node)
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -154,6 +154,6 @@ impl OtherLogs {
             with_outputs: content == Content::Outputs,
             incarnation: node.id.incarnation,
         };
-        runtime::timeout(REPLY_TIMEOUT, node.endpoint.subscribe(request)).await.ok()?.ok()
+        self.peers.in_time(node.id, REPLY_TIMEOUT, node.endpoint.subscribe(request)).await.ok()?.ok()
     }
 }

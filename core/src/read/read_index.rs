@@ -17,7 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant};
+use crate::ports::runtime::{self, Instant, Patience};
 use crate::raft::{COMMITS_AWAITED_FOR, Consensus};
 use crate::replica::Replica;
 
@@ -56,8 +56,12 @@ impl ReadRounds {
     ///
     /// A node uses its election timeout as the `limit`. On a follower, a round needs at most three round trips over the network: one to
     /// the leader, one for the leader's current round, and one for its next round. An election timeout is always longer than that.
-    pub(crate) async fn run<F>(self: Arc<Self>, limit: Duration, ask: impl Fn() -> F + Send)
-    where
+    pub(crate) async fn run<F>(
+        self: Arc<Self>,
+        patience: Arc<Patience>,
+        limit: Duration,
+        ask: impl Fn() -> F + Send,
+    ) where
         F: Future<Output = Result<u64, String>> + Send,
     {
         loop {
@@ -67,7 +71,7 @@ impl ReadRounds {
             while !round.is_empty() {
                 crate::sometimes!(round.len() > 1, "several reads share a round");
                 trace::mark(Point::RoundBegun, 0);
-                let result = match runtime::timeout(limit, ask()).await {
+                let result = match patience.timeout(limit, ask()).await {
                     Ok(result) => result,
                     Err(_) => Err("no majority of the members answered in time".to_owned()),
                 };
@@ -136,7 +140,7 @@ mod tests {
             let reads = Arc::new(ReadRounds::default());
             let rounds = Arc::new(AtomicU64::new(0));
             let counter = rounds.clone();
-            let serving = tokio::spawn(reads.clone().run(MINUTE, move || {
+            let serving = tokio::spawn(reads.clone().run(Arc::default(), MINUTE, move || {
                 let round = counter.fetch_add(1, Ordering::SeqCst) + 1;
                 async move {
                     tokio::time::sleep(Duration::from_millis(20)).await;

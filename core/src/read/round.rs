@@ -222,7 +222,7 @@ impl RoundRunner {
     ) -> TransportResult<Replies<RoundReply>> {
         let endpoint = self.peers.endpoint_of(id, membership);
         let opening = endpoint.read_rounds(self.peers.route(id), requests);
-        runtime::timeout(self.open_timeout, opening).await.unwrap_or_else(|_| {
+        self.peers.patience().timeout(self.open_timeout, opening).await.unwrap_or_else(|_| {
             let (address, reason) = (format!("node {}", id.node), "it does not answer".to_owned());
             Err(TransportError::Unreachable { address, reason })
         })

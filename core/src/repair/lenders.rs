@@ -6,20 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId, Standing};
 use crate::peers::Peers;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
 use crate::ports::transport::{Endpoint, Hello, Role, Route, SnapshotPiece, Status, calls};
 
-/// Timeout for a question.
+/// Timeout for a question. [`gather`] waits longer for slow nodes.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Timeout for the first node that answers. This takes up to five round trips.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// Timeout for an entry, or for a piece of a snapshot.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Another node, whose replica of one group runs.
 pub(crate) struct Lender {
@@ -30,18 +33,15 @@ pub(crate) struct Lender {
 
 impl Lender {
     async fn ask(endpoint: Arc<dyn Endpoint>, group: GroupId, from: RaftId) -> Option<Lender> {
-        let asking = async {
-            // Only the first group shows the cluster's key.
-            let first = endpoint.status(0).await.ok()?;
-            let (cluster, cluster_key) = (first.cluster.id, first.cluster.key);
-            let status = if group == 0 { first } else { endpoint.status(group).await.ok()? };
-            // A replica that has stopped still shows its status, but does not answer this.
-            let hello =
-                Hello { cluster, cluster_key, from, group, model: status.cluster.model, ..Hello::default() };
-            let to = endpoint.hello(hello).await.ok()?.id;
-            Some((Route { cluster, cluster_key, group, from, to }, status))
-        };
-        let (route, status) = runtime::timeout(ANSWER_TIMEOUT, asking).await.ok()??;
+        // Only the first group shows the cluster's key.
+        let first = endpoint.status(0).await.ok()?;
+        let (cluster, cluster_key) = (first.cluster.id, first.cluster.key);
+        let status = if group == 0 { first } else { endpoint.status(group).await.ok()? };
+        // A replica that has stopped still shows its status, but does not answer this.
+        let hello =
+            Hello { cluster, cluster_key, from, group, model: status.cluster.model, ..Hello::default() };
+        let to = endpoint.hello(hello).await.ok()?.id;
+        let route = Route { cluster, cluster_key, group, from, to };
         (route.to != from).then_some(Lender { endpoint, route, status })
     }
 
@@ -95,6 +95,18 @@ impl Lender {
     }
 }
 
+/// Collects the nodes that answer. Each answer shows how slow the world is, and so how long to wait for the others.
+async fn gather(mut asked: FuturesUnordered<impl Future<Output = Option<Lender>>>) -> Vec<Lender> {
+    let (begun, mut timeout, mut found) = (Instant::now(), FIRST_ANSWER_TIMEOUT, Vec::new());
+    while let Ok(Some(answer)) = runtime::timeout(Instant::now().until(begun + timeout), asked.next()).await {
+        if let Some(lender) = answer {
+            found.push(lender);
+            timeout = ANSWER_TIMEOUT + begun.until(Instant::now()) * 2;
+        }
+    }
+    found
+}
+
 /// A snapshot from another node. It is verified, but not in the store yet.
 pub(crate) struct Borrowed {
     receiver: Box<dyn SnapshotReceiver>,
@@ -138,17 +150,15 @@ impl Lenders {
         disk: RaftId,
     ) -> Lenders {
         let ask = |addresses: &BTreeSet<String>| {
-            join_all(
-                addresses.iter().map(|address| Lender::ask(connect(address), 0, disk)).collect::<Vec<_>>(),
-            )
+            gather(addresses.iter().map(|address| Lender::ask(connect(address), 0, disk)).collect())
         };
-        let mut found: Vec<Lender> = ask(&addresses).await.into_iter().flatten().collect();
+        let mut found: Vec<Lender> = ask(&addresses).await;
         let named = found
             .iter()
             .flat_map(|lender| &lender.status.members)
             .filter(|member| RaftId::new(member.id, member.incarnation) != disk);
         let named: BTreeSet<String> = named.map(|member| member.address.clone()).collect();
-        found.extend(ask(&(&named - &addresses)).await.into_iter().flatten());
+        found.extend(ask(&(&named - &addresses)).await);
         Lenders::sorted(found)
     }
 
@@ -162,9 +172,8 @@ impl Lenders {
 
     /// The replicas on these nodes that belong to the same group as `replica`.
     pub(crate) async fn of_group(&self, group: GroupId, replica: RaftId) -> Lenders {
-        let asked: Vec<_> =
-            self.0.iter().map(|node| Lender::ask(node.endpoint.clone(), group, replica)).collect();
-        Lenders::sorted(join_all(asked).await.into_iter().flatten().filter(Lender::knows_borrower).collect())
+        let asked = self.0.iter().map(|node| Lender::ask(node.endpoint.clone(), group, replica)).collect();
+        Lenders::sorted(gather(asked).await.into_iter().filter(Lender::knows_borrower).collect())
     }
 
     fn sorted(mut lenders: Vec<Lender>) -> Lenders {

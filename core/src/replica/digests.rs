@@ -295,6 +295,17 @@ impl Digests {
         (state.last().0, mark.map_or(0, |(index, _)| *index))
     }
 
+    /// Memory of the recent replies and events.
+    pub(crate) fn evidence_bytes(&self) -> u64 {
+        lock(&self.state).recent_bytes as u64
+    }
+
+    pub(crate) fn shrink_evidence(&self, bytes: u64) {
+        let mut state = lock(&self.state);
+        state.forget_while(|state, _| state.recent_bytes as u64 > bytes);
+        state.recent.shrink_to_fit();
+    }
+
     /// The marks with a digest after this log index, oldest first.
     pub(crate) fn marks_after(&self, index: u64) -> Vec<u64> {
         lock(&self.state)

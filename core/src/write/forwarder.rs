@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::{FutureExt, StreamExt};
 
 use crate::planted::{self, Bug};
-use crate::ports::limits::IDLE_STREAM_TIMEOUT;
+use crate::ports::limits::{IDLE_STREAM_TIMEOUT, TIMEOUT_MAX};
 use crate::ports::queue::Queue;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::outcome::{not_committed, unknown};
@@ -44,7 +44,7 @@ pub(crate) async fn forward_queued(
     endpoint: &Arc<dyn Endpoint>,
     open: ProposeOpen,
     queue: &Arc<Queue<Proposal>>,
-    open_timeout: Duration,
+    open_timeout: impl Future<Output = ()>,
     until: impl Future<Output = ()>,
 ) -> End {
     let mut until = pin!(until);
@@ -53,7 +53,8 @@ pub(crate) async fn forward_queued(
         // If the leader has failed, the attempt to open a stream may end only after a long timeout. If the nodes elect a new leader before
         // this timeout, `until` completes and stops the attempt.
         () = &mut until => return End::Interrupted,
-        opened = RequestStream::open(open_timeout, |requests| endpoint.propose(open, requests)) => opened,
+        opened = RequestStream::open(TIMEOUT_MAX, |requests| endpoint.propose(open, requests)) => opened,
+        () = open_timeout => Err(no_answer()),
     };
     let stream = match opened {
         Ok(stream) => stream,

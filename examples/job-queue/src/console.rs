@@ -18,6 +18,7 @@ pub async fn main() -> Result<(), Box<dyn Error>> {
     let address = |id| format!("127.0.0.1:720{id}");
     let node = NodeBuilder::new(Queue::default)
         .repair_automatically()
+        .follow_clock_jumps(Duration::from_hours(24))
         .cluster("job-queue")
         .id(id)
         .member(1, address(1))

@@ -17,6 +17,7 @@ pub async fn main() -> Result<(), Box<dyn Error>> {
     let address = |id| format!("127.0.0.1:730{id}");
     let node = NodeBuilder::new(Book::default)
         .repair_automatically()
+        .follow_clock_jumps(Duration::from_hours(24))
         .cluster("order-book")
         .id(id)
         .member(1, address(1))

@@ -221,7 +221,7 @@ fn registry() -> GroupDefinition {
 impl Runner {
     /// The parts with which the node must be opened.
     pub fn extras(self: &Arc<Self>) -> Extras {
-        Extras { extension: Some(self.clone()), spare: self.has_spare.then(registry), repairs: None }
+        Extras { extension: Some(self.clone()), spare: self.has_spare.then(registry), ..Extras::default() }
     }
 
     /// Starts the feeds. They end with the node.

@@ -295,6 +295,8 @@ pub(crate) enum Online {
     Audit(GroupOption),
     /// Rebuilds one replica from the other nodes, and keeps its old data aside. The node's other groups serve meanwhile.
     Repair(Repair),
+    /// Moves log time forward to the wall clocks of most voters. Timers then fire and keys expire. This cannot be undone.
+    CorrectTime,
     /// Takes a snapshot now, on the first node that answers.
     Snapshot(GroupOption),
     /// Writes the state to a file, and verifies the file. With --out, makes backups.

@@ -1,4 +1,4 @@
-//! `repair` for a running node, and `groups revive`.
+//! `repair` for a running node, `groups revive`, and `correct-time`.
 
 use lovebird::NodeId;
 use serde_json::json;
@@ -59,4 +59,10 @@ pub(super) async fn revive(
         ),
         json: json!({ "done": "revive", "groups": labels, "check": check }),
     })
+}
+
+pub(super) async fn correct_time(cluster: &Cluster) -> Result<Answer, Failure> {
+    let result = cluster.operator.correct_time().await;
+    let result = result.map_err(|error| cluster.failure("correct log time on all nodes", error, "status"))?;
+    Ok(Answer { text: format!("Done: {result}."), json: json!({ "done": "correct-time", "result": result }) })
 }

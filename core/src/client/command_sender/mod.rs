@@ -31,6 +31,7 @@ use smallvec::SmallVec;
 use super::callers::{CallerId, Delivery, SHORT_REPLY_BYTES_MAX};
 use super::command::{Command, Numbering, number, timeout_for};
 use super::{Denials, Nodes, millis, read_opened};
+use crate::client::nodes::open_timeout;
 use crate::format::codec::{Bincode, Codec};
 use crate::format::record::{Number, push_record};
 use crate::peers::pipeline::{BusyGroups, Pipeline};
@@ -45,9 +46,6 @@ use crate::ports::transport::{
 use crate::session::{CLIENTS_MAX, Opened, Opening, Order};
 use in_flight::InFlight;
 use resend::{ANSWER_TIMEOUT, ANSWER_TIMEOUT_MAX};
-
-/// Timeout for connecting to a node and opening a stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(15);
@@ -442,8 +440,8 @@ impl Stream {
     async fn open(nodes: &Nodes, endpoint: &Arc<dyn Endpoint>) -> TransportResult<Stream> {
         let open =
             ProposeOpen { cluster: nodes.cluster, group: nodes.group, forwarded: false, incarnation: 0 };
-        let messages = RequestStream::open(OPEN_TIMEOUT, |requests| {
-            Box::pin(nodes.checked(&**endpoint, endpoint.propose(open, requests)))
+        let messages = RequestStream::open(open_timeout::LONGEST, |requests| {
+            Box::pin(nodes.open_timeout.limit(nodes.checked(&**endpoint, endpoint.propose(open, requests))))
         })
         .await?;
         Ok(Stream { messages, failed: false, again: Vec::new() })

@@ -21,7 +21,6 @@ use crate::format::directory::{Directory, FEEDS_NAME};
 use crate::format::identity::{ClusterId, GroupId, NodeId};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, lock};
-use crate::ports::transport::request_stream::no_answer;
 use crate::ports::transport::{
     Endpoint, GroupsReport, GroupsRequest, ReplicaActivity, ReplicaStatus, Role, Transport, TransportError,
     TransportResult,
@@ -36,7 +35,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// A new client waits this long to find all nodes. It finds the rest later.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(200);
 
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// A name counts as unknown after the nodes have said so for this time.
+const UNKNOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// Pause between two requests for the directory.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -183,7 +183,7 @@ impl Routes {
         let newer_than = lock(&self.directory).index;
         let request = GroupsRequest { cluster: self.nodes.cluster, newer_than, with_replicas: false };
         for (_, node) in self.nodes.all() {
-            if let Ok(report) = ask(&*node, request).await {
+            if let Ok(report) = self.nodes.open_timeout.limit(node.groups(request)).await {
                 return report.directory.map(|newer| *lock(&self.directory) = Arc::new(newer)).is_some();
             }
         }
@@ -203,7 +203,7 @@ impl Routes {
         let request =
             GroupsRequest { cluster: self.nodes.cluster, newer_than: u64::MAX, with_replicas: true };
         let returns = away.values().map(|(node, groups)| async move {
-            let Ok(report) = ask(&**node, request).await else { return };
+            let Ok(report) = self.nodes.open_timeout.limit(node.groups(request)).await else { return };
             let serves = |replica: &ReplicaStatus| {
                 let is_local = Some(report.node) == self.local && replica.leader.is_some();
                 (is_local || replica.role == Role::Leader)
@@ -282,7 +282,7 @@ async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
         let (mut reason, mut known, mut denials) = (String::new(), None, 0);
         let all = nodes.all();
         for (_, node) in &all {
-            match ask(&**node, request).await {
+            match nodes.open_timeout.limit(node.groups(request)).await {
                 Ok(GroupsReport { directory: Some(found), .. }) if found.names.contains_key(name) => {
                     return Ok(found);
                 }
@@ -305,7 +305,7 @@ async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
         let (now, name) = (Instant::now(), name.to_owned());
         // An operator may have created the name a moment ago, through another node.
         if let Some(known) = known
-            && unknown_since.get_or_insert(now).until(now) >= REPLY_TIMEOUT
+            && unknown_since.get_or_insert(now).until(now) >= UNKNOWN_AFTER
         {
             return Err(GroupsError::UnknownName { name, known });
         }
@@ -314,9 +314,4 @@ async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
         }
         runtime::sleep(RETRY_INTERVAL).await;
     }
-}
-
-async fn ask(node: &dyn Endpoint, request: GroupsRequest) -> TransportResult<GroupsReport> {
-    let asked = runtime::timeout(REPLY_TIMEOUT, node.groups(request)).await;
-    asked.map_err(|_| no_answer())?
 }

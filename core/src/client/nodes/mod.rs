@@ -1,6 +1,7 @@
 //! The nodes that a client knows, and the one that it prefers.
 
 mod discovery;
+pub(super) mod open_timeout;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,6 +24,7 @@ pub(crate) struct Nodes {
     pub(crate) cluster: ClusterName,
     pub(crate) group: GroupId,
     ring: Mutex<Ring>,
+    pub(super) open_timeout: open_timeout::OpenTimeout,
     /// Counts the calls of [`Nodes::redirect`].
     redirects: AtomicUsize,
     /// The reason why no node will ever answer again. Not set while a node may still answer.
@@ -54,6 +56,7 @@ impl Nodes {
             cluster: options.cluster,
             group: options.group,
             ring,
+            open_timeout: Default::default(),
             redirects: AtomicUsize::new(0),
             end: OnceLock::new(),
             name: OnceLock::new(),

@@ -1,4 +1,4 @@
-//! An operator's calls that repair a replica or a group.
+//! An operator's calls that repair a replica, a group or log time.
 
 use super::{Operator, OperatorError, in_time, within};
 use crate::format::identity::NodeId;
@@ -63,6 +63,18 @@ impl Operator {
     pub async fn revive(&self, lost: &[NodeId]) -> Result<String, OperatorError> {
         self.insist(|node| async move {
             Ok(calls::revive(&*node, 0, self.group, lost.to_vec()).await?.map_err(|reason| (reason, false)))
+        })
+        .await
+    }
+
+    /// Moves log time forward in all groups, to the time on which most voters' wall clocks agree. **Timers then fire and keys expire, and
+    /// log time never goes back.** Returns a sentence that says how far it has moved.
+    ///
+    /// # Errors
+    /// [`OperatorError::Refused`] if the clocks do not agree, or if a member does not answer. The other members have then moved.
+    pub async fn correct_time(&self) -> Result<String, OperatorError> {
+        self.insist(|node| async move {
+            Ok(calls::correct_time(&*node, 0).await?.map_err(|reason| (reason, false)))
         })
         .await
     }

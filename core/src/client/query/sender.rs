@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::{Failure, PendingQuery};
+use crate::client::nodes::open_timeout;
 use crate::client::{Denials, GRACE, Nodes, millis};
 use crate::format::query_batch::push_query;
 use crate::format::reply::replies;
@@ -27,9 +28,6 @@ use crate::ports::transport::request_stream::{RequestStream, no_answer};
 use crate::ports::transport::{
     Answers, Confirm, Endpoint, QueryOpen, QueryOutcome, QueryPart, QueryReply, QueryRequest, TransportResult,
 };
-
-/// Timeout for connecting to a node and opening a stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -123,8 +121,12 @@ impl QuerySender {
         endpoint: &Arc<dyn Endpoint>,
     ) -> TransportResult<RequestStream<QueryRequest, QueryReply, Message>> {
         let open = QueryOpen { cluster: self.nodes.cluster, group: self.nodes.group };
-        let mut opening = RequestStream::open(OPEN_TIMEOUT, |requests| {
-            Box::pin(self.nodes.checked(&**endpoint, endpoint.query(open, requests)))
+        let mut opening = RequestStream::open(open_timeout::LONGEST, |requests| {
+            Box::pin(
+                self.nodes
+                    .open_timeout
+                    .limit(self.nodes.checked(&**endpoint, endpoint.query(open, requests))),
+            )
         });
         loop {
             tokio::select! {

@@ -4,6 +4,7 @@
 //! The build with `--cfg madsim` uses virtual time and seeded random numbers. The runtime is chosen at compile time. So other code needs no
 //! type parameter for the runtime.
 
+mod patience;
 mod signal;
 mod sync;
 mod time_limit;
@@ -25,6 +26,7 @@ use thiserror::Error;
 
 pub(crate) use chosen::Spawner;
 pub use chosen::{Instant, Task, Worker, WorkerPool};
+pub(crate) use patience::{Patience, Reading};
 pub(crate) use signal::Signal;
 pub(crate) use sync::lock;
 pub(crate) use time_limit::TimeLimit;
@@ -74,6 +76,14 @@ pub(crate) async fn yield_if_busy() {
 /// Nanoseconds since the Unix epoch, by this node's clock. That clock may be wrong and may jump.
 pub fn unix_time() -> u64 {
     chosen::unix_time()
+}
+
+/// Grows by the time for which the machine is suspended. [`Instant`] skips that time. Works only on Linux.
+pub(crate) fn time_suspended() -> Duration {
+    cfg_select! {
+        all(target_os = "linux", not(madsim)) => { ordinary::suspend::time_suspended() }
+        _ => { Duration::ZERO }
+    }
 }
 
 /// A random number. Do not use it for secrets.

@@ -149,6 +149,15 @@ macro_rules! table_of_calls {
                 /// Lets `group` continue without the nodes `lost`. Both results are sentences.
                 revive(first: GroupId, group: GroupId, lost: Vec<NodeId>) -> Reply<Result<String, String>>,
                     ChangeMembers, ONCE, "revive";
+                /// How long a write to the member's log takes at present, in milliseconds.
+                disk_delay(route: Route) -> Reply<u32>,
+                    Replicate, REPEATABLE, "probe";
+                /// Makes all members move their log time forward to the wall clocks. Both results are sentences.
+                correct_time(first: GroupId) -> Reply<Result<String, String>>,
+                    ChangeMembers, ONCE, "correct time";
+                /// One member's part of that. It reads the clocks itself, so no message can set a time. Returns the longest step in seconds.
+                catch_up_time(route: Route) -> Reply<Result<u64, String>>,
+                    Replicate, ONCE, "catch up time";
             }
         }
     };

@@ -48,6 +48,9 @@ impl Consensus {
         }
         self.wake();
         let (begun, term) = (Instant::now(), self.leadership().term);
+        // In a slow world, a lease may end before the answers that grant it have arrived.
+        let confirm =
+            if self.patience.factor() > 1 && !self.has_lease(term) { Confirm::Quorum } else { confirm };
         let policy = match confirm {
             Confirm::Quorum if !self.may_probe() => return Err("no majority answers this leader".to_owned()),
             Confirm::Quorum => ReadPolicy::ReadIndex,
@@ -73,6 +76,11 @@ impl Consensus {
         }
     }
 
+    fn has_lease(&self, term: u64) -> bool {
+        let counts = self.followers.within_lease(self.lease, runtime::time_suspended());
+        self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
+    }
+
     /// Whether a majority has confirmed that this node leads in `term`. openraft itself may confirm a read too early
     /// ([`Followers`](super::followers::Followers)).
     ///
@@ -83,12 +91,10 @@ impl Consensus {
         if planted::is(Bug::CountEarlyAnswers) {
             return true;
         }
-        let own = *self.raft().node_id();
-        let membership = self.membership();
         if confirm == Confirm::Lease {
-            let now = Instant::now();
-            return self.followers.confirm(&membership, own, term, |sent| sent.until(now) < self.lease);
+            return self.has_lease(term);
         }
+        let (own, membership) = (*self.raft().node_id(), self.membership());
         let confirmed = async {
             loop {
                 let answered = self.followers.answered();
@@ -102,6 +108,6 @@ impl Consensus {
                 answered.await;
             }
         };
-        runtime::timeout(self.lease * 2, confirmed).await.unwrap_or(false)
+        self.patience.timeout(self.lease * 2, confirmed).await.unwrap_or(false)
     }
 }

@@ -25,6 +25,8 @@ pub(crate) struct Followers {
     all: Arc<Mutex<BTreeMap<RaftId, Arc<Follower>>>>,
     /// Wakes the waiting reads whenever a follower replies.
     answered: Arc<Notify>,
+    /// The time for which the machine has been suspended, and the moment at which this was noticed.
+    resumed: Arc<Mutex<(Duration, Option<Instant>)>>,
 }
 
 impl Followers {
@@ -62,6 +64,21 @@ impl Followers {
             let answered = followers.get(&id).and_then(|follower| *lock(&follower.answered));
             id == own || answered.is_some_and(|(in_term, sent)| in_term == term && counts(sent))
         })
+    }
+
+    /// Returns a test of whether an answer to a request that was sent at some time still grants a lease. The node's clock skips a
+    /// suspend, so nothing from before one counts.
+    pub(crate) fn within_lease(
+        &self,
+        lease: Duration,
+        suspended: Duration,
+    ) -> impl Fn(Instant) -> bool + use<> {
+        let (mut resumed, now) = (lock(&self.resumed), Instant::now());
+        if suspended > resumed.0 {
+            *resumed = (suspended, Some(now));
+        }
+        let since = resumed.1;
+        move |sent| sent.until(now) < lease && Some(sent) > since
     }
 
     /// Returns a future that completes at the next reply of any follower. The reply may arrive at any time after this call, even before the
@@ -130,6 +147,12 @@ impl Follower {
         raft_index < self.held_min.load(Ordering::Relaxed)
     }
 
+    /// The age of the latest request of `term` that this follower has answered.
+    pub(crate) fn silence(&self, term: u64) -> Option<Duration> {
+        let (_, sent) = lock(&self.answered).filter(|(of_term, _)| *of_term == term)?;
+        Some(sent.until(Instant::now()))
+    }
+
     pub(crate) fn is_suspect(&self) -> bool {
         self.suspect.load(Ordering::Relaxed)
     }
@@ -173,5 +196,19 @@ impl Follower {
     pub(crate) fn acknowledged(&self, term: u64) -> Option<EntryId> {
         let acknowledged = *lock(&self.acknowledged);
         acknowledged.filter(|acknowledged| acknowledged.term == term).map(|acknowledged| acknowledged.last)
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspend_ends_a_lease() {
+        let (followers, before, hour) = (Followers::default(), Instant::now(), Duration::from_secs(3600));
+        assert!(followers.within_lease(hour, Duration::ZERO)(before));
+        assert!(!followers.within_lease(hour, 2 * hour)(before));
+        assert!(!followers.within_lease(hour, 2 * hour)(before));
+        assert!(followers.within_lease(hour, 2 * hour)(Instant::now() + Duration::from_millis(1)));
     }
 }

@@ -15,7 +15,7 @@ use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::ClockReading;
-use crate::raft::log_time::rules::{LogTime, initial_time};
+use crate::raft::log_time::rules::{CLOCKS_APART_MAX, LogTime, initial_time};
 
 /// If a received log time exceeds the node's own estimate by more than this, the node asks the leader.
 const TOLERANCE: Duration = Duration::from_secs(1);
@@ -63,7 +63,7 @@ impl LogClock {
     }
 
     fn monotonic(&self) -> Duration {
-        self.began.until(Instant::now())
+        self.began.until(Instant::now()) + runtime::time_suspended()
     }
 
     /// Returns the current log time. Returns 0 if this node is not the leader of `term`, or if [`LogClock::lead`] has not completed yet.
@@ -118,6 +118,17 @@ impl LogClock {
     /// Moves log time forward. Only for tests.
     pub(crate) fn skip_to(&self, time: u64) {
         self.log_time().skip_to(self.monotonic(), time);
+    }
+
+    /// Moves log time forward to `time`, if it is clearly behind, but by at most `step_max`. Returns the step.
+    pub(crate) fn jump_to(&self, time: u64, step_max: Duration) -> Duration {
+        let (now, mut log_time) = (self.monotonic(), self.log_time());
+        let step = Duration::from_nanos(log_time.at(now).map_or(0, |own| time.saturating_sub(own)));
+        if !(CLOCKS_APART_MAX..=step_max).contains(&step) {
+            return Duration::ZERO;
+        }
+        log_time.skip_to(now, time);
+        step
     }
 
     /// Returns the current readings of this node's clocks.

@@ -7,6 +7,7 @@
 //!   [`SLEW_DIVISOR`].
 //! - The leader's monotonic clock drives log time. The leader also moves log time slowly towards its own wall clock. This correction never
 //!   exceeds the error bound above.
+//! - That clock counts a suspend. Log time follows a jump of the wall clocks only on request, and only forward.
 //! - Followers learn log time from every append, including heartbeats. When a follower becomes the leader, it continues from the log time
 //!   that it has learned.
 //! - After a restart of all voters, no voter knows log time. Then log time starts at the lower median of the voters' wall clocks.
@@ -16,13 +17,18 @@
 //!
 //! Times are nanoseconds since the Unix epoch. [`crate::raft::log_time`] reads the clocks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::format::identity::{Membership, RaftId};
 use crate::ports::transport::ClockReading;
 
 /// Limits how much faster or slower log time may run than the leader's monotonic clock. The value 1000 allows a difference of one part in
 /// 1000, which is 3.6 s an hour.
 pub(crate) const SLEW_DIVISOR: u64 = 1000;
+
+/// Clocks agree if they differ by no more than this.
+pub(crate) const CLOCKS_APART_MAX: Duration = Duration::from_secs(3);
 
 /// One node's knowledge of log time. In all methods, the parameter `now` is the current value of the node's monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,7 +66,7 @@ impl LogTime {
         }
     }
 
-    /// Moves log time forward. Only for tests.
+    /// Moves log time forward.
     pub(crate) fn skip_to(&mut self, now: Duration, time: u64) {
         if self.at(now) < Some(time) {
             self.known = Some(Anchor { at: now, time });
@@ -92,6 +98,15 @@ impl LogTime {
 pub(crate) fn initial_time(readings: &[ClockReading]) -> Option<u64> {
     let known = readings.iter().filter_map(|reading| reading.log_time_ns).max();
     known.or_else(|| lower_median(readings.iter().map(|reading| reading.wall_ns).collect()))
+}
+
+/// The latest time that a majority of the voters has reached with clocks that agree.
+pub(crate) fn agreed_time(clocks: &BTreeMap<RaftId, u64>, membership: &Membership) -> Option<u64> {
+    let is_agreed = |time: &u64| {
+        let range = *time..=time.saturating_add(CLOCKS_APART_MAX.as_nanos() as u64);
+        membership.is_majority(|id| clocks.get(&id).is_some_and(|clock| range.contains(clock)))
+    };
+    clocks.values().copied().filter(is_agreed).max()
 }
 
 /// Returns the lower median of the clocks. At least half of the clocks show this time or a later time. With two clocks, the result is the

@@ -194,6 +194,7 @@ impl AppendStream {
             match reply {
                 Ok(Some(Ok(reply))) => {
                     self.received += 1;
+                    connection.link.note_reply();
                     let checked = self.check(connection, reply);
                     self.ended = checked.is_err();
                     return Some(checked.map(to_append_result));

@@ -1,13 +1,13 @@
 //! Implements openraft's network on top of any [`Endpoint`], and adds the timeouts that openraft leaves to us.
 //!
 //! A lost reply must never block replication for ever. So every call and every stream in this module has a timeout. openraft sets the
-//! timeout of each call. A stream fails if a message is in flight and no reply arrives within `stall`. `stall` is longer than the slowest
-//! sync of a healthy disk. openraft itself would use the heartbeat interval as the timeout for appends. With such a short timeout, streams
-//! would often break. After a large message has timed out, its next attempt gets more time.
+//! timeout of each call. A stream fails if a message is in flight and no reply arrives within `stall`. All these timeouts grow
+//! with the link's [pace](crate::peers::pace). openraft itself would use the heartbeat interval as the timeout for appends, and streams
+//! would often break. A large message gets more time while its link is congested, and after it has timed out.
 //!
 //! # A leader that can send but not receive
 //!
-//! If no quorum answers a leader, openraft stops the leader's heartbeats. Without heartbeats, the followers can elect another leader. But
+//! If no quorum answers a leader, the leader stops its heartbeats. Without heartbeats, the followers can elect another leader. But
 //! openraft still sends unacknowledged entries, again and again. These entries reach the followers and prevent an election. So after an
 //! append to a peer has failed, the leader first sends the peer a [`Hello`](crate::ports::transport::Hello). This message does not delay an
 //! election. The leader sends no more entries to this peer until the peer has answered the `Hello`. The test
@@ -52,10 +52,12 @@ use super::consensus::ConsensusConfig;
 use super::leadership::followers::{Follower, Followers};
 use super::log::LastDurable;
 use super::machine::{MachineAdapter, SnapshotHandle};
+use super::patient_runtime::stream_on_clock;
 use super::terms;
 use super::types::{MemberNode, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
 use crate::format::identity::RaftId;
 use crate::peers::Peers;
+use crate::peers::pace::LinkPace;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime;
@@ -75,6 +77,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(320);
 
 /// In a node's further groups, the leader pauses this long while the pulses say that the peer is down.
 const DOWN_PAUSE: Duration = Duration::from_secs(5);
+
+/// On a congested link, a message gets the time that it needs at this rate. Many streams may share the link.
+const CONGESTED_BYTES_PER_SECOND: usize = 2 << 10;
 
 /// Creates connections to peers.
 pub(crate) struct Network {
@@ -111,6 +116,7 @@ pub(crate) struct Connection {
     stall: Duration,
     heartbeat: Duration,
     follower: Arc<Follower>,
+    link: Arc<LinkPace>,
     /// How many times in a row this connection could not open a stream. `None` for a connection that only sends heartbeats. Such a
     /// connection never pauses before a retry. openraft already waits between heartbeats, and a pause could be longer than the timeout of a
     /// heartbeat.
@@ -136,6 +142,7 @@ impl RaftNetworkFactory<Types> for Network {
             stall: self.config.stall(),
             heartbeat: self.config.heartbeat,
             follower: self.followers.get(target),
+            link: self.peers.pace.link(target.node),
             unopened: Some(0),
             idle: Mutex::default(),
         }
@@ -207,8 +214,15 @@ impl Connection {
 
     /// Waits for the reply to a message of this size on a stream.
     async fn reply_to<T>(&self, bytes: usize, reply: impl Future<Output = T>) -> Result<T, runtime::Elapsed> {
-        let begun = runtime::Instant::now();
-        let reply = runtime::timeout(self.follower.reply_timeout(self.stall, bytes), reply).await;
+        let (begun, mut arriving) = (runtime::Instant::now(), pin!(reply));
+        let latest = begun + Duration::from_secs((bytes / CONGESTED_BYTES_PER_SECOND) as u64);
+        let reply = loop {
+            let timeout = self.follower.reply_timeout(self.stall, bytes);
+            match self.link.patience.timeout(timeout, &mut arriving).await {
+                Err(_) if self.link.is_congested() && runtime::Instant::now() < latest => {}
+                reply => break reply,
+            }
+        };
         let waited = reply.is_ok().then(|| begun.until(runtime::Instant::now()));
         self.follower.adapt_timeout(self.stall, bytes, waited);
         reply
@@ -221,7 +235,7 @@ impl Connection {
         ttl: Duration,
         call: impl Future<Output = Result<T, TransportError>>,
     ) -> Result<T, RPCError<Types>> {
-        match runtime::timeout(ttl, call).await {
+        match self.link.patience.timeout(ttl, call).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(error)) => {
                 self.peers.report_failure(self.target);
@@ -324,6 +338,7 @@ impl RaftNetworkV2<Types> for Connection {
             }
             connection.wait_to_reopen().await;
             let groups = connection.peers.shares().busy_groups.clone();
+            let input = stream_on_clock(connection.peers.patience().clone(), input);
             let input = hold_back(input.boxed(), connection.follower.clone(), groups, connection.heartbeat);
             let opened = connection.stream(input).await;
             let failed = opened.is_err();

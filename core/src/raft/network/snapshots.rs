@@ -24,6 +24,10 @@ const CHUNK_BYTES: usize = if cfg!(madsim) { 1 << 10 } else { 1 << 20 };
 /// Maximum number of chunks in flight. With this maximum, a transfer needs only a few megabytes of memory, even if the snapshot is large.
 const CHUNKS_AHEAD: usize = 4;
 
+/// The receiver reports five times a second while it restores a snapshot. After this many reports, the transfer gives up its turn. So a
+/// service that is stuck cannot stop the transfers of other groups.
+const RESTORE_REPORTS_MAX: u32 = 10;
+
 impl Connection {
     /// Reads the chunk of a snapshot file that begins at `offset`.
     async fn read_chunk(&self, file: &SnapshotHandle, offset: u64) -> Result<SnapshotChunk, RPCError<Types>> {
@@ -63,6 +67,9 @@ impl Connection {
             runtime::sleep(self.stall).await;
             return Err(RPCError::Network(NetworkError::from_string("this replica's state may be wrong")));
         }
+        let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
+        // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
+        let file = self.machine.reopen(file.id()).await.map_err(|error| NetworkError::new(&error))?;
         let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
         let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
         let outgoing = ReceiverStream::new(outgoing);
@@ -95,6 +102,8 @@ impl Connection {
                 SnapshotReply::Done(vote) => return self.to_snapshot_response(offer.vote, vote),
                 SnapshotReply::Received(offset) => offset,
             };
+            reports += u32::from(received == offer.id.length);
+            turn.take_if(|_| reports > RESTORE_REPORTS_MAX);
             let progress = SnapshotProgress { sent: received, length: offer.id.length };
             self.peers.set_snapshot_progress(self.target, Some(progress));
             if !begun {

@@ -107,7 +107,7 @@ impl SnapshotFetcher {
     async fn until_hopeless(&self, follower: RaftId) -> String {
         // A group that sleeps is silent, although its members run.
         let _heartbeats = self.consensus.keep_heartbeats().await;
-        let (began, election) = (Instant::now(), self.consensus.lease);
+        let (began, election) = (Instant::now(), self.peers.patience().stretch(self.consensus.lease));
         loop {
             let waited = began.until(Instant::now());
             let silent_ms = self.consensus.replication(follower).and_then(|follower| follower.silent_ms);
@@ -154,7 +154,8 @@ impl SnapshotFetcher {
     }
 
     async fn next_piece(&self, pieces: &mut Replies<SnapshotPiece>) -> io::Result<SnapshotPiece> {
-        match runtime::timeout(self.consensus.lease * SILENT_ELECTIONS_MAX, pieces.next()).await {
+        match self.peers.patience().timeout(self.consensus.lease * SILENT_ELECTIONS_MAX, pieces.next()).await
+        {
             Ok(Some(piece)) => piece.map_err(io::Error::other),
             Ok(None) => Err(io::Error::other("the transfer ended before the snapshot was complete")),
             Err(_) => Err(io::Error::other("the transfer has stalled")),

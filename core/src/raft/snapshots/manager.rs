@@ -27,6 +27,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
+use super::room::LogRoom;
 use super::{EXPORT_BYTES, SnapshotFetcher, export};
 use crate::format::entry::EntryId;
 use crate::history::{History, LivePast};
@@ -62,6 +63,7 @@ pub(crate) struct SnapshotManager {
     fetcher: Option<SnapshotFetcher>,
     requests: mpsc::UnboundedReceiver<Request>,
     history: Arc<History>,
+    room: Arc<LogRoom>,
     /// The last entry that only the history needs.
     purge_allowed: Option<u64>,
     /// The last entry that the log may drop.
@@ -96,7 +98,9 @@ impl SnapshotManager {
     ) -> (SnapshotManager, SnapshotManagerHandle) {
         let LivePast { log, snapshots, replica } = (*history.past).clone();
         let (sender, requests) = mpsc::unbounded_channel();
+        let room = Arc::new(LogRoom::new(log.clone(), replica.clone()));
         let handle = SnapshotManagerHandle {
+            room: room.clone(),
             consensus: consensus.clone(),
             replica: replica.clone(),
             snapshots,
@@ -112,6 +116,7 @@ impl SnapshotManager {
             fetcher,
             requests,
             history,
+            room,
             purge_allowed,
             purge_wanted,
             purge_asked,
@@ -127,6 +132,7 @@ impl SnapshotManager {
             self.history.retention.keeps_old_snapshots().then(|| self.stored_snapshot()).flatten()
         {
             self.purge_allowed = self.purge_point(last.raft_index);
+            self.room.outdate(self.purge_allowed);
             // The limits may have changed, and a crash may have brought deleted snapshots back.
             if self.purge().await.is_err() {
                 return;
@@ -152,7 +158,8 @@ impl SnapshotManager {
                 requests.push(request);
             }
             let covered = self.consensus.snapshot();
-            let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered);
+            let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered)
+                || self.room.outdated() > self.stored_snapshot().map(|last| last.raft_index);
             let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
                 true => self.take(requests.iter().all(|request| request.last.is_some())).await,
                 false => self.purge().await,
@@ -223,17 +230,19 @@ impl SnapshotManager {
             Err(error) => return Err(Failure::NotWritten(error)),
         };
         let last = self.consensus.register_snapshot(file).await.ok_or(Failure::Stopped)?;
-        let wanted =
-            self.purge_point(last.raft_index).and_then(|raft_index| self.keep_for_followers(raft_index));
-        self.purge_allowed = self.purge_allowed.max(wanted);
+        self.room.outdate(self.purge_point(last.raft_index));
         self.purge().await
     }
 
     /// Asks consensus for the next purge. While the last purge is not done, asks only for the entries that are too old to keep.
     async fn purge(&mut self) -> Result<(), Failure> {
+        let outdated = self.room.outdated().min(self.consensus.snapshot().map(|last| last.raft_index));
+        if let Some(raft_index) = outdated.filter(|_| outdated > self.purge_allowed) {
+            self.purge_allowed = self.purge_allowed.max(self.keep_for_followers(raft_index));
+        }
         self.purge_wanted =
             self.purge_wanted.max(self.purge_allowed.min(self.history.retention.trim().await));
-        let too_old = self.replica.purge_limit_for_followers().min(self.purge_wanted);
+        let too_old = self.room.too_old().min(self.purge_wanted);
         let is_done = self.log.state().purged.map(|last| last.raft_index) >= self.purge_asked;
         let next = if is_done { self.purge_wanted } else { too_old };
         if let Some(raft_index) = next.filter(|_| next > self.purge_asked) {
@@ -274,7 +283,7 @@ impl SnapshotManager {
         );
         // A follower that never catches up must not fill the leader's disk. So the leader purges entries that are too old, even if the
         // follower still needs them.
-        let too_old = self.replica.purge_limit_for_followers().map(|too_old| too_old.min(raft_index));
+        let too_old = self.room.too_old().map(|too_old| too_old.min(raft_index));
         Some(purge_to).max(too_old)
     }
 
@@ -291,6 +300,7 @@ impl SnapshotManager {
 /// Asks the [`SnapshotManager`] for snapshots.
 #[derive(Clone)]
 pub(crate) struct SnapshotManagerHandle {
+    pub(crate) room: Arc<LogRoom>,
     consensus: Consensus,
     replica: Arc<Replica>,
     snapshots: Arc<dyn SnapshotStore>,

@@ -1,7 +1,9 @@
 //! Takes, fetches, exports and receives snapshots.
 
 mod manager;
+mod room;
 mod fetch;
+pub(super) mod closed;
 mod export;
 mod receive;
 mod provenance;

@@ -186,7 +186,8 @@ impl Proposer {
                 }
             }
         };
-        match forward_queued(&endpoint, open, &self.queue, OPEN_TIMEOUT, changed).await {
+        let link = self.peers.pace.link(leader.node);
+        match forward_queued(&endpoint, open, &self.queue, link.patience.sleep(OPEN_TIMEOUT), changed).await {
             End::Interrupted => {}
             End::Broken(error) => {
                 tracing::debug!(leader = leader.node, %error, "cannot forward commands to the leader");

@@ -4,6 +4,8 @@
 
 mod pool;
 mod raft;
+#[cfg(target_os = "linux")]
+pub(super) mod suspend;
 mod virtual_time;
 
 use std::cell::Cell;

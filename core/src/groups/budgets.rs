@@ -1,0 +1,90 @@
+//! Keeps the named groups of a node within budgets for all of them together. If they exceed one, the largest give up most of their part.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Groups;
+use crate::instance::{Instance, Options};
+use crate::ports::runtime;
+
+/// The groups may exceed a budget by what they add in this time.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The log's segments take up to three times this, so they need at most 100 open files.
+const LOG_BYTES: u64 = 2 << 30;
+
+/// Memory for the recent replies and events that the audit shows when replicas differ.
+const EVIDENCE_BYTES: u64 = 16 << 20;
+
+/// A program that asks for a longer log than usual gets it, unless it also sets a budget.
+pub(super) fn default_log_bytes(options: &Options) -> u64 {
+    let limits = |of: &Options| [of.snapshot_records, of.snapshot_bytes, of.keep_records, of.keep_bytes];
+    let asks_for_more =
+        limits(options).into_iter().zip(limits(&Options::default())).any(|(own, usual)| own > usual);
+    if asks_for_more { u64::MAX } else { LOG_BYTES }
+}
+
+impl Groups {
+    /// Runs until the node stops.
+    pub(super) async fn keep_budgets(self: Arc<Self>) {
+        let (log_bytes, mut checked) = (self.parts.log_bytes, 0);
+        loop {
+            runtime::sleep(INTERVAL).await;
+            let replicas = self.replicas.started();
+            let all: Vec<&Instance> = replicas.iter().map(|hosted| &*hosted.instance).collect();
+            let applied = all.iter().map(|one| one.replica.applied_index()).fold(0, u64::wrapping_add);
+            if std::mem::replace(&mut checked, applied) == applied {
+                continue;
+            }
+            let rooms = all.iter().map(|one| &one.snapshots.room);
+            for (room, bytes) in cuts(rooms.clone().map(|room| (room, room.bytes())), log_bytes) {
+                room.shrink(bytes);
+            }
+            let with_followers = log_bytes.saturating_add(self.parts.options.catch_up_bytes);
+            for (room, bytes) in cuts(rooms.map(|room| (room, room.bytes_for_followers())), with_followers) {
+                room.shrink_for_followers(bytes);
+            }
+            let audited = all.iter().filter_map(|one| one.replica.digests());
+            for (digests, bytes) in
+                cuts(audited.map(|digests| (digests, digests.evidence_bytes())), EVIDENCE_BYTES)
+            {
+                digests.shrink_evidence(bytes);
+            }
+        }
+    }
+}
+
+/// The parts that must shrink, with their new sizes. A cut may cost a snapshot, so there are few deep ones.
+fn cuts<T>(sizes: impl Iterator<Item = (T, u64)>, budget: u64) -> Vec<(T, u64)> {
+    let mut sizes: Vec<_> = sizes.collect();
+    let mut sum: u64 = sizes.iter().map(|(_, size)| size).sum();
+    let divisor = sum.div_ceil(budget.max(1)).max(4);
+    sizes.sort_by_key(|(_, size)| Reverse(*size));
+    let cut = |(part, size): (T, u64)| {
+        (sum > budget).then(|| {
+            sum -= size - size / divisor;
+            (part, size / divisor)
+        })
+    };
+    sizes.into_iter().map_while(cut).collect()
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_parts_shrink_until_all_fit() {
+        let within = |budget| cuts([40, 800, 160].into_iter().enumerate(), budget);
+        assert_eq!(within(1000), []);
+        assert_eq!(within(999), [(1, 200)]);
+        assert_eq!(within(100), [(1, 80), (2, 16), (0, 4)]);
+    }
+
+    #[test]
+    fn a_program_that_keeps_more_records_has_no_budget_by_default() {
+        let keeping = |keep_records| default_log_bytes(&Options { keep_records, ..Options::default() });
+        assert_eq!([0, 10_000, 10_001].map(keeping), [LOG_BYTES, LOG_BYTES, u64::MAX]);
+    }
+}
