@@ -121,7 +121,7 @@
 //! With the option `--feeds`, the nodes also run the workload's `feeds`, or else those of `feeds/standard.rs`. No feed may be lost, and all
 //! must reach the end of the log. In half of these runs the network has small windows, and subscribers leave streams unread.
 //!
-//! The module `disasters` has runs of another kind, with repairs, rescues and restores. It lists its own rules and gaps.
+//! The module `disasters` has runs of another kind, with repairs, rescues, restores and slow worlds. It lists its own rules and gaps.
 //!
 //! # Repeatable runs
 //!

@@ -70,6 +70,8 @@ struct Inner {
     conditions: Mutex<BTreeMap<(u64, u64), Condition>>,
     observer: OnceLock<Observer>,
     has_small_windows: bool,
+    /// The narrow links: their bytes a second, and the time until which they are busy.
+    narrow: Mutex<BTreeMap<(u64, u64), (u32, Duration)>>,
 }
 
 impl Links {
@@ -128,9 +130,15 @@ impl Links {
         self.set(from, to, |link| link.resets_per_mille = per_mille);
     }
 
+    /// Limits the rate of a link. Its messages wait for each other.
+    pub(crate) fn set_rate(&self, from: u64, to: u64, bytes_per_second: u32) {
+        lock(&self.0.narrow).insert((from, to), (bytes_per_second, Duration::ZERO));
+    }
+
     /// Ends all faults on all links.
     pub fn heal_all(&self) {
         lock(&self.0.conditions).clear();
+        lock(&self.0.narrow).clear();
     }
 
     /// Calls `observer` for every message from now on. The observer must not send messages or change links.
@@ -149,7 +157,11 @@ impl Links {
         if condition.cut {
             return Delivery::Lost;
         }
-        let at = (now + latency(runtime::random_u64()) + condition.slow).max(envelope.earliest);
+        let left = lock(&self.0.narrow).get_mut(&(from, to)).map_or(now, |(rate, busy)| {
+            *busy = now.max(*busy) + Duration::from_secs(envelope.bytes as u64) / *rate;
+            *busy
+        });
+        let at = (left + latency(runtime::random_u64()) + condition.slow).max(envelope.earliest);
         if condition == (Condition { slow: condition.slow, ..Condition::default() }) {
             return Delivery::Arrives { at, again: None };
         }

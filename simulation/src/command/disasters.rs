@@ -1,4 +1,4 @@
-//! `disasters`: runs many seeds of [`crate::disasters`], each in a process of its own.
+//! `disasters` and `slow`: run many seeds of [`crate::disasters`], each in a process of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -11,7 +11,7 @@ use clap::Args;
 use super::subprocess::{TIMEOUT, cores, in_parallel, in_thread, processor_time};
 use super::sweep::random_seed;
 use super::{Failure, Verdict, program};
-use crate::disasters::{self, Journal, Summary};
+use crate::disasters::{self, Journal, Kind, Summary};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
@@ -35,9 +35,9 @@ pub(super) struct Options {
     apart: Option<u64>,
 }
 
-pub(super) fn run(options: &Options) -> Result<Verdict, Failure> {
+pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
     if let Some(seed) = options.apart {
-        println!("{}", serde_json::to_string(&(run_here(seed), processor_time()))?);
+        println!("{}", serde_json::to_string(&(run_here(kind, seed), processor_time()))?);
         return Ok(Verdict::Pass);
     }
     let (from, stop) = (options.from.unwrap_or_else(random_seed), AtomicBool::new(false));
@@ -56,23 +56,28 @@ pub(super) fn run(options: &Options) -> Result<Verdict, Failure> {
             stop.store(!options.keep_going, Ordering::Relaxed);
         }
     };
-    in_parallel(options.jobs.unwrap_or_else(cores), || seeds.next(), |seed| run_apart(*seed), on_summary)?;
+    in_parallel(
+        options.jobs.unwrap_or_else(cores),
+        || seeds.next(),
+        |seed| run_apart(kind, *seed),
+        on_summary,
+    )?;
     println!("{runs} runs from seed {from} in {:.1} s of one core", cpu_time.as_secs_f64());
     counts.iter().for_each(|(kind, count)| println!("{count:8} {kind}"));
     match broken.first() {
         None => println!("every promise was kept"),
         Some(seed) => {
             println!("{} runs broke a promise. To see the first one:", broken.len());
-            println!("  {} disasters --seeds 1 --from {seed} --events", program());
+            println!("  {} {} --seeds 1 --from {seed} --events", program(), kind.name());
         }
     }
     Ok(Verdict::of(broken.is_empty()))
 }
 
 /// Also returns the processor time of the run.
-fn run_apart(seed: u64) -> Result<(Summary, Duration), Failure> {
+fn run_apart(kind: Kind, seed: u64) -> Result<(Summary, Duration), Failure> {
     let output = Command::new(std::env::current_exe()?)
-        .args(["disasters", "--apart", &seed.to_string()])
+        .args([kind.name(), "--apart", &seed.to_string()])
         .env_remove("RUST_LOG")
         .output()?;
     let (mut summary, took): (Summary, Duration) = match output.status.success() {
@@ -91,10 +96,10 @@ fn run_apart(seed: u64) -> Result<(Summary, Duration), Failure> {
     Ok((summary, took))
 }
 
-fn run_here(seed: u64) -> Summary {
+fn run_here(kind: Kind, seed: u64) -> Summary {
     let journal = Journal::default();
     let of_run = journal.clone();
-    match in_thread(move || disasters::run(seed, of_run)) {
+    match in_thread(move || disasters::run(kind, seed, of_run)) {
         Ok(()) => {}
         Err(RecvTimeoutError::Disconnected) => journal.fail("the run panicked"),
         Err(RecvTimeoutError::Timeout) => {

@@ -51,6 +51,8 @@ enum Command {
     Speed(speed::Options),
     /// Damage several nodes, restore backups, and follow the advice of the nodes. This tests the library with a service of its own.
     Disasters(disasters::Options),
+    /// Slow down the disks, links and processors of all nodes, and check that they still serve. This uses the same service.
+    Slow(disasters::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -142,7 +144,8 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Explain(options) => replay::explain(scenarios, &options),
         Command::Coverage(options) => coverage::coverage(scenarios, &options),
         Command::Speed(options) => speed::speed(scenarios, &options),
-        Command::Disasters(options) => disasters::run(&options),
+        Command::Disasters(options) => disasters::run(crate::disasters::Kind::Disasters, &options),
+        Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
         Command::Subprocess => subprocess::child_main(scenarios),

@@ -21,7 +21,14 @@ pub(super) const QUICK_COMMANDS: usize = 14;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
-pub(super) async fn run(world: Arc<World>, id: u64, group: GroupId) {
+/// Spreads the clients over the lists.
+pub(super) fn start_all(world: &Arc<World>) -> Vec<runtime::Task> {
+    let lists: Vec<_> = world.lists().collect();
+    let start = |(id, group): (u64, &GroupId)| runtime::spawn(run(world.clone(), id, *group));
+    CLIENTS.into_iter().zip(lists.iter().cycle()).map(start).collect()
+}
+
+async fn run(world: Arc<World>, id: u64, group: GroupId) {
     let mut rng = Rng::new(world.seed, id);
     let (mut cluster, mut handles) = (0, connect(&world, id, group).await);
     for sent in 0.. {

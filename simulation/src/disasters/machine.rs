@@ -13,6 +13,7 @@ use super::list::List;
 use super::process::Process;
 use super::world::{NODES, World};
 use crate::cluster::address;
+use crate::cluster::sync_latency::SyncLatency;
 use crate::lock;
 use crate::plan::Rng;
 
@@ -36,6 +37,7 @@ pub(super) enum Arguments {
 pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) disk: MemoryDisk,
+    pub(super) syncs: SyncLatency,
     /// The data directory. Each machine has another path, so that a rescue can name all of them.
     pub(super) path: std::path::PathBuf,
     pub(super) arguments: Mutex<Arguments>,
@@ -48,6 +50,7 @@ impl Machine {
         Arc::new(Machine {
             id,
             disk: MemoryDisk::new(),
+            syncs: SyncLatency::default(),
             path: format!("/data-{id}").into(),
             arguments: Mutex::new(Arguments::Peers(NODES.into())),
             state: Mutex::new(State::Down),
@@ -61,6 +64,11 @@ impl Machine {
 
     pub(super) fn set(&self, state: State) {
         *lock(&self.state) = state;
+    }
+
+    /// The simulator's id of the running process.
+    pub(super) fn process(&self) -> Option<madsim::task::NodeId> {
+        lock(&self.process).as_ref().map(NodeHandle::id)
     }
 
     /// Starts a new process, in place of the current one.
@@ -77,6 +85,8 @@ impl Machine {
         // Tasks may write when they are dropped. So they lose the disk first.
         self.disk.kill();
         let Some(process) = lock(&self.process).take() else { return };
+        // The tasks of a paused process would never end.
+        Handle::current().resume(process.id());
         Handle::current().kill(process.id());
         world.network.unregister(&address(self.id));
         self.set(State::Down);

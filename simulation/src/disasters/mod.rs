@@ -3,6 +3,8 @@
 //! Three nodes hold lists, in one group or in several. Clients append to these lists during the whole run. A seed then chooses one or
 //! two disasters (`story`). The operator does not know what was damaged, and does only what the nodes' messages say.
 //!
+//! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow.
+//!
 //! # Invariants
 //!
 //! 1. Each acknowledged command is on all replicas in the end: once, and at the position that its reply named. A restore may lose only
@@ -16,6 +18,7 @@
 //! `rescue` and `backup` follow the steps of the node builder and of the tool, whose own code needs real files.
 
 mod story;
+mod slow;
 mod world;
 mod machine;
 mod process;
@@ -37,11 +40,32 @@ pub(crate) use journal::{Journal, Summary};
 /// A broken invariant, as a text for the user.
 type Broken = Box<dyn std::error::Error + Send + Sync>;
 
+/// The kind of a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Disasters,
+    Slow,
+}
+
+impl Kind {
+    /// The name of its command.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Kind::Disasters => "disasters",
+            Kind::Slow => "slow",
+        }
+    }
+}
+
 /// Runs one seed. Needs a new thread, because madsim seeds the order of hash tables only once for each thread.
-pub(crate) fn run(seed: u64, journal: Journal) {
+pub(crate) fn run(kind: Kind, seed: u64, journal: Journal) {
     Simulation::new(seed).block_on(async move {
-        let world = world::World::new(seed, journal);
-        if let Err(broken) = story::play(&world).await {
+        let world = world::World::new(kind, seed, journal);
+        let played = match kind {
+            Kind::Disasters => story::play(&world).await,
+            Kind::Slow => slow::play(&world).await,
+        };
+        if let Err(broken) = played {
             world.journal.fail(broken);
         }
         world.kill_all();

@@ -6,7 +6,7 @@ use lovebird_core::format::identity::GroupId;
 
 use super::Broken;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Oracle {
     /// The client and the group of each command. A command is an index into this list.
     sent: Vec<(u64, GroupId)>,
@@ -49,6 +49,11 @@ impl Oracle {
                 return Err(format!("group {group} has command {command} twice or too late: {list:?}").into());
             }
         }
+        self.check_acknowledged(group, list)
+    }
+
+    /// Unlike [`Oracle::check`], allows later commands in the list.
+    pub(super) fn check_acknowledged(&self, group: GroupId, list: &[u64]) -> Result<(), Broken> {
         for (command, position) in &self.acknowledged {
             if self.sent[*command as usize].1 == group && list.get(*position) != Some(command) {
                 return Err(format!(

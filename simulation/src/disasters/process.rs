@@ -23,12 +23,13 @@ use lovebird_storage::{
 use madsim::runtime::NodeHandle;
 use tokio::sync::Notify;
 
+use super::Kind;
 use super::list::List;
 use super::machine::{Arguments, Machine, State};
 use super::world::{CLUSTER, World};
 use crate::cluster::address;
 use crate::cluster::groups::NAME;
-use crate::cluster::sync_latency::{SyncLatency, drive_writer};
+use crate::cluster::sync_latency::drive_writer;
 use crate::lock;
 
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,13 +45,13 @@ pub(super) struct Process {
 }
 
 /// Small limits, so that a few dozen commands cause snapshots and purges.
-fn options() -> Options {
-    Options {
-        snapshot_records: 12,
-        keep_records: 4,
-        heartbeat: Duration::from_millis(150),
-        election: Duration::from_millis(600),
-        ..Options::default()
+fn options(kind: Kind) -> Options {
+    let options = Options { snapshot_records: 12, keep_records: 4, ..Options::default() };
+    match kind {
+        Kind::Disasters => {
+            Options { heartbeat: Duration::from_millis(150), election: Duration::from_millis(600), ..options }
+        }
+        Kind::Slow => options,
     }
 }
 
@@ -136,7 +137,14 @@ impl Process {
         let (path, own) = (&self.machine.path, address(self.machine.id));
         let medium =
             Arc::new(OpenFiles::new(self.disk.clone(), path, Some(parts.identity.clone()), log.clone()));
-        let extras = Extras { repairs: Some(Repairs { medium, is_automatic, mended }), ..Extras::default() };
+        let clock_jump_max = Duration::from_hours(if self.world.kind == Kind::Slow { 24 } else { 0 });
+        let extras = Extras {
+            repairs: Some(Repairs { medium, is_automatic, mended }),
+            clock_jump_max,
+            log_bytes: (self.world.kind == Kind::Slow && self.world.seed.is_multiple_of(3))
+                .then_some(8 << 10),
+            ..Extras::default()
+        };
         let stores = Arc::new(GroupFiles::new(
             log,
             self.disk.clone(),
@@ -147,7 +155,8 @@ impl Process {
             let definition = GroupDefinition::new(NAME, self.world.named_groups, |_: &Group| List::default());
             Hosting { definitions: vec![definition], stores, rebalances: false }
         });
-        let node = Node::open_with_extras(List::default(), parts, options(), hosting, extras).await?;
+        let node =
+            Node::open_with_extras(List::default(), parts, options(self.world.kind), hosting, extras).await?;
         node.replay_with(List::default);
         let host = self.host.clone();
         self.world.network.register_on(&own, node.endpoint(), Arc::new(move |task| drop(host.spawn(task))));
@@ -174,7 +183,7 @@ impl Process {
         let (log, writer) =
             Log::open_manual(self.disk.clone(), &path.join("log"), &options, move || more.notify_one())
                 .map_err(StartError::Storage)?;
-        runtime::spawn(drive_writer(writer, work, SyncLatency::default()));
+        runtime::spawn(drive_writer(writer, work, self.machine.syncs.clone()));
         let snapshots = SnapshotDirectory::open(
             self.disk.clone(),
             &path.join("snapshots"),

@@ -9,7 +9,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::Read;
 
 use super::backup::Backup;
-use super::clients::{self, CLIENTS, QUICK_COMMANDS};
+use super::clients::{self, QUICK_COMMANDS};
 use super::list::List;
 use super::operator::{INTERVAL, Operator};
 use super::world::{NODES, World};
@@ -29,12 +29,7 @@ struct Story<'a> {
 
 pub(super) async fn play(world: &Arc<World>) -> Result<(), Broken> {
     let mut story = Story { world, operator: Operator::new(world.clone()), rng: Rng::new(world.seed, 2) };
-    let lists: Vec<_> = world.lists().collect();
-    let clients: Vec<_> = CLIENTS
-        .into_iter()
-        .zip(lists.iter().cycle())
-        .map(|(id, group)| runtime::spawn(clients::run(world.clone(), id, *group)))
-        .collect();
+    let clients = clients::start_all(world);
     story.operator.recover().await?;
     story.pause(40 * QUICK_COMMANDS as u64).await;
     for _ in 0..*story.rng.one_of(&[1, 1, 2]) {
@@ -53,7 +48,7 @@ pub(super) async fn play(world: &Arc<World>) -> Result<(), Broken> {
         story.operator.recover().await?;
     }
     clients.iter().for_each(|client| client.abort());
-    for group in lists {
+    for group in world.lists() {
         let list = story.agreed_list(group).await?;
         world.journal.note(format!("group {group} ends with {list:?}"));
         lock(&world.oracle).check(group, &list)?;

@@ -8,9 +8,9 @@ use lovebird_core::client::operator::Operator;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_transport::{MemoryNetwork, MemoryTransport};
 
-use super::Journal;
 use super::machine::Machine;
 use super::oracle::Oracle;
+use super::{Journal, Kind};
 use crate::cluster::network::Links;
 use crate::cluster::{OPERATOR, address};
 use crate::plan::{FIRST_NAMED_GROUP, Rng};
@@ -19,6 +19,7 @@ pub(super) const CLUSTER: &str = "simulated";
 pub(super) const NODES: [NodeId; 3] = [1, 2, 3];
 
 pub(super) struct World {
+    pub(super) kind: Kind,
     pub(super) seed: u64,
     /// Whether the nodes repair themselves without an operator.
     pub(super) is_automatic: bool,
@@ -33,11 +34,12 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, journal: Journal) -> Arc<World> {
+    pub(super) fn new(kind: Kind, seed: u64, journal: Journal) -> Arc<World> {
         let (mut rng, links) = (Rng::new(seed, 1), Links::new());
         let (is_automatic, named_groups) = (rng.coin_flip(), if rng.once_in(3) { 2 } else { 0 });
         journal.note(format!("automatic repair: {is_automatic}, named groups: {named_groups}"));
         Arc::new(World {
+            kind,
             seed,
             is_automatic,
             named_groups,
