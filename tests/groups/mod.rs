@@ -14,4 +14,5 @@ mod reports;
 mod restarts;
 mod revivals;
 mod sleep;
+mod storms;
 mod unread_replies;

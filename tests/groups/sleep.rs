@@ -47,6 +47,10 @@ async fn quiet_groups_send_no_messages_even_with_subscribers() {
         sent.remove("pulse").unwrap(),
         sent.remove("append").unwrap() + sent.remove("append reply").unwrap(),
     );
+    // Each node measures the round trip to each other one twice a second.
+    for kind in ["probe", "probe taken", "probe reply", "end"] {
+        assert!(sent.remove(kind).unwrap() < pulses / 2);
+    }
     // The first group sends 80 such messages in this time. One heartbeat of each further group would be 160.
     assert!(sent.is_empty() && heartbeats < 2 * pulses, "{sent:?}, {heartbeats} heartbeats, {pulses} pulses");
     write_to_all(&client, 2).await;

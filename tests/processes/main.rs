@@ -18,8 +18,11 @@ mod one_way_links;
 mod quorum_loss;
 mod restart;
 mod rolling_restart;
+#[cfg(target_os = "linux")]
+mod slow_world;
 mod snapshots;
 
+mod cache_memory;
 mod hand_overs;
 mod snapshot_memory;
 mod spans;

@@ -92,7 +92,7 @@ impl StateMachine for Large {
 }
 
 /// Reads a value from this process's status, and returns it in bytes. `VmRSS` is the present resident memory, and `VmHWM` is its peak.
-fn memory(line: &str) -> u64 {
+pub fn memory(line: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|l| l.starts_with(line)).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() << 10

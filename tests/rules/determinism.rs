@@ -48,6 +48,11 @@ const DRIVERS: &[Driver] = &[
         reason: "the trait's name for the generator, which is the simulated node's own",
     },
     Driver {
+        file: "core/src/raft/patient_runtime.rs",
+        names: &["thread_rng"],
+        reason: "passes that name on",
+    },
+    Driver {
         file: "storage/src/disk/real.rs",
         names: &["std::fs"],
         reason: "the disk of production, behind the Disk traits",

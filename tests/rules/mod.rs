@@ -4,6 +4,7 @@ mod determinism;
 mod layers;
 mod open_types;
 mod source;
+mod times;
 
 fn none(faults: &[String]) {
     assert!(faults.is_empty(), "{} rules are broken:\n{}", faults.len(), faults.join("\n"));

@@ -7,13 +7,24 @@ const IS_ALONE: &str = "LOVEBIRD_TEST_IS_ALONE";
 
 /// Starts this test program again with only the calling test, and runs `test` there.
 pub fn alone(test: impl FnOnce()) {
+    through(&["env"], test);
+}
+
+/// Like [`alone`], in a network namespace of its own. Its loopback device is down at first.
+pub fn in_own_network(test: impl FnOnce()) {
+    through(&["unshare", "--map-root-user", "--net"], test);
+}
+
+fn through(launcher: &[&str], test: impl FnOnce()) {
     if std::env::var_os(IS_ALONE).is_some() {
         return test();
     }
     // The test runner gives the thread of a test the name of that test.
     let name = std::thread::current().name().unwrap().to_owned();
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = Command::new(launcher[0]);
     let output = command
+        .args(&launcher[1..])
+        .arg(std::env::current_exe().unwrap())
         .args([&name, "--exact", "--include-ignored", "--nocapture"])
         .env(IS_ALONE, "")
         .output()

@@ -129,3 +129,27 @@ async fn forge_log_time(as_leader: bool) {
     assert!(time < hour_ahead(), "a false message has moved log time forward");
     cluster.kill_all().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_correction_follows_only_a_majority_of_the_clocks() {
+    let mut cluster = Cluster::start_with(3, quick(), |_| Sum::default()).await;
+    for (id, clock, expected) in
+        [(1, hour_ahead as fn() -> u64, Some(false)), (2, hour_behind, None), (3, hour_ahead, Some(true))]
+    {
+        cluster.kill(id).await;
+        cluster.set_clock(id, clock);
+        cluster.restart(id).await;
+        cluster.applied(cluster.client().propose(1).await.unwrap().index).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let leader = cluster.node(cluster.leader().await);
+        let has_jumped =
+            || leader.status().clock.unwrap().log_time_ns.unwrap() > unix_time().midpoint(hour_ahead());
+        assert!(!has_jumped(), "by default, log time follows no jump");
+        let result = lovebird_tests::in_memory::operator(&cluster, &ALL).correct_time().await;
+        assert_eq!(
+            (result.is_ok(), has_jumped()),
+            (expected.is_some(), expected == Some(true)),
+            "{result:?}"
+        );
+    }
+}

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use lovebird::Options;
+use lovebird::{Options, Read};
 use tokio::time::timeout;
 
-use lovebird_tests::in_memory::{Cluster, LONG, Sizes};
+use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum};
 use lovebird_tests::network::{Fault, faulty_network};
 
 const LARGE: usize = 300_000;
@@ -30,4 +30,19 @@ async fn a_subscriber_gets_a_large_record() {
     cluster.node(1).client().with_timeout(LONG).propose(Sizes::command(LARGE)).await.unwrap();
     let reader = cluster.client();
     timeout(LONG, reader.subscribe(1).next()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_round_trips_of_a_second_serves_fails_over_and_says_what_is_slow() {
+    let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(550))));
+    let mut cluster = Cluster::start_on(network, 3, Options::default(), |_| Sum::default()).await;
+    let client = cluster.client().with_timeout(LONG * 4);
+    client.propose(1).await.unwrap();
+    cluster.kill(cluster.leader().await).await;
+    assert_eq!(client.propose(2).await.unwrap().index, 2);
+    for read in [Read::Linearizable, Read::Lease] {
+        assert_eq!(client.query((), read).await.unwrap().answer, 3);
+    }
+    let troubles = cluster.node(cluster.leader().await).endpoint().report(0).await.unwrap().troubles;
+    assert!(troubles.concat().contains("is slow: a round trip takes 11"), "{troubles:?}");
 }

@@ -48,6 +48,7 @@ impl Cluster {
             cluster: "test".to_owned(),
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
             program: program::arithmetic(),
+            launcher: Vec::new(),
             process: None,
             output: directory.path().join(format!("node-{id}.log")),
         });
@@ -98,6 +99,7 @@ impl Cluster {
             cluster: node.cluster.clone(),
             flags: node.flags.clone(),
             program: node.program.clone(),
+            launcher: Vec::new(),
             process: None,
             output: cluster.directory().join(format!("twin-of-node-{id}.log")),
         }
@@ -116,6 +118,7 @@ impl Cluster {
             cluster: "test".to_owned(),
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
             program: program::arithmetic(),
+            launcher: Vec::new(),
             process: None,
             output: self.directory.path().join(format!("node-{id}.log")),
         });

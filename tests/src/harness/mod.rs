@@ -13,6 +13,7 @@ pub mod node;
 pub mod ports;
 pub mod process;
 pub mod program;
+pub mod shim;
 pub mod soak;
 pub mod webhook;
 pub mod wait;

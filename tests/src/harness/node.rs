@@ -126,6 +126,8 @@ pub struct Node {
     pub flags: Vec<String>,
     /// The program to run.
     pub program: PathBuf,
+    /// A command that replaces itself with the program, such as `env` with its arguments. Usually empty.
+    pub launcher: Vec<String>,
     pub process: Option<Process>,
     /// The file that receives the output of all processes of this node.
     pub output: PathBuf,
@@ -160,7 +162,9 @@ impl Node {
 
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "node {} is running already", self.id);
-        self.process = Some(Process::start(&self.program, &self.arguments(), &self.output));
+        let line = [self.launcher.clone(), vec![self.program.to_str().unwrap().to_owned()], self.arguments()]
+            .concat();
+        self.process = Some(Process::start(line[0].as_ref(), &line[1..], &self.output));
     }
 
     #[track_caller]

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[cfg(target_os = "linux")]
+mod slow_world;
 mod support;
 
 mod grow_and_shrink;
