@@ -1,0 +1,148 @@
+"""Measures the slow worlds of `docs/sizing.md`, each in a network namespace of its own. Needs Linux, root, iproute2 and a C compiler.
+
+    python3 -B benchmark/slow_world target/release/examples/arithmetic [WORLD …]
+"""
+
+import asyncio
+import ctypes
+import itertools
+import subprocess
+import sys
+import tempfile
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from time import monotonic
+
+from cluster import NODES, Cluster, raft_port, replicas, status, until, write
+
+SHIM = Path(__file__).resolve().parents[2] / "tests/src/harness/shim.c"
+CLONE_NEWNET = 0x40000000
+WORLD_SECONDS_MAX = 400
+
+
+def run(*lines: str) -> None:
+    for line in lines:
+        subprocess.run(line.split(), check=True)
+
+
+async def rate(variables: list[str], callers: int, seconds: float) -> float:
+    begun = monotonic()
+    in_time = itertools.takewhile(lambda _: monotonic() < begun + seconds, itertools.cycle(variables))
+    return await write(in_time, callers) / (monotonic() - begun)
+
+
+async def syncs(cluster: Cluster) -> str:
+    subprocess.run(["cc", "-shared", "-fPIC", SHIM, "-ldl", "-o", cluster.folder / "shim.so"], check=True)
+    cluster.command[:0] = ["env", f"LD_PRELOAD={cluster.folder}/shim.so", f"SHIM_DIR={cluster.folder}"]
+    cluster.start(*NODES)
+    await write("x", 1)
+    (cluster.folder / "sync_ms").symlink_to("2000")
+    await write("xxx", 1)
+    cluster.kill(await until(cluster.leader))
+    begun = monotonic()
+    await until(cluster.leader)
+    return f"a new leader after {(monotonic() - begun) / 2:.1f} syncs of 2 s"
+
+
+async def link(cluster: Cluster) -> str:
+    run("ip link set lo mtu 1500 gso_max_size 1500")
+    cluster.start(*NODES)
+    await write("xxx", 3)
+    leader = await until(cluster.leader)
+    cluster.kill(follower := leader % 3 + 1)
+    await write(["a" * 4000] * 400, 1, (leader,))
+    last = (await status(leader))["applied"]
+    run(
+        "tc qdisc add dev lo root handle 1: htb",
+        "tc class add dev lo parent 1: classid 1:1 htb rate 256kbit",
+        "tc qdisc add dev lo parent 1:1 bfifo limit 30000",
+        f"tc filter add dev lo parent 1: protocol ip u32 match ip dport {raft_port(follower)} 0xffff flowid 1:1",
+    )
+    begun = monotonic()
+    cluster.start(follower)
+    while (await status(follower)).get("applied", 0) < last:
+        await asyncio.sleep(0.1)
+    return f"caught up in {(monotonic() - begun) / 50:.2f} times the 50 s that 1.6 MB need"
+
+
+async def starved(cluster: Cluster) -> str:
+    variables = await cluster.start_groups(1000)
+    throttles = asyncio.gather(*(cluster.throttle(node, 0.1) for node in NODES), return_exceptions=True)
+    await asyncio.sleep(8)
+    cluster.paused.add(3)
+    await asyncio.sleep(3)
+    cluster.paused.clear()
+    begun = monotonic()
+    await write(variables, 48)
+    served = monotonic() - begun
+    await until(cluster.sleeps, 3)
+    throttles.cancel()
+    return f"each group has taken a write {served:.0f} s after the pause, and all sleep after {monotonic() - begun:.0f} s"
+
+
+async def overload(cluster: Cluster) -> str:
+    async def terms() -> int:
+        return sum(replica["term"] for replica in [await status(1), *await replicas([1])])
+
+    variables, before = await cluster.start_groups(256), await terms()
+    rates = {callers: round(await rate(variables, callers, 10)) for callers in (750, 24, 75, 240)}
+    return f"{await terms() - before} new terms; {rates[750] / max(rates.values()):.2f} of the best rate; by callers: {rates}"
+
+
+async def files(groups: int, cluster: Cluster) -> str:
+    cluster.command = ["prlimit", "--nofile=1024", *cluster.command, "--snapshot-records=3", "--keep-records=0"]
+    variables = await cluster.start_groups(groups)
+    cluster.kill(3)
+    await write(variables * 3, 24, (1, 2))
+    wanted, peak = [replica["applied"] for replica in await replicas([1])], 0
+    begun = monotonic()
+    cluster.start(3)
+    while sum(replica["applied"] >= last for replica, last in zip(await replicas([3]), wanted)) < groups:
+        for _ in range(20):
+            peak = max(peak, *(len(list(cluster.proc(node, "fd").iterdir())) for node in NODES))
+            await asyncio.sleep(0.05)
+    stopped = (cluster.folder / "log").read_text().count("is stopping")
+    return f"{stopped} replicas have stopped; at most {peak} open files; caught up after {monotonic() - begun:.0f} s"
+
+
+async def memory(groups: int, cluster: Cluster) -> str:
+    variables = await cluster.start_groups(groups)
+    peaks = [cluster.peak_mib()]
+    for _ in range(3):
+        await write(variables * (50_000 // groups), 120)
+        peaks.append(cluster.peak_mib())
+    return f"a node's peak in MiB, before and after each 50,000 writes: {peaks}"
+
+
+WORLDS: dict[str, Callable[[Cluster], Awaitable[str]]] = {
+    "syncs": syncs,
+    "link": link,
+    "starved": starved,
+    "overload": overload,
+    "files-2560": partial(files, 2560),
+    "files-4096": partial(files, 4096),
+    "memory-100": partial(memory, 100),
+    "memory-1000": partial(memory, 1000),
+}
+
+
+def main() -> None:
+    if len(sys.argv) < 2 or set(sys.argv[2:]) - set(WORLDS):
+        sys.exit(f"{__doc__}\nThe worlds are {', '.join(WORLDS)}.")
+    for name in sys.argv[2:] or WORLDS:
+        if ctypes.CDLL(None).unshare(CLONE_NEWNET) != 0:
+            sys.exit("cannot create a network namespace: run this as root")
+        run("ip link set lo up")
+        with tempfile.TemporaryDirectory() as folder:
+            cluster = Cluster(str(Path(sys.argv[1]).resolve()), Path(folder))
+            try:
+                print(f"{name}: {asyncio.run(asyncio.wait_for(WORLDS[name](cluster), WORLD_SECONDS_MAX))}", flush=True)
+            except TimeoutError:
+                sys.exit(f"{name}: no result in {WORLD_SECONDS_MAX} s\n{(cluster.folder / 'log').read_text()[-4000:]}")
+            finally:
+                cluster.kill(*cluster.processes)
+
+
+if __name__ == "__main__":
+    main()
