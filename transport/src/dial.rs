@@ -17,11 +17,17 @@ use tonic::transport::Uri;
 /// The timeout doubles at most this often. With a longer one, TCP would pause for long before it notices that a node is back.
 const DOUBLINGS_MAX: u32 = 2;
 
+/// A socket takes no more data while this much is unsent. The rest waits in HTTP/2, where pings and heartbeats can overtake it.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 16 << 10;
+
 /// Sets the options that both ends of a connection have.
 pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
-    // Some sandboxes lack this option. The pings then find a dead link.
+    // Some sandboxes lack these options. The pings then find a dead link.
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(stream).set_tcp_user_timeout(Some(crate::limits::UNACKNOWLEDGED_TIMEOUT));
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     stream.set_nodelay(true)
 }
 
