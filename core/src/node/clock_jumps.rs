@@ -11,7 +11,7 @@ use crate::groups::Groups;
 use crate::instance::Instance;
 use crate::monitoring::journal::Severity;
 use crate::ports::runtime;
-use crate::ports::transport::calls;
+use crate::ports::transport::{Role, calls};
 use crate::raft::log_time::rules::{CLOCKS_APART_MAX, agreed_time};
 
 /// Time between two comparisons of the clocks.
@@ -58,8 +58,11 @@ pub(super) async fn catch_up(
     })?;
     let further = groups.upgrade().map(|groups| groups.replicas.servers()).unwrap_or_default();
     let all = further.iter().map(|servers| &servers.instance.consensus).chain([consensus]);
-    let seconds = all.map(|consensus| consensus.clock().jump_to(time, jump_max).as_secs()).max().unwrap_or(0);
-    if seconds > 0 {
+    let steps: Vec<_> =
+        all.map(|consensus| (consensus.clock().jump_to(time, jump_max).as_secs(), consensus)).collect();
+    let seconds = steps.iter().map(|(seconds, _)| *seconds).max().unwrap_or(0);
+    // A follower may be behind only because its leader's messages are late.
+    if steps.iter().any(|(seconds, consensus)| *seconds > 0 && consensus.leadership().role == Role::Leader) {
         replica.telemetry().announce(
             Severity::Warning,
             format!("log time has jumped {seconds} s forward, to the wall clocks"),
