@@ -28,14 +28,30 @@ fn shell(line: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn a_follower_catches_up_over_a_narrow_link() {
+fn a_follower_gets_the_log_over_a_narrow_link() {
+    catch_up_over_a_narrow_link(&[]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_follower_gets_a_snapshot_over_a_narrow_link_at_the_first_attempt() {
+    catch_up_over_a_narrow_link(&["--snapshot-records", "150", "--keep-records", "0"]);
+}
+
+/// A command of 4,000 bytes that a snapshot cannot compress.
+fn long_command(seed: u32) -> String {
+    let letter = |at: u32| char::from(b'a' + lovebird::group_of(&(seed << 16 | at).to_le_bytes(), 26) as u8);
+    (0..4000).map(letter).collect::<String>() + "+=1"
+}
+
+fn catch_up_over_a_narrow_link(flags: &[&str]) {
     in_own_network(|| {
         shell("ip link set lo up mtu 1500 gso_max_size 1500");
-        let mut cluster = Cluster::start(3, &[]);
+        let mut cluster = Cluster::start_shared(3, flags);
         let leader = cluster.leader();
         let follower = cluster.others(leader)[0];
         cluster.node(follower).kill();
-        let last = (0..160).map(|_| cluster.propose(leader, &("a".repeat(4000) + "+=1")).0).max().unwrap();
+        let last = (0..160).map(|seed| cluster.propose(leader, &long_command(seed)).0).max().unwrap();
         let port = cluster.node(follower).raft.rsplit(':').next().unwrap().to_owned();
         shell(&format!(
             "tc qdisc add dev lo root handle 1: htb
@@ -46,6 +62,7 @@ fn a_follower_catches_up_over_a_narrow_link() {
         let (node, begun) = (cluster.node(follower), Instant::now());
         node.start();
         until("the follower has caught up", || node.status().filter(|status| status.applied >= last));
+        assert!(!node.output().contains("could not receive a snapshot"), "{}", node.output());
         println!("the bytes need 20 s, and the follower needed {:.1?}", begun.elapsed());
     });
 }

@@ -1,5 +1,7 @@
 //! Sends a snapshot file to a follower.
 
+use std::time::Duration;
+
 use futures_util::StreamExt;
 use openraft::RPCTypes;
 use openraft::alias::VoteOf;
@@ -8,9 +10,9 @@ use openraft::raft::SnapshotResponse;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Connection;
+use super::{CONGESTED_BYTES_PER_SECOND, Connection};
 use crate::ports::log_store::Vote;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError,
 };
@@ -21,6 +23,12 @@ use crate::raft::types::{Types, from_raft_vote, to_raft_vote};
 /// messages.
 const CHUNK_BYTES: usize = if cfg!(madsim) { 1 << 10 } else { 1 << 20 };
 
+/// A transfer begins with chunks of this size. Later, a chunk has what the link has carried in a second. So even a narrow link shows progress.
+const CHUNK_BYTES_MIN: usize = if cfg!(madsim) { CHUNK_BYTES } else { 16 << 10 };
+
+/// Other transfers may take most of the link at any moment. So a chunk gets up to this time beyond the usual timeout.
+const CHUNK_GRACE_MAX: Duration = Duration::from_secs(15);
+
 /// Maximum number of chunks in flight. With this maximum, a transfer needs only a few megabytes of memory, even if the snapshot is large.
 const CHUNKS_AHEAD: usize = 4;
 
@@ -30,9 +38,14 @@ const RESTORE_REPORTS_MAX: u32 = 10;
 
 impl Connection {
     /// Reads the chunk of a snapshot file that begins at `offset`.
-    async fn read_chunk(&self, file: &SnapshotHandle, offset: u64) -> Result<SnapshotChunk, RPCError<Types>> {
+    async fn read_chunk(
+        &self,
+        file: &SnapshotHandle,
+        offset: u64,
+        bytes: usize,
+    ) -> Result<SnapshotChunk, RPCError<Types>> {
         let reader = file.clone();
-        match runtime::blocking(move || reader.read_raw(offset, CHUNK_BYTES)).await {
+        match runtime::blocking(move || reader.read_raw(offset, bytes)).await {
             Ok(bytes) if bytes.is_empty() => {
                 let text = format!("the snapshot file ends at byte {offset} of {}", file.id().length);
                 Err(RPCError::Network(NetworkError::from_string(text)))
@@ -80,9 +93,15 @@ impl Connection {
             self.call(action, self.stall, endpoint.snapshot(route, offer, outgoing.boxed())).await?;
         let mut chunks = Some(chunks);
         let mut sent = 0;
-        let mut begun = false;
+        let (mut begun, mut awaited_bytes) = (None, 0);
         loop {
-            let reply = match self.reply_to(if begun { CHUNK_BYTES } else { 0 }, replies.next()).await {
+            let grace =
+                CHUNK_GRACE_MAX.min(Duration::from_secs((awaited_bytes / CONGESTED_BYTES_PER_SECOND) as u64));
+            let reply = match runtime::timeout(grace, replies.next()).await {
+                Err(_) => self.reply_to(awaited_bytes, replies.next()).await,
+                reply => reply,
+            };
+            let reply = match reply {
                 Err(_) => return Err(self.timeout(action, self.stall)),
                 Ok(None) => {
                     return Err(RPCError::Network(NetworkError::from_string(
@@ -106,20 +125,23 @@ impl Connection {
             turn.take_if(|_| reports > RESTORE_REPORTS_MAX);
             let progress = SnapshotProgress { sent: received, length: offer.id.length };
             self.peers.set_snapshot_progress(self.target, Some(progress));
-            if !begun {
-                begun = true;
+            if begun.is_none() {
                 sent = received;
                 crate::sometimes!(
                     received > 0,
                     "a leader goes on with a snapshot where the transfer had broken off"
                 );
             }
+            let (since, first) = *begun.get_or_insert((Instant::now(), received));
+            let bytes_per_second =
+                received.saturating_sub(first) as f64 / since.until(Instant::now()).as_secs_f64().max(0.5);
+            let chunk_bytes = (bytes_per_second as usize).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES);
             while sent < offer.id.length
-                && sent.saturating_sub(received) < (CHUNKS_AHEAD * CHUNK_BYTES) as u64
+                && sent.saturating_sub(received) < (CHUNKS_AHEAD * chunk_bytes) as u64
             {
-                let bytes = (offer.id.length - sent).min(CHUNK_BYTES as u64);
+                let bytes = (offer.id.length - sent).min(chunk_bytes as u64);
                 self.peers.shares().wait_to_send(bytes as usize).await;
-                let chunk = self.read_chunk(&file, sent).await?;
+                let chunk = self.read_chunk(&file, sent, chunk_bytes).await?;
                 let next = sent + chunk.bytes.len() as u64;
                 if let Some(chunks) = &chunks
                     && chunks.send(chunk).await.is_err()
@@ -129,6 +151,7 @@ impl Connection {
                 }
                 sent = next;
             }
+            awaited_bytes = chunk_bytes.min(sent.saturating_sub(received) as usize);
             if sent >= offer.id.length {
                 // The end of the stream tells the receiver that the file is complete.
                 chunks = None;
