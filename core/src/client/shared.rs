@@ -94,6 +94,10 @@ impl<T: Queued> Drop for CloseOnDrop<T> {
 }
 
 impl Core {
+    pub(crate) fn share_patience(&self, patience: &Arc<crate::ports::runtime::Patience>) {
+        self.nodes().patience.get_or_init(|| patience.clone());
+    }
+
     /// Creates a client that uses these nodes. Must be called within a runtime.
     pub(crate) fn new(nodes: Vec<KnownNode>, options: ClientOptions) -> Self {
         Core::among(BusyGroups::default(), nodes, options)

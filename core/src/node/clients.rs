@@ -15,8 +15,11 @@ use crate::ports::transport::{Endpoint, Transport};
 /// Creates a client that uses this handler without the network.
 pub(super) fn local_client(handler: Handler, options: ClientOptions) -> Core {
     let options = ClientOptions { group: handler.instance.group, ..options };
+    let patience = handler.instance.peers.patience().clone();
     let endpoint: Arc<dyn Endpoint> = Arc::new(handler);
-    Core::new(vec![(String::new(), endpoint)], options)
+    let core = Core::new(vec![(String::new(), endpoint)], options);
+    core.share_patience(&patience);
+    core
 }
 
 /// The client of the first group, and the clients of each name that the program has asked for.
@@ -74,6 +77,7 @@ impl OwnClients {
                 reason: "the node's runtime has ended".to_owned(),
             })??,
         };
+        connected.share_patience(first.peers.patience());
         let mut clients = lock(&self.names);
         match first.stop.get() {
             Some(reason) => Err(stopped(reason)),

@@ -257,7 +257,7 @@ impl CommandSender {
                 }
                 () = runtime::sleep(now.until(self.next_check)), if !stream.messages.in_flight.is_empty() => {
                     self.check_deadlines(Some(stream));
-                    if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout)) {
+                    if stream.messages.in_flight.values().any(|message| message.is_overdue(&waiting, self.answer_timeout())) {
                         crate::sometimes!("a node does not answer a client in time");
                         self.answer_timeout = (self.answer_timeout * 2).min(ANSWER_TIMEOUT_MAX);
                         return Err(());
@@ -289,7 +289,7 @@ impl CommandSender {
         // `peek` saw the first queued command, but this command may have expired since then. So read the kind from the commands that `take`
         // has returned.
         let Some(kind) = commands.first().map(|command| command.kind) else { return };
-        let time = timeout_for(&commands, self.answer_timeout);
+        let time = timeout_for(&commands, self.answer_timeout());
         let mut batch = BytesMut::with_capacity(commands.iter().map(Command::bytes).sum());
         let lowest = self.in_flight.lowest();
         let mut slots = Vec::new();
@@ -319,7 +319,7 @@ impl CommandSender {
         let opening = Opening { name: String::new(), expiry_ms: millis(self.expiry), order: Order::Ordered };
         let mut batch = BytesMut::new();
         push_record(&mut batch, Number::NONE, &Bincode::encode(&opening).expect("an opening is plain data"));
-        stream.send(ProposalKind::Openings, batch, Vec::new(), self.answer_timeout, true);
+        stream.send(ProposalKind::Openings, batch, Vec::new(), self.answer_timeout(), true);
     }
 
     /// Handles the answer to a message.

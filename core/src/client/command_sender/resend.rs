@@ -22,6 +22,12 @@ pub(super) const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(32);
 const GAPS_MAX: usize = 16;
 
 impl CommandSender {
+    pub(super) fn answer_timeout(&self) -> Duration {
+        let of_node =
+            self.nodes.patience.get().map_or(Duration::ZERO, |node| node.stretch(ANSWER_TIMEOUT / 4));
+        self.answer_timeout.max(of_node)
+    }
+
     /// Sends all commands in flight again, in order. This must happen before any new command is sent.
     pub(super) fn send_again(&mut self, stream: &mut Stream, session: u64) {
         let lowest = self.in_flight.lowest();
@@ -29,12 +35,12 @@ impl CommandSender {
         for (sequence, command) in self.in_flight.iter() {
             if !slots.is_empty() && batch.len() + command.bytes() > MESSAGE_BYTES_MAX {
                 let (batch, slots) = (std::mem::take(&mut batch), std::mem::take(&mut slots));
-                stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout, false);
+                stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout(), false);
             }
             command.content.push(&mut batch, number(session, sequence, lowest));
             Slot::push_own(&mut slots, sequence);
         }
-        stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout, false);
+        stream.send(ProposalKind::Commands, batch, slots, self.answer_timeout(), false);
     }
 
     /// Removes and returns the commands in flight, in order.

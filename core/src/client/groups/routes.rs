@@ -113,6 +113,11 @@ impl NameClients {
         })
     }
 
+    /// Call this before the first use.
+    pub(crate) fn share_patience(&self, patience: &Arc<runtime::Patience>) {
+        self.routes.nodes.patience.get_or_init(|| patience.clone());
+    }
+
     pub(super) fn count(&self) -> u32 {
         self.cores.len() as u32
     }
@@ -133,6 +138,9 @@ impl NameClients {
                     ClientOptions { group, ..self.options },
                 )
             });
+            if let Some(patience) = self.routes.nodes.patience.get() {
+                core.share_patience(patience);
+            }
             core.nodes().belong_to(self.routes.clone());
             lock(&self.routes.of_groups).insert(group, Arc::downgrade(core.nodes()));
             core

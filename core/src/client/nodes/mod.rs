@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 
 use super::ClientOptions;
 use crate::format::identity::{ClusterName, GroupId};
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{Patience, lock};
 use crate::ports::transport::{Endpoint, TransportError, TransportResult};
 
 pub(super) use discovery::discover;
@@ -25,6 +25,8 @@ pub(crate) struct Nodes {
     pub(crate) group: GroupId,
     ring: Mutex<Ring>,
     pub(super) open_timeout: open_timeout::OpenTimeout,
+    /// Set for a node's own client, which is as patient as its node.
+    pub(crate) patience: OnceLock<Arc<Patience>>,
     /// Counts the calls of [`Nodes::redirect`].
     redirects: AtomicUsize,
     /// The reason why no node will ever answer again. Not set while a node may still answer.
@@ -57,6 +59,7 @@ impl Nodes {
             group: options.group,
             ring,
             open_timeout: Default::default(),
+            patience: OnceLock::new(),
             redirects: AtomicUsize::new(0),
             end: OnceLock::new(),
             name: OnceLock::new(),
