@@ -6,6 +6,8 @@
 import asyncio
 import ctypes
 import itertools
+import random
+import string
 import subprocess
 import sys
 import tempfile
@@ -18,7 +20,7 @@ from cluster import NODES, Cluster, raft_port, replicas, status, until, write
 
 SHIM = Path(__file__).resolve().parents[2] / "tests/src/harness/shim.c"
 CLONE_NEWNET = 0x40000000
-WORLD_SECONDS_MAX = 400
+WORLD_SECONDS_MAX = 900
 
 
 def run(*lines: str) -> None:
@@ -45,13 +47,14 @@ async def syncs(cluster: Cluster) -> str:
     return f"a new leader after {(monotonic() - begun) / 2:.1f} syncs of 2 s"
 
 
-async def link(cluster: Cluster) -> str:
+async def link(flags: list[str], cluster: Cluster) -> str:
+    cluster.command += flags
     run("ip link set lo mtu 1500 gso_max_size 1500")
     cluster.start(*NODES)
     await write("xxx", 3)
     leader = await until(cluster.leader)
     cluster.kill(follower := leader % 3 + 1)
-    await write(["a" * 4000] * 400, 1, (leader,))
+    await write(("".join(random.choices(string.ascii_letters, k=4000)) for _ in range(400)), 1, (leader,))
     last = (await status(leader))["applied"]
     run(
         "tc qdisc add dev lo root handle 1: htb",
@@ -68,7 +71,7 @@ async def link(cluster: Cluster) -> str:
 
 async def starved(cluster: Cluster) -> str:
     variables = await cluster.start_groups(1000)
-    throttles = asyncio.gather(*(cluster.throttle(node, 0.1) for node in NODES), return_exceptions=True)
+    cluster.throttle(0.1)
     await asyncio.sleep(8)
     cluster.paused.add(3)
     await asyncio.sleep(3)
@@ -77,15 +80,16 @@ async def starved(cluster: Cluster) -> str:
     await write(variables, 48)
     served = monotonic() - begun
     await until(cluster.sleeps, 3)
-    throttles.cancel()
     return f"each group has taken a write {served:.0f} s after the pause, and all sleep after {monotonic() - begun:.0f} s"
 
 
-async def overload(cluster: Cluster) -> str:
+async def overload(share: float | None, cluster: Cluster) -> str:
     async def terms() -> int:
         return sum(replica["term"] for replica in [await status(1), *await replicas([1])])
 
     variables, before = await cluster.start_groups(256), await terms()
+    if share:
+        cluster.throttle(share)
     rates = {callers: round(await rate(variables, callers, 10)) for callers in (750, 24, 75, 240)}
     return f"{await terms() - before} new terms; {rates[750] / max(rates.values()):.2f} of the best rate; by callers: {rates}"
 
@@ -109,17 +113,19 @@ async def files(groups: int, cluster: Cluster) -> str:
 async def memory(groups: int, cluster: Cluster) -> str:
     variables = await cluster.start_groups(groups)
     peaks = [cluster.peak_mib()]
-    for _ in range(3):
-        await write(variables * (50_000 // groups), 120)
+    for _ in range(5):
+        await write(variables * (100_000 // groups), 240)
         peaks.append(cluster.peak_mib())
-    return f"a node's peak in MiB, before and after each 50,000 writes: {peaks}"
+    return f"a node's peak in MiB, before and after each 100,000 writes: {peaks}"
 
 
 WORLDS: dict[str, Callable[[Cluster], Awaitable[str]]] = {
     "syncs": syncs,
-    "link": link,
+    "link": partial(link, []),
+    "link-snapshot": partial(link, ["--snapshot-records=100", "--keep-records=0"]),
     "starved": starved,
-    "overload": overload,
+    "overload": partial(overload, None),
+    "overload-starved": partial(overload, 0.1),
     "files-2560": partial(files, 2560),
     "files-4096": partial(files, 4096),
     "memory-100": partial(memory, 100),

@@ -94,6 +94,7 @@ class Cluster:
         self.command, self.folder = [program, "node"], folder
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.paused: set[int] = set()
+        self.throttles: list[asyncio.Task[None]] = []
 
     def start(self, *nodes: int) -> None:
         peers = [f"--peer={node}=127.0.0.1:{raft_port(node)}" for node in NODES]
@@ -130,7 +131,10 @@ class Cluster:
     def peak_mib(self) -> int:
         return max(int(self.proc(node, "status").read_text().split("VmHWM:")[1].split()[0]) for node in NODES) // 1024
 
-    async def throttle(self, node: int, share: float) -> None:
+    def throttle(self, share: float) -> None:
+        self.throttles = [asyncio.create_task(self.keep_within(node, share)) for node in NODES]
+
+    async def keep_within(self, node: int, share: float) -> None:
         """Stops a process while it is paused, or has used more than its share of a core. It can save up for a second."""
 
         def surplus() -> float:

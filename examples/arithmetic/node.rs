@@ -27,7 +27,7 @@ pub const CLUSTER: &str = "arithmetic";
 
 /// Timeout for a clean shutdown. After this time, the process exits anyway. This is safe, because a node loses no acknowledged data even if
 /// it is killed.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_MAX: Duration = Duration::from_secs(20);
 
 /// Time in which open HTTP requests can finish before the node shuts down.
 const LAST_REQUESTS: Duration = Duration::from_secs(1);

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Groups;
@@ -11,7 +12,7 @@ use crate::ports::runtime;
 /// The groups may exceed a budget by what they add in this time.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The log's segments take up to three times this, so they need at most 100 open files.
+/// The log's segments take up to three times this. That needs 100 open files, or 300 with the entries for slow followers.
 const LOG_BYTES: u64 = 2 << 30;
 
 /// Memory for the recent replies and events that the audit shows when replicas differ.
@@ -38,7 +39,10 @@ impl Groups {
                 continue;
             }
             let rooms = all.iter().map(|one| &one.snapshots.room);
-            for (room, bytes) in cuts(rooms.clone().map(|room| (room, room.bytes())), log_bytes) {
+            let sizes: Vec<_> = rooms.clone().map(|room| (room, room.bytes())).collect();
+            let is_crowded = sizes.iter().map(|(_, bytes)| bytes).sum::<u64>() > log_bytes / 4 * 3;
+            self.first().history.node.is_log_crowded.store(is_crowded, Ordering::Relaxed);
+            for (room, bytes) in cuts(sizes.into_iter(), log_bytes) {
                 room.shrink(bytes);
             }
             let with_followers = log_bytes.saturating_add(self.parts.options.catch_up_bytes);

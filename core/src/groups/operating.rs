@@ -104,16 +104,19 @@ impl Groups {
             request.expected = request.expected.map(|_| version);
         }
         // The new learner has changed the version of the membership. So the caller could not repeat a request that expects a version.
-        retry(|| self.intend(&intents, request.expected.is_some(), version)).await?;
+        retry(self.first().peers.patience(), || self.intend(&intents, request.expected.is_some(), version))
+            .await?;
         self.wait_for_groups(first_leaving, &intents, progress).await?;
         self.propose(Command::Drained(leaving)).await?;
-        retry(|| self.change_first_group(request.clone(), progress)).await.map_err(|refusal| {
-            let reason = format!(
-                "node {first_leaving} has given up its groups for good, but is still a member: {}",
-                refusal.reason
-            );
-            Refusal { reason, ..refusal }
-        })
+        retry(self.first().peers.patience(), || self.change_first_group(request.clone(), progress))
+            .await
+            .map_err(|refusal| {
+                let reason = format!(
+                    "node {first_leaving} has given up its groups for good, but is still a member: {}",
+                    refusal.reason
+                );
+                Refusal { reason, ..refusal }
+            })
     }
 
     /// The checks of the first group's leader. They also cover requests that came through a node without groups.
@@ -392,8 +395,11 @@ impl Groups {
 }
 
 /// Repeats a step while it is refused for the moment, for example because the leader that leaves has handed over.
-async fn retry<T, F: Future<Output = Result<T, Refusal>>>(step: impl Fn() -> F) -> Result<T, Refusal> {
-    let deadline = Instant::now() + REPLY_TIMEOUT;
+async fn retry<T, F: Future<Output = Result<T, Refusal>>>(
+    patience: &runtime::Patience,
+    step: impl Fn() -> F,
+) -> Result<T, Refusal> {
+    let deadline = Instant::now() + patience.stretch(REPLY_TIMEOUT);
     loop {
         match step().await {
             Err(Refusal { retry: true, in_doubt: false, .. }) if Instant::now() < deadline => {

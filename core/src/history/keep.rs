@@ -18,6 +18,7 @@
 //! clocks cannot fake both.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -114,7 +115,7 @@ pub(crate) struct KeepSettings {
     pub(crate) keep: Option<Keep>,
     /// A further limit, for the log alone.
     pub(crate) log_bytes: u64,
-    /// Number of records that the log keeps in any case.
+    /// Number of records that the log keeps, unless they exceed a limit for bytes.
     pub(crate) keep_records: u64,
     /// Number of records after which a regular snapshot is due at the latest.
     pub(crate) snapshot_records: u64,
@@ -281,7 +282,12 @@ impl Retention {
     /// The log index of the last record that the node will soon delete: at its next snapshot, or when the last quarter of a limit is used.
     fn last_endangered(&self) -> u64 {
         let applied = self.past.last_index();
-        let by_records = applied.saturating_sub(self.settings.keep_records);
+        let mut by_records = applied.saturating_sub(self.settings.keep_records);
+        if self.settings.group != 0 && self.node.is_log_crowded.load(Ordering::Relaxed) {
+            // The budget may soon cut this log to a quarter.
+            by_records =
+                by_records.max(applied - applied.saturating_sub(self.past.log.state().first_index) / 4);
+        }
         let Some(keep) = self.settings.keep else { return by_records };
         let mut stretches = self.stretches();
         let next = Base { last: self.past.replica.position().last, index: applied, ..Base::default() };

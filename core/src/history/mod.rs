@@ -37,6 +37,7 @@ mod holds;
 pub(crate) mod bookmarks;
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::OwnedSemaphorePermit;
@@ -78,6 +79,8 @@ pub(crate) struct NodeHistory {
     pub(crate) replays: Arc<ReplayPool>,
     pub(crate) bookmarks: Bookmarks,
     pub(crate) taps: Arc<Taps>,
+    /// Whether the named groups use most of their budget for the log.
+    pub(crate) is_log_crowded: AtomicBool,
     /// The node's feeds.
     pub(crate) extension: Option<Arc<dyn Extension>>,
 }

@@ -315,7 +315,8 @@ impl Changer {
             }
             Err(_) => {
                 return Err(Refusal::permanent(format!(
-                    "the node at {address} does not answer within {REPLY_TIMEOUT:?}"
+                    "the node at {address} does not answer within {:?}",
+                    self.peers.patience().stretch(REPLY_TIMEOUT)
                 )));
             }
         };

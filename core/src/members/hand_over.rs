@@ -176,10 +176,10 @@ impl HandOver {
         self.run_within(successors, self.election() * 4).await
     }
 
-    /// Like [`HandOver::run`], but with shorter timeouts. Used when a node shuts down. A longer wait is not worth it: even without a
-    /// handover, the other nodes elect a new leader almost as fast.
+    /// Like [`HandOver::run`], but with shorter timeouts. Used when a node shuts down. They grow less than others, because
+    /// the process will soon be killed.
     pub(crate) async fn run_briefly(&self) -> Result<RaftId, Refusal> {
-        self.run_within(None, self.election).await
+        self.run_within(None, self.election().min(self.election * 8)).await
     }
 
     async fn run_within(

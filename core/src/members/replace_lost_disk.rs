@@ -16,7 +16,7 @@ use futures_util::StreamExt;
 
 use crate::format::identity::{GroupId, Membership, RaftId};
 use crate::peers::Peers;
-use crate::ports::runtime;
+use crate::ports::runtime::{self, Patience};
 use crate::ports::transport::{Change, ChangeReply, ChangeRequest, Endpoint, Standing};
 use crate::raft::Consensus;
 
@@ -63,7 +63,7 @@ pub(crate) async fn replace_lost_disk(consensus: Consensus, peers: Arc<Peers>, g
             return;
         }
         for address in peers.others(&consensus.membership()) {
-            match ask(&*peers.endpoint(&address), request.clone()).await {
+            match ask(&*peers.endpoint(&address), request.clone(), peers.patience()).await {
                 Ok(()) => break,
                 Err(reason) => {
                     crate::throttled!(info, %address, reason, "this node has not replaced its lost disk in the cluster yet")
@@ -81,11 +81,12 @@ pub(crate) async fn replace_lost_disk(consensus: Consensus, peers: Arc<Peers>, g
 }
 
 /// Asks one node for the change, and waits as long as that node reports progress.
-async fn ask(endpoint: &dyn Endpoint, request: ChangeRequest) -> Result<(), String> {
-    let begun = runtime::timeout(REPLY_TIMEOUT, endpoint.change(request)).await;
+async fn ask(endpoint: &dyn Endpoint, request: ChangeRequest, patience: &Patience) -> Result<(), String> {
+    let begun = patience.timeout(REPLY_TIMEOUT, endpoint.change(request)).await;
     let mut replies = begun.map_err(|_| "no answer".to_owned())?.map_err(|e| e.to_string())?;
     loop {
-        match runtime::timeout(REPLY_TIMEOUT, replies.next())
+        match patience
+            .timeout(REPLY_TIMEOUT, replies.next())
             .await
             .map_err(|_| "the node has stopped answering".to_owned())?
         {

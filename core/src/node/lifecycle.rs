@@ -278,7 +278,13 @@ async fn open(
     // Open the first group.
     let (replays, bookmarks) =
         (Arc::new(ReplayPool::new(options.replays)), Bookmarks::load(metadata.clone()).await);
-    let shared_history = Arc::new(NodeHistory { replays, bookmarks, taps: Arc::default(), extension });
+    let shared_history = Arc::new(NodeHistory {
+        replays,
+        bookmarks,
+        taps: Arc::default(),
+        is_log_crowded: false.into(),
+        extension,
+    });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {
         identity,

@@ -55,7 +55,7 @@ impl ReadRounds {
     /// longer than `limit`, it fails, and its reads wait for the next round.
     ///
     /// A node uses its election timeout as the `limit`. On a follower, a round needs at most three round trips over the network: one to
-    /// the leader, one for the leader's current round, and one for its next round. An election timeout is always longer than that.
+    /// the leader, one for the leader's current round, and one for its next round. `patience` stretches the limit until they fit.
     pub(crate) async fn run<F>(
         self: Arc<Self>,
         patience: Arc<Patience>,

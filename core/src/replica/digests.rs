@@ -208,7 +208,10 @@ impl Digests {
     /// Adds an entry whose last record has the log index `last`.
     pub(super) fn add(&self, last: u64, entry: EntryDigest) {
         let hash = entry.hash(last);
-        let bytes = OVERHEAD_BYTES + entry.replies.len() + entry.event_bytes.min(ENTRY_BYTES_MAX);
+        let bytes = 2 * size_of::<RecentEntry>()
+            + OVERHEAD_BYTES
+            + entry.replies.capacity()
+            + entry.event_bytes.min(ENTRY_BYTES_MAX);
         let outcomes =
             EntryOutcomes { replies: entry.replies.into(), events: entry.events, is_cut: entry.is_cut };
         let mut state = lock(&self.state);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lovebird::{Options, Read};
+use lovebird::{Options, Read, Role};
 use tokio::time::timeout;
 
 use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum};
@@ -30,6 +30,16 @@ async fn a_subscriber_gets_a_large_record() {
     cluster.node(1).client().with_timeout(LONG).propose(Sizes::command(LARGE)).await.unwrap();
     let reader = cluster.client();
     timeout(LONG, reader.subscribe(1).next()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_hands_over_at_its_shutdown_although_round_trips_are_long() {
+    let network = faulty_network(|_| Some(Fault::Delay(Duration::from_millis(400))));
+    let cluster = Cluster::start_on(network, 3, Options::default(), |_| Sum::default()).await;
+    cluster.client().with_timeout(LONG).propose(1).await.unwrap();
+    let old = cluster.leader().await;
+    cluster.node(old).shutdown().await;
+    assert!(cluster.nodes.iter().any(|(id, node)| *id != old && node.status().role == Role::Leader));
 }
 
 #[tokio::test(start_paused = true)]

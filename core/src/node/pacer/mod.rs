@@ -10,8 +10,8 @@
 //!
 //! A probe that still waits counts with its age, if its node answers appends meanwhile.
 //!
-//! The factor is the longest delay, divided by that quarter. Silence is no delay: a dead leader is replaced as fast as ever. And among
-//! three or more voters, one of the others does not count: a silent one, or else the slowest.
+//! The factor is the longest delay, divided by that quarter. Silence is no delay: fast survivors replace a dead leader at once. And the
+//! voters that a majority can spare do not count: the silent ones, and then the slowest.
 //!
 //! No promise depends on the factor, and nodes need not agree on it.
 
@@ -203,7 +203,8 @@ impl Pacer {
         // A new cluster needs all its members.
         if voters.len() >= 2 && self.first.formation.is_formed() {
             voters.sort_unstable();
-            voters.pop();
+            let spare = if self.first.consensus.membership().is_joint() { 1 } else { voters.len() / 2 };
+            voters.truncate(voters.len() - spare);
         }
         voters.into_iter().map(|(_, delay)| delay)
     }

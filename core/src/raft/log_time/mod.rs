@@ -120,7 +120,7 @@ impl LogClock {
         self.log_time().skip_to(self.monotonic(), time);
     }
 
-    /// Moves log time forward to `time`, if it is clearly behind, but by at most `step_max`. Returns the step.
+    /// Moves log time forward to `time`, if it is clearly behind, unless the step would exceed `step_max`. Returns the step.
     pub(crate) fn jump_to(&self, time: u64, step_max: Duration) -> Duration {
         let (now, mut log_time) = (self.monotonic(), self.log_time());
         let step = Duration::from_nanos(log_time.at(now).map_or(0, |own| time.saturating_sub(own)));

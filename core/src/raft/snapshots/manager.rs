@@ -13,6 +13,8 @@
 //! snapshot asked for a new purge, a follower that stays behind would prevent all purges. The manager therefore asks for the next purge
 //! only when the last one is done. If the follower lags by more than `catch_up_bytes`, the leader stops sending it entries.
 //!
+//! The node's budget may ask for a snapshot or a purge before any of these limits ([`LogRoom`]).
+//!
 //! Followers take their snapshots before the leader does ([`Turn`]). A leader may also fetch its snapshots from them ([`super::fetch`]).
 //!
 //! A node that keeps [history](crate::history) purges only up to the oldest snapshot that it keeps. So a follower gets the log
