@@ -78,7 +78,8 @@ impl Consensus {
 
     fn has_lease(&self, term: u64) -> bool {
         let counts = self.followers.within_lease(self.lease, runtime::time_suspended());
-        self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
+        planted::is(Bug::CountEarlyAnswers)
+            || self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
     }
 
     /// Whether a majority has confirmed that this node leads in `term`. openraft itself may confirm a read too early
