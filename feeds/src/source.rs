@@ -29,12 +29,12 @@ pub struct Source<S, T> {
 
 /// The commands in the logs of all groups of `name`, or of [`FIRST`].
 pub fn commands<S: Service>(name: impl Into<String>) -> Source<S, S::Command> {
-    Source::new(name.into(), Decoder::commands())
+    Source::new(name.into(), Decoder::commands::<S>())
 }
 
 /// The events that all groups of `name`, or [`FIRST`], have emitted. All of them must have the type `E`.
 pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Source<S, E> {
-    Source::new(name.into(), Decoder::events())
+    Source::new(name.into(), Decoder::events::<S>())
 }
 
 impl<S: Service, T: Send + 'static> Source<S, T> {
@@ -59,7 +59,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
     ) -> Self {
-        Source { start: Start::State, decoder: self.decoder.with_state(items), ..self }
+        Source { start: Start::State, decoder: self.decoder.with_state::<S, _>(items), ..self }
     }
 
     /// Delivers each item **exactly once** into `sink`, in order for each group. The feed moves between the nodes, so all of them must
@@ -109,7 +109,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
     {
         let target = target.into();
         self.feed(name.into(), Kind::Link(target.clone()), |decoder| {
-            Arc::new(Link::new(decoder, target, map, Keyed::key))
+            Arc::new(Link::new::<G, _, _>(decoder, target, map, Keyed::key))
         })
     }
 
@@ -119,8 +119,9 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         name: impl Into<String>,
         map: impl Fn(T) -> I + Send + Sync + 'static,
     ) -> Feed {
-        let link =
-            |decoder| -> Arc<dyn Outlet> { Arc::new(Link::new(decoder, FIRST.to_owned(), map, |_| &[])) };
+        let link = |decoder| -> Arc<dyn Outlet> {
+            Arc::new(Link::new::<G, _, _>(decoder, FIRST.to_owned(), map, |_| &[]))
+        };
         self.feed(name.into(), Kind::Link(FIRST.to_owned()), link)
     }
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use super::command::{Command, Content, Numbering};
 use super::payload::Payload;
 use super::ticket::Ticket;
-use super::{Client, Committed};
+use super::{Client, Committed, refused};
 use crate::error::ProposeError;
 use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::ProposalKind;
 use crate::service::Service;
+use crate::service::encoding::Values;
 
 /// One command that takes effect at most once, even if you ask for its outcome many times. Created by [`Client::attempt`].
 ///
@@ -65,11 +66,17 @@ impl<S: Service> Attempt<S> {
     pub async fn outcome(&mut self) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = self.client.core.calling();
         let deadline = Instant::now() + self.client.timeout;
+        let (encoding, turn) = self.client.turn::<S>().await;
+        if Values::<S>::SWITCHES && self.pending.is_none() {
+            let proposal = Values::<S>::decode(self.payload.as_slice()).map_err(|error| refused(error.0))?;
+            self.payload = Payload::of::<S>(encoding, &proposal)?;
+        }
         let pending = self.pending.get_or_insert_with(|| {
             let (kind, numbering) = (ProposalKind::Commands, self.numbering);
             let queue = self.client.core.queue_for(kind, numbering).clone();
             Ticket::issue(queue, (kind, numbering), Content::One(self.payload.clone()), deadline, None)
         });
+        drop(turn);
         let outcome = pending.outcome(deadline).await;
         let result = self.client.read_outcome(outcome, pending);
         if matches!(result, Err(ProposeError::NotCommitted { .. })) {

@@ -1,5 +1,7 @@
 //! Proposes many commands at once, to write a log fast.
 
+use bytes::BufMut;
+
 use super::callers::Delivery;
 use super::command::{Command, Content, Numbering};
 use super::outcomes::decode_reply;
@@ -7,7 +9,7 @@ use super::payload::Payload;
 use super::ticket::Ticket;
 use super::{Client, Committed, refused};
 use crate::error::ProposeError;
-use crate::format::codec::{Bincode, Codec};
+use crate::format::codec::Encoding;
 use crate::format::record::{PAYLOAD_BYTES_MAX, push_plain_record};
 use crate::ports::limits::BATCH_BYTES_MAX;
 use crate::ports::limits::REQUEST_RECORDS_MAX;
@@ -15,6 +17,7 @@ use crate::ports::queue::Queue;
 use crate::ports::runtime::Instant;
 use crate::ports::transport::outcome::Pieces;
 use crate::service::Service;
+use crate::service::encoding::Values;
 
 /// Maximum memory that a batch reserves in advance, in bytes.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
@@ -46,7 +49,8 @@ impl<S: Service> Client<S> {
         if self.numbering != Numbering::None {
             return self.propose_each(proposals, deadline).await;
         }
-        let (batch, count) = encode_batch::<S>(proposals)?;
+        let encoding = self.encoding_of::<S>().await;
+        let (batch, count) = encode_batch::<S>(encoding, proposals)?;
         let mut pending = self.send(Numbering::None, Content::Batch(batch, count), deadline, None);
         Ok(match pending.outcome(deadline).await {
             Delivery::Outcome(outcome) => self.read_outcomes(Pieces::new(outcome, count), count, &pending),
@@ -77,9 +81,12 @@ impl<S: Service> Client<S> {
         proposals: &[S::Proposal],
         deadline: Instant,
     ) -> Result<Outcomes<S>, ProposeError> {
-        let payloads = proposals.iter().map(Payload::encode).collect::<Result<Vec<_>, _>>()?;
+        let (encoding, turn) = self.turn::<S>().await;
+        let encode = |proposal| Payload::of::<S>(encoding, proposal);
+        let payloads = proposals.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
         let send = |payload| self.send(self.numbering, Content::One(payload), deadline, None);
         let mut pending: Vec<_> = payloads.into_iter().map(send).collect();
+        drop(turn);
         let mut outcomes = Vec::with_capacity(pending.len());
         for command in &mut pending {
             outcomes.push(self.read_outcome(command.outcome(deadline).await, command));
@@ -92,7 +99,10 @@ impl<S: Service> Client<S> {
 type Outcomes<S> = Vec<Result<Committed<<S as Service>::Reply>, ProposeError>>;
 
 /// Encodes the commands as a batch of records without sequence numbers. Returns the batch and the count of its records.
-fn encode_batch<S: Service>(proposals: &[S::Proposal]) -> Result<(Vec<u8>, u32), ProposeError> {
+fn encode_batch<S: Service>(
+    encoding: Encoding,
+    proposals: &[S::Proposal],
+) -> Result<(Vec<u8>, u32), ProposeError> {
     let count = proposals.len();
     let too_many =
         || refused(format!("{count} commands are too many: propose at most {REQUEST_RECORDS_MAX} at once"));
@@ -104,8 +114,10 @@ fn encode_batch<S: Service>(proposals: &[S::Proposal]) -> Result<(Vec<u8>, u32),
             // The commands of one call usually have similar sizes. This guess saves the copies of a growing buffer.
             batch.reserve(batch.len().saturating_mul(proposals.len()).min(RESERVED_BYTES_MAX));
         }
-        let bytes = push_plain_record(&mut batch, |out| Bincode::encode_into(proposal, out))
-            .map_err(|error| refused(format!("a command cannot be encoded: {error}")))?;
+        let bytes = push_plain_record(&mut batch, |out| {
+            Values::<S>::write_proposal(encoding, proposal, out.writer())
+        })
+        .map_err(|error| refused(format!("a command cannot be encoded: {error}")))?;
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(refused(format!(
                 "a command has {bytes} bytes, at most {PAYLOAD_BYTES_MAX} are allowed"

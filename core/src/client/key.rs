@@ -11,6 +11,7 @@ use crate::error::{Cause, ProposeError};
 use crate::format::record::{Number, SEQUENCE_MAX};
 use crate::ports::runtime::Instant;
 use crate::ports::runtime::lock;
+use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::service::Service;
 use crate::session::{KEY_BYTES_MAX, Opened, Opening, Order};
@@ -83,8 +84,9 @@ impl<S: Service> Client<S> {
             return Err(refused(reason));
         }
         let _calling = self.core.calling();
-        let payload = Payload::encode(&proposal)?;
         let deadline = Instant::now() + self.timeout;
+        let encoding = self.encoding_of::<S>().await;
+        let payload = Payload::of::<S>(encoding, &proposal)?;
         let window = u16::try_from(number - 1).unwrap_or(u16::MAX).min(KEYS_KEPT);
         // The session that this client remembers may have expired, although its name may continue.
         let mut is_first_attempt = true;
@@ -114,6 +116,14 @@ impl<S: Service> Client<S> {
         let mut pending = self.send(Numbering::Given(number), Content::One(payload), deadline, None);
         let outcome = pending.outcome(deadline).await;
         match &outcome {
+            Delivery::Outcome(Outcome::NotCommitted { reason, .. })
+                if Code::of(reason) == Code::KeyReused =>
+            {
+                return Err(ProposeError::NotCommitted {
+                    reason: refusal::text(reason),
+                    cause: Cause::KeyReused,
+                });
+            }
             // Even if this attempt certainly failed, this caller or another caller may have proposed the same key earlier. So the outcome
             // is unknown.
             Delivery::Outcome(

@@ -43,6 +43,7 @@ mod once;
 mod payload;
 mod callers;
 mod shared;
+mod switch;
 mod ticket;
 mod nodes;
 mod command;
@@ -79,12 +80,13 @@ use crate::ports::runtime::Instant;
 use crate::ports::transport::refusal::{self, Code};
 use crate::ports::transport::{Outcome, ProposalKind, Transport};
 use crate::service::Service;
+use crate::service::encoding::Values;
 use crate::session::Opened;
 pub use attempt::Attempt;
 use callers::Delivery;
 use command::{Command, Content, Numbering};
 pub(crate) use groups::NameClients;
-pub use groups::{GroupClient, Keyed};
+pub use groups::{GroupClient, Keyed, LazyGroups};
 pub use key::{KEYS_KEPT, Key};
 use nodes::Denials;
 pub(crate) use nodes::Nodes;
@@ -263,13 +265,15 @@ impl<S: Service> Client<S> {
     pub async fn propose(&self, proposal: S::Proposal) -> Result<Committed<S::Reply>, ProposeError> {
         let _calling = self.core.calling();
         let deadline = Instant::now() + self.timeout;
+        let (encoding, turn) = self.turn::<S>().await;
         // The closure owns the proposal. So its memory is free again while the caller waits.
         let mut ticket = poll_fn(move |context| {
-            Poll::Ready(Payload::encode(&proposal).map(|payload| {
+            Poll::Ready(Payload::of::<S>(encoding, &proposal).map(|payload| {
                 self.send(self.numbering, Content::One(payload), deadline, Some(context.waker()))
             }))
         })
         .await?;
+        drop(turn);
         self.read_outcome(ticket.first_outcome(deadline).await, &ticket)
     }
 
@@ -281,7 +285,7 @@ impl<S: Service> Client<S> {
     pub fn attempt(&self, proposal: S::Proposal) -> Result<Attempt<S>, ProposeError> {
         Ok(Attempt {
             client: self.clone(),
-            payload: Payload::encode(&proposal)?,
+            payload: Payload::of::<S>(Values::<S>::NEWEST, &proposal)?,
             numbering: self.numbering,
             pending: None,
         })

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use sha2::{Digest, Sha256};
+
 use super::payload::Payload;
 use super::{Client, Committed, refused};
 use crate::error::{Cause, ProposeError};
@@ -27,6 +29,7 @@ use crate::session::EXPIRY_MS_MAX;
 pub struct OnceKey {
     text: String,
     life: Life,
+    fingerprint: Option<[u8; 32]>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -39,19 +42,26 @@ enum Life {
 impl OnceKey {
     /// A key that the group remembers for [`ClientOptions::key_expiry`](super::ClientOptions::key_expiry), by default a day.
     pub fn plain(text: impl Into<String>) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Default }
+        OnceKey { text: text.into(), life: Life::Default, fingerprint: None }
     }
 
     /// The same key as [`OnceKey::plain`], remembered for `time`: at most 366 days, and at least the client's timeout. The time of
     /// its first use counts.
     pub fn plain_for(text: impl Into<String>, time: Duration) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::For(time) }
+        OnceKey { text: text.into(), life: Life::For(time), fingerprint: None }
     }
 
     /// A key that carries its deadline, at most 366 days ahead. **The same text with another deadline is another key.** So store the
     /// deadline with the request, or compute it from the time at which the request was created.
     pub fn timed(text: impl Into<String>, deadline: SystemTime) -> OnceKey {
-        OnceKey { text: text.into(), life: Life::Until(deadline) }
+        OnceKey { text: text.into(), life: Life::Until(deadline), fingerprint: None }
+    }
+
+    /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, or without
+    /// one, it refuses the command with [`Cause::KeyReused`]. All nodes need a release that has this method.
+    #[must_use]
+    pub fn for_request(self, request: impl AsRef<[u8]>) -> OnceKey {
+        OnceKey { fingerprint: Some(Sha256::digest(request).into()), ..self }
     }
 }
 
@@ -92,8 +102,11 @@ impl<S: Service> Client<S> {
             if is_timed { 0 } else { self.timeout.as_secs().saturating_add(1).min(EXPIRY_MS_MAX / 1000) };
         let seconds = seconds.max(floor as u32);
         let (_calling, number) = (self.core.calling(), Once::number(&key.text, is_timed, seconds));
-        let payload = Payload::encode(&proposal)?;
-        self.send_keyed(number, payload, Instant::now() + self.timeout).await.map_err(|error| match error {
+        let number = key.fingerprint.map_or(number, |fingerprint| Once::bound(number, &fingerprint));
+        let deadline = Instant::now() + self.timeout;
+        let encoding = self.encoding_of::<S>().await;
+        let payload = Payload::of::<S>(encoding, &proposal)?;
+        self.send_keyed(number, payload, deadline).await.map_err(|error| match error {
             ProposeError::KeyTooOld if is_timed => ProposeError::Expired {
                 reason: "the key's deadline has passed; its command may have taken effect before, but never will from now on".to_owned(),
             },

@@ -1,9 +1,9 @@
 //! The results of commands and queries.
 
 use crate::error::ProposeError;
-use crate::format::codec::Bincode;
 use crate::format::reply::first_reply;
 use crate::service::Service;
+use crate::service::encoding::Values;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) fn decode_reply<S: Service>(
 ) -> Result<Committed<S::Reply>, ProposeError> {
     let disagree = |reason: String| ProposeError::Codec { index: Some(index), reason };
     match first_reply(batch) {
-        Some(Ok(bytes)) => match Bincode::decode_response(bytes) {
+        Some(Ok(bytes)) => match Values::<S>::decode_response(bytes) {
             Ok(reply) => Ok(Committed { index, reply }),
             Err(error) => Err(disagree(format!("the reply cannot be decoded: {error}"))),
         },

@@ -9,8 +9,10 @@ use serde::Serialize;
 
 use super::refused;
 use crate::error::ProposeError;
-use crate::format::codec::Bincode;
+use crate::format::codec::{Bincode, CodecError, Encoding};
 use crate::format::record::PAYLOAD_BYTES_MAX;
+use crate::service::Service;
+use crate::service::encoding::Values;
 
 /// A command of at most this length needs no allocation.
 const SHORT_BYTES_MAX: usize = 126;
@@ -30,10 +32,23 @@ impl Default for Payload {
 
 impl Payload {
     /// Encodes a command. Fails if the command cannot be encoded or is too large.
+    pub(super) fn of<S: Service>(
+        encoding: Encoding,
+        proposal: &S::Proposal,
+    ) -> Result<Payload, ProposeError> {
+        Payload::written_by(|out| Values::<S>::write_proposal(encoding, proposal, out))
+    }
+
+    /// Encodes a value of the library.
     pub(super) fn encode<T: Serialize>(value: &T) -> Result<Payload, ProposeError> {
+        Payload::written_by(|out| Bincode::encode_to(value, out))
+    }
+
+    fn written_by(
+        write: impl FnOnce(&mut Payload) -> Result<(), CodecError>,
+    ) -> Result<Payload, ProposeError> {
         let mut payload = Payload::default();
-        Bincode::encode_to(value, &mut payload)
-            .map_err(|error| refused(format!("the command cannot be encoded: {error}")))?;
+        write(&mut payload).map_err(|error| refused(format!("the command cannot be encoded: {error}")))?;
         let bytes = payload.as_slice().len();
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(refused(format!(

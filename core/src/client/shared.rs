@@ -11,6 +11,7 @@ use super::nodes::{KnownNode, Nodes};
 use super::options::ClientOptions;
 use super::query::PendingQuery;
 use super::query::sender::QuerySender;
+use super::switch::Switch;
 use crate::error::Cause;
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::queue::{Queue, Queued};
@@ -35,6 +36,7 @@ pub(super) struct Shared {
     pub(super) options: ClientOptions,
     /// The session of each key name that this client has used.
     pub(super) names: Mutex<BTreeMap<String, u64>>,
+    pub(super) switch: Switch,
     /// Number of waiting callers.
     calling: AtomicUsize,
 }
@@ -111,9 +113,18 @@ impl Core {
         };
         let (commands, plain_commands) = (Channel::open(&nodes, send), Channel::open(&nodes, send));
         let queries = Channel::open(&nodes, |waiting| QuerySender::new(waiting, nodes.clone()).run());
-        let (names, calling) = (Mutex::default(), AtomicUsize::new(0));
+        let (names, switch, calling) = (Mutex::default(), Switch::default(), AtomicUsize::new(0));
         Core {
-            shared: Arc::new(Shared { commands, plain_commands, queries, nodes, options, names, calling }),
+            shared: Arc::new(Shared {
+                commands,
+                plain_commands,
+                queries,
+                nodes,
+                options,
+                names,
+                switch,
+                calling,
+            }),
         }
     }
 

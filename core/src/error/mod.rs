@@ -33,6 +33,8 @@ pub enum Cause {
     /// The client has ended, because its node or its async runtime has stopped. Every later call of this client fails at once. Another
     /// client may succeed.
     Closed,
+    /// The key was used for [another request](crate::client::OnceKey::for_request).
+    KeyReused,
 }
 
 /// A proposal failed, or its outcome is unknown.

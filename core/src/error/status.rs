@@ -4,6 +4,7 @@
 //! no effect.
 
 use super::{Cause, ProposeError, QueryError, SubscribeError};
+use crate::format::codec::REMEDY;
 
 /// An HTTP status and a gRPC code with the same meaning.
 #[derive(Clone, Copy)]
@@ -31,6 +32,7 @@ impl Codes {
             Cause::Temporary | Cause::Closed => Codes::UNAVAILABLE,
             Cause::Refused => Codes::INVALID,
             Cause::Denied => Codes::DENIED,
+            Cause::KeyReused => Codes { http: 422, ..Codes::INVALID },
         }
     }
 }
@@ -44,6 +46,8 @@ impl ProposeError {
     /// | `NotCommitted`, [`Cause::Temporary`] | yes | 503 | `UNAVAILABLE` |
     /// | `NotCommitted`, [`Cause::Closed`] | no, but another client may succeed | 503 | `UNAVAILABLE` |
     /// | `NotCommitted`, [`Cause::Refused`] | no | 400 | `INVALID_ARGUMENT` |
+    /// | the same, because the service's encoding cannot hold its type | no | 500 | `INTERNAL` |
+    /// | `NotCommitted`, [`Cause::KeyReused`] | no | 422 | `INVALID_ARGUMENT` |
     /// | `NotCommitted`, [`Cause::Denied`] | no | 403 | `PERMISSION_DENIED` |
     /// | `Unknown`, [`Cause::Temporary`] | only under a key, and with the same key | 504 | `DEADLINE_EXCEEDED` |
     /// | `Unknown`, [`Cause::Closed`] | no | 504 | `DEADLINE_EXCEEDED` |
@@ -62,7 +66,7 @@ impl ProposeError {
         )
     }
 
-    /// The matching HTTP status, as in the [table](Self::is_retryable). After 400, 403 and 503, the command certainly has no effect.
+    /// The matching HTTP status, as in the [table](Self::is_retryable). After 400, 403, 422 and 503, the command certainly has no effect.
     pub fn http_status(&self) -> u16 {
         self.codes().http
     }
@@ -74,10 +78,13 @@ impl ProposeError {
 
     fn codes(&self) -> Codes {
         match self {
+            ProposeError::NotCommitted { reason, .. } if reason.ends_with(REMEDY) => Codes::INTERNAL,
             ProposeError::NotCommitted { cause, .. } => Codes::without_effect(*cause),
             ProposeError::Unknown { cause: Cause::Temporary | Cause::Closed, .. } => Codes::TIMEOUT,
             // This call was refused, but an earlier one may have taken effect.
-            ProposeError::Unknown { cause: Cause::Refused | Cause::Denied, .. } => Codes::UNKNOWN,
+            ProposeError::Unknown { cause: Cause::Refused | Cause::Denied | Cause::KeyReused, .. } => {
+                Codes::UNKNOWN
+            }
             ProposeError::Expired { .. } | ProposeError::KeyTooOld => Codes::GONE,
             ProposeError::ReplyGone { .. } => Codes::ALREADY_DONE,
             ProposeError::Codec { .. } => Codes::INTERNAL,

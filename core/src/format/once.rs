@@ -6,12 +6,15 @@
 //! | | 1 | whether the key is timed |
 //! | | 60 | the hash of the key |
 //! | sequence | 1 | set, so that subscribers of older releases accept the number |
-//! | | 31 | more of the hash |
+//! | | 31 | more of the hash, mixed with the hash of the key's request, if it has one |
 //! | | 16 | the seconds: bits 16 to 31 |
 //! | window | 16 | the same: bits 0 to 15 |
 //!
 //! The seconds say how long a plain key is remembered, or give the deadline of a timed key, since the Unix epoch. The hash is the beginning
 //! of SHA-256. With a million keys in a group, a new key meets the hash of another one with a chance of less than 1 in 10^21.
+//!
+//! If only the first 60 bits of two keys are equal, the leader takes them for one key with two requests, and refuses the second. That hits a
+//! new key with a chance of 1 in 10^12.
 
 use sha2::{Digest, Sha256};
 
@@ -42,6 +45,14 @@ impl Once {
             session: MARK << 61 | if is_timed { TIMED } else { 0 } | word(0) >> 4,
             sequence: 1 << 47 | word(8) >> 33 << 16 | u64::from(seconds >> 16),
             window: seconds as u16,
+        }
+    }
+
+    /// The number of the same key, bound to a request with this hash.
+    pub(crate) fn bound(number: Number, [a, b, c, d, ..]: &[u8; 32]) -> Number {
+        Number {
+            sequence: number.sequence ^ u64::from(u32::from_le_bytes([*a, *b, *c, *d]) >> 1) << 16,
+            ..number
         }
     }
 

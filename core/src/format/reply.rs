@@ -7,6 +7,8 @@ use std::fmt::Display;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use super::codec::CodecError;
+
 const REPLY: u8 = 0;
 const UNDECODABLE: u8 = 1;
 
@@ -18,6 +20,18 @@ pub enum Reply {
     /// An error text instead of a reply. There are two possible causes. The command could not be decoded, and had no effect. Or the command
     /// was carried out, but its reply could not be encoded. Queries and their answers can fail in the same two ways.
     Undecodable(String),
+}
+
+impl Reply {
+    pub(crate) fn decode<T>(
+        self,
+        decode: impl FnOnce(&[u8]) -> Result<T, CodecError>,
+    ) -> Result<T, CodecError> {
+        match self {
+            Reply::Reply(bytes) => decode(&bytes),
+            Reply::Undecodable(reason) => Err(CodecError(reason)),
+        }
+    }
 }
 
 /// Maximum size of the replies in one message, in bytes. A larger message could not be sent.

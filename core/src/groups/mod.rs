@@ -94,6 +94,13 @@ pub struct Group {
     pub count: u32,
 }
 
+impl Group {
+    #[doc(hidden)]
+    pub fn new(name: &str, number: u32, count: u32) -> Group {
+        Group { name: name.to_owned(), number, count }
+    }
+}
+
 /// A state machine that a program registers under a name. The cluster creates the groups of this name when all nodes have registered it.
 #[derive(Clone)]
 pub struct GroupDefinition {

@@ -83,6 +83,7 @@ pub(crate) struct NodeHistory {
     pub(crate) is_log_crowded: AtomicBool,
     /// The node's feeds.
     pub(crate) extension: Option<Arc<dyn Extension>>,
+    pub(crate) expects_keys: bool,
 }
 
 /// The history of one replica.

@@ -114,6 +114,7 @@ impl Foundation {
         let mut replica =
             Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings);
         replica.offers_links = shared_history.extension.as_ref().is_some_and(|feeds| feeds.uses_links());
+        replica.needs_keys = Arc::new(shared_history.expects_keys.into());
         let replica = Arc::new(replica);
         if options.applies_in_place {
             replica.allow_in_place();

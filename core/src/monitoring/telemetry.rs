@@ -42,6 +42,8 @@ pub(crate) struct Telemetry {
     pub(crate) snapshot_bytes: AtomicU64,
     /// Whether the latest attempt to write a snapshot has failed.
     pub(crate) snapshot_fails: AtomicBool,
+    /// The reason for the last failure.
+    pub(crate) snapshot_failure: Mutex<String>,
     pub(crate) free_disk_bytes: Mutex<Option<u64>>,
     rejections: BTreeMap<Rejection, (Counter, Throttle)>,
     slow_copy_warnings: Throttle,
@@ -97,6 +99,7 @@ impl Telemetry {
             labels,
             snapshot_bytes: AtomicU64::new(0),
             snapshot_fails: AtomicBool::new(false),
+            snapshot_failure: Mutex::default(),
             free_disk_bytes: Mutex::default(),
             rejections: rejections.into(),
             slow_copy_warnings: Throttle::new(),

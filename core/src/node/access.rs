@@ -38,6 +38,8 @@ pub struct Extras {
     pub clock_jump_max: Duration,
     /// The budget for the logs of all named groups. `None` takes the default.
     pub log_bytes: Option<u64>,
+    /// Whether all groups switch to the version for plain keys at once. The first such key then needs only a majority.
+    pub expects_keys: bool,
 }
 
 /// A running replica on this node.

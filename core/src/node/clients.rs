@@ -27,7 +27,7 @@ pub(super) struct OwnClients {
     pub(super) first: Core,
     names: Mutex<BTreeMap<String, Arc<NameClients>>>,
     transport: Arc<dyn Transport>,
-    options: ClientOptions,
+    pub(super) options: ClientOptions,
     /// The node's runtime.
     spawner: Spawner,
 }

@@ -252,7 +252,7 @@ async fn open(
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
-    Extras { extension, spare, repairs, clock_jump_max, log_bytes }: Extras,
+    Extras { extension, spare, repairs, clock_jump_max, log_bytes, expects_keys }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
@@ -284,6 +284,7 @@ async fn open(
         taps: Arc::default(),
         is_log_crowded: false.into(),
         extension,
+        expects_keys,
     });
     let kind = GroupKind::First { if_empty, transport: transport.clone(), members, contacts };
     let foundation = Foundation {

@@ -27,8 +27,9 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 pub use crate::audit::Audit;
-use crate::client::{Client, GroupClient};
+use crate::client::{Client, GroupClient, LazyGroups};
 use crate::error::{GroupsError, StartError, Stopped};
+use crate::format::codec::REMEDY;
 use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::formation::IfEmpty;
 use crate::groups::Hosting;
@@ -220,6 +221,16 @@ impl<S: Service> Node<S> {
         self.inner.clients_of(name).await.map(GroupClient::of)
     }
 
+    /// Like [`Node::groups`], but returns at once, even if the other nodes start much later.
+    pub fn lazy_groups<G: Service>(&self, name: &str) -> LazyGroups<G> {
+        let node = self.clone();
+        let groups = LazyGroups::new(name, move |name| {
+            let node = node.clone();
+            Box::pin(async move { node.groups(&name).await })
+        });
+        groups.with_timeout(self.inner.clients.options.timeout)
+    }
+
     /// Returns this node's view of the directory and of its own replicas. This method asks no other node.
     pub fn groups_report(&self) -> GroupsReport {
         let alone = || GroupsReport { node: self.inner.first.identity.id.node, ..GroupsReport::default() };
@@ -253,6 +264,16 @@ impl<S: Service> Node<S> {
     pub fn next_wakes_ns(&self) -> Vec<(GroupId, u64, Option<u64>)> {
         let instances = self.inner.instances().into_iter();
         instances.map(|of| (of.group, of.replica.applied_index(), of.replica.next_wake())).collect()
+    }
+
+    /// Says why a state of this node does not fit its encoding, if its last snapshot has shown that. For tests.
+    #[doc(hidden)]
+    pub fn unfit_state(&self) -> Option<String> {
+        self.inner.instances().into_iter().find_map(|of| {
+            let telemetry = of.replica.telemetry();
+            let fails = telemetry.snapshot_fails.load(std::sync::atomic::Ordering::Relaxed);
+            Some(lock(&telemetry.snapshot_failure).clone()).filter(|reason| fails && reason.contains(REMEDY))
+        })
     }
 
     /// Returns the node's view of itself and its cluster. This method asks no other node, so its result may be out of date. For example, a

@@ -8,9 +8,8 @@ use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde::Serialize;
 
 use super::events::Events;
-use crate::format::codec::{Bincode, CodecError, Data};
+use crate::format::codec::{CodecError, Data, Encoding};
 use crate::format::identity::ClusterId;
-use crate::format::reply::{Reply, replies};
 use crate::format::versions::Versions;
 use crate::planted::{self, Bug};
 use crate::ports::runtime;
@@ -52,6 +51,19 @@ impl Context {
         Context { events: None, ..self }
     }
 
+    /// Calls `apply` with this context. Also returns the events that it emits, as text. For the simulator.
+    #[doc(hidden)]
+    pub fn describing_events<T>(self, apply: impl FnOnce(&Context) -> T) -> (T, Vec<String>) {
+        let events = Arc::<Events>::default();
+        events.describing(|| apply(&self.emitting_to(&events)))
+    }
+
+    pub(super) fn encode_events_as(&self, encoding: Encoding) {
+        if let Some(events) = &self.events {
+            events.set_encoding(encoding);
+        }
+    }
+
     /// Makes this the context of another record of the same entry.
     pub(crate) fn set_index(&mut self, index: u64) {
         self.index = index;
@@ -69,7 +81,7 @@ impl Context {
     /// ```
     pub fn for_test(index: u64, time: SystemTime) -> Self {
         let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Context::new(ClusterId::default(), index, 1, time).emitting_to(&Arc::default())
+        Context::new(ClusterId::default(), index, 1, time).emitting_to(&Arc::new(Events::for_test()))
     }
 
     /// Takes the events that were emitted with a context from [`Context::for_test`]. Do not call this in a service.
@@ -84,7 +96,7 @@ impl Context {
     /// # Errors
     /// Fails if an event does not have the type `E`.
     pub fn take_events<E: Data>(&self) -> Result<Vec<E>, CodecError> {
-        decode_events(self.events.as_ref().and_then(|events| events.take()).unwrap_or_default())
+        self.events.as_ref().map_or(Ok(Vec::new()), |events| events.take_decoded())
     }
 
     /// Returns the same context with another version in force. For tests.
@@ -154,19 +166,6 @@ impl Context {
         Random(Xoshiro256PlusPlus::seed_from_u64(
             self.origin.0 ^ self.index.wrapping_mul(0x9E37_79B9_7F4A_7C15),
         ))
-    }
-}
-
-/// Decodes a batch of events.
-pub(crate) fn decode_events<E: Data>(batch: bytes::Bytes) -> Result<Vec<E>, CodecError> {
-    replies(batch).map(decode_reply).collect()
-}
-
-/// Decodes a reply or an event.
-pub(crate) fn decode_reply<T: Data>(reply: Reply) -> Result<T, CodecError> {
-    match reply {
-        Reply::Reply(bytes) => Bincode::decode_response(&bytes),
-        Reply::Undecodable(reason) => Err(CodecError(reason)),
     }
 }
 

@@ -8,9 +8,9 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
 use super::text::describe;
-use crate::format::codec::{Bincode, Codec};
+use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, REMEDY, cbor};
 use crate::format::output::{EVENT_BYTES_MAX, RECORD_EVENT_BYTES_MAX};
-use crate::format::reply::{end_of_reply, push_reply};
+use crate::format::reply::{end_of_reply, push_reply, replies};
 use crate::ports::runtime::lock;
 
 /// The debugger shows this many events of a record.
@@ -24,6 +24,9 @@ pub(crate) struct Events {
     batch: Mutex<Batch>,
     /// If this is set, each event is also described here.
     texts: Mutex<Option<Vec<String>>>,
+    is_self_describing: AtomicBool,
+    /// Gets the same events in the other encoding. A unit test does not know the encoding of its service.
+    twin: Option<Box<Events>>,
 }
 
 #[derive(Debug, Default)]
@@ -33,9 +36,38 @@ struct Batch {
 }
 
 impl Events {
+    pub(super) fn for_test() -> Self {
+        let twin = Events { is_self_describing: true.into(), ..Events::default() };
+        Events { twin: Some(Box::new(twin)), ..Events::default() }
+    }
+
+    /// Takes the events of a unit test.
+    pub(super) fn take_decoded<E: Data>(&self) -> Result<Vec<E>, CodecError> {
+        let take = |events: &Events, decode: fn(&[u8]) -> _| -> Result<Vec<E>, CodecError> {
+            replies(events.take().unwrap_or_default()).map(|event| event.decode(decode)).collect()
+        };
+        let described = |bytes: &[u8]| Ok(cbor::decode(&bytes[cbor::MARK.len()..], false)?.1);
+        let twin = self.twin.as_ref().map(|twin| take(twin, described));
+        take(self, Bincode::decode_response)
+            .or_else(|error| twin.filter(|_| error.0.ends_with(REMEDY)).unwrap_or(Err(error)))
+    }
+
+    pub(super) fn set_encoding(&self, encoding: Encoding) {
+        self.is_self_describing.store(encoding == Encoding::SelfDescribing, Ordering::Relaxed);
+    }
+
     /// Adds an event. An error text replaces an event that cannot be encoded, and all events beyond a limit.
     pub(super) fn push(&self, event: &impl Serialize) {
-        let encoded = Bincode::encode(event).map_err(|error| format!("an event cannot be encoded: {error}"));
+        if let Some(twin) = &self.twin {
+            twin.push(event);
+        }
+        let encoded = if self.is_self_describing.load(Ordering::Relaxed) {
+            let mut bytes = Vec::with_capacity(120);
+            cbor::write(1, event, &mut bytes).map(|()| bytes).map_err(|error| CodecError(error.to_string()))
+        } else {
+            Bincode::encode(event)
+        };
+        let encoded = encoded.map_err(|error| format!("an event cannot be encoded: {error}"));
         let described = lock(&self.texts).as_ref().map(Vec::len);
         if let Some(count @ ..=TEXTS_MAX) = described {
             let text =
@@ -98,7 +130,7 @@ pub(crate) fn audited(events: &[u8]) -> Cow<'_, [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::reply::{Reply, replies};
+    use crate::format::reply::Reply;
 
     #[test]
     fn the_audit_sees_many_events_as_release_0_2_0_has_them() {

@@ -6,19 +6,19 @@ use std::any::Any;
 use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 
-use crate::format::codec::{Bincode, Codec, CodecError};
+use crate::format::codec::{Bincode, Codec, CodecError, Encoding};
 use crate::format::query_batch::QUERY_BYTES_MAX;
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{push_answer_with, push_reply, push_reply_with};
 use crate::planted::{self, Bug};
 use crate::service::Model;
 use crate::service::context::Context;
+use crate::service::encoding::{Decoded, Values};
 use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
 use crate::service::state_machine::{Snapshot, StateMachine};
-use crate::service::text::describe_encoded;
 
 /// Writes a captured state, and returns its fingerprint. This function does not run on the state machine's thread.
 pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<u64> + Send>;
@@ -158,13 +158,14 @@ pub(crate) fn erase_primary<S: PrimaryBackup>(machine: S) -> Box<dyn Machine> {
 const fn check_constants<S: StateMachine>() {
     assert!(S::VERSION >= 1, "`StateMachine::VERSION` begins with 1");
     assert!(S::TIMERS_SINCE <= S::VERSION, "`StateMachine::TIMERS_SINCE` must not exceed `VERSION`");
+    assert!(S::ENCODING_SINCE <= S::VERSION, "`StateMachine::ENCODING_SINCE` must not exceed `VERSION`");
 }
 
 fn validate<S: StateMachine>(command: &[u8]) -> Result<u32, CodecError> {
     if planted::is(Bug::SkipUnreadable) || planted::is(Bug::LogUnread) {
         return Ok(1);
     }
-    Bincode::decode_new(command).map(|command| S::version_needed(&command))
+    Values::<S>::decode_new(command).map(|command| S::version_needed(&command.value).max(command.version))
 }
 
 /// Accepts every request without a check. The primary makes the check when it executes the request, because the resulting command is not
@@ -205,9 +206,11 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         payload: &[u8],
         replies: &mut BytesMut,
     ) -> Result<(), CodecError> {
-        let command = decode_command::<S>(payload, library, context.version())?;
+        let (command, encoding) = decode_command::<S>(payload, library, context.version())?;
+        choose_encoding::<S>(context);
         let reply = self.machine.apply(context, command);
-        if let Err(error) = push_reply_with(replies, |out| Bincode::encode_into(&reply, out)) {
+        if let Err(error) = push_reply_with(replies, |out| Values::<S>::write(encoding, &reply, out.writer()))
+        {
             crate::throttled!(error, index = context.index(), %error, "the reply to a command cannot be encoded");
             push_reply(
                 replies,
@@ -227,15 +230,18 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     }
 
     fn wake(&mut self, context: &Context) {
+        choose_encoding::<S>(context);
         self.machine.wake(context);
     }
 
     fn query(&self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), String> {
         let start = answers.len();
-        let answered = contain(|| match Bincode::decode_new::<S::Query>(query) {
-            Ok(query) => {
+        let answered = contain(|| match Values::<S>::decode_new(query) {
+            Ok(Decoded { value: query, encoding, .. }) => {
                 let answer = self.machine.query(context, query);
-                push_answer_with(answers, QUERY_BYTES_MAX, |out| Bincode::encode_into(&answer, out));
+                push_answer_with(answers, QUERY_BYTES_MAX, |out| {
+                    Values::<S>::write(encoding, &answer, out.writer())
+                });
             }
             Err(error) => push_reply(answers, Err(&error.to_string())),
         });
@@ -248,18 +254,22 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     fn capture(&self, version: u32) -> Result<Capture, String> {
         let snapshot = UserValue::new(contain(|| self.machine.snapshot(version))?);
         Ok(Box::new(move |out| {
-            contain(|| snapshot.write(out).and_then(|()| snapshot.fingerprint())).unwrap_or_else(|panic| {
+            let write = || {
+                Values::<S>::write_state(version, &*snapshot, out)?;
+                Values::<S>::fingerprint(version, &*snapshot)
+            };
+            contain(write).unwrap_or_else(|panic| {
                 Err(io::Error::other(format!("the state machine panicked in `Snapshot::write`: {panic}")))
             })
         }))
     }
 
     fn state_check(&self) -> StateCheck {
-        |version, input| read_state::<S::Snapshot>(version, input)?.fingerprint()
+        |version, input| Values::<S>::fingerprint(version, &Values::<S>::read_state(version, input)?)
     }
 
     fn restore(&mut self, version: u32, input: &mut dyn Read) -> io::Result<()> {
-        self.machine.restore(version, read_state(version, input)?);
+        self.machine.restore(version, Values::<S>::read_state(version, input)?);
         Ok(())
     }
 
@@ -269,7 +279,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     }
 
     fn describer(&self) -> Describer {
-        Describer { command: describe_encoded::<S::Command>, reply: describe_encoded::<S::Reply> }
+        Describer { command: Values::<S>::describe::<S::Command>, reply: Values::<S>::describe::<S::Reply> }
     }
 
     fn copy(&self, version: u32) -> Box<dyn Any> {
@@ -293,24 +303,22 @@ fn decode_command<S: StateMachine>(
     payload: &[u8],
     library: u32,
     service: u32,
-) -> Result<S::Command, CodecError> {
+) -> Result<(S::Command, Encoding), CodecError> {
+    if Values::<S>::DESCRIBES && Values::<S>::at(service) == Encoding::SelfDescribing {
+        return Values::<S>::decode_logged(payload).map(|command| (command.value, command.encoding));
+    }
     if library > 0 {
-        return Bincode::decode(payload);
+        return Ok((Bincode::decode(payload)?, Encoding::Bincode));
     }
     let command = Bincode::decode_as_in_0_1(payload)?;
     check_version(S::version_needed(&command), service)?;
-    Ok(command)
+    Ok((command, Encoding::Bincode))
 }
 
-/// Reads a whole state. Fails if bytes remain after the state: the user's type then reads less than it writes.
-pub(crate) fn read_state<T: Snapshot>(version: u32, input: &mut dyn Read) -> io::Result<T> {
-    let snapshot = T::read(version, input)?;
-    match io::copy(&mut input.take(1), &mut io::sink())? {
-        0 => Ok(snapshot),
-        _ => Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "bytes are left over after the state: its type reads less than it writes",
-        )),
+/// Sets the encoding for the events of a record.
+fn choose_encoding<S: StateMachine>(context: &Context) {
+    if Values::<S>::DESCRIBES {
+        context.encode_events_as(Values::<S>::at(context.version()));
     }
 }
 
@@ -329,10 +337,12 @@ struct TypedCopy<S: Send>(UserValue<S>);
 
 impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
     fn execute(&mut self, context: &Context, library: u32, request: &[u8]) -> Result<Vec<u8>, CodecError> {
-        let request = Bincode::decode_new::<S::Request>(request)?;
-        let command = self.0.execute(context, request);
+        let request = Values::<S>::decode_new(request)?;
+        check_version(request.version, context.version())?;
+        let command = self.0.execute(context, request.value);
         check_version(S::version_needed(&command), context.version())?;
-        let payload = Bincode::encode(&command)
+        let mut payload = Vec::with_capacity(120);
+        Values::<S>::write_proposal(request.encoding, &command, &mut payload)
             .map_err(|error| CodecError(format!("its outcome cannot be encoded: {error}")))?;
         if payload.len() > PAYLOAD_BYTES_MAX {
             let bytes = payload.len();
@@ -343,8 +353,8 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
         // Apply the command that was decoded from the bytes, not the original value. Serde may leave out fields, and the replicas get only
         // the bytes.
         let command = match library {
-            0 => decode_command::<S>(&payload, library, context.version()),
-            _ => Bincode::decode_new(&payload),
+            0 => decode_command::<S>(&payload, library, context.version()).map(|(command, _)| command),
+            _ => Values::<S>::decode_new(&payload).map(|command| command.value),
         };
         let command =
             command.map_err(|error| CodecError(format!("its outcome cannot be decoded again: {error}")))?;

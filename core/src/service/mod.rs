@@ -16,6 +16,9 @@ pub mod state_machine;
 pub mod primary_backup;
 pub mod context;
 pub mod text;
+#[doc(hidden)]
+pub mod encoding;
+mod nothing;
 pub(crate) mod events;
 pub(crate) mod machine;
 pub(crate) mod panics;
@@ -23,8 +26,9 @@ pub(crate) mod panics;
 use std::{fmt, io};
 
 pub use crate::format::model::Model;
+pub use nothing::NoService;
 
-use crate::format::codec::Data;
+use crate::format::codec::{Data, Encoding};
 use crate::service::machine::{Machine, erase, erase_primary};
 use crate::service::primary_backup::{Primary, PrimaryBackup};
 use crate::service::state_machine::{Snapshot, StateMachine};
@@ -47,6 +51,16 @@ pub trait Service: Send + 'static {
 
     /// The model.
     const MODEL: Model;
+
+    /// The first version that is self-describing.
+    #[doc(hidden)]
+    const DESCRIBED_SINCE: Option<u32> = None;
+
+    /// The version that a proposal needs, as far as its client can tell.
+    #[doc(hidden)]
+    fn version_of_proposal(_proposal: &Self::Proposal) -> u32 {
+        1
+    }
 
     /// Hides the service's types.
     #[doc(hidden)]
@@ -72,6 +86,11 @@ impl<S: Service> Service for OfBuild<S> {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = S::MODEL;
+    const DESCRIBED_SINCE: Option<u32> = S::DESCRIBED_SINCE;
+
+    fn version_of_proposal(proposal: &S::Proposal) -> u32 {
+        S::version_of_proposal(proposal)
+    }
 
     fn erase(self) -> Erased {
         let Erased(mut machine) = self.service.erase();
@@ -109,6 +128,14 @@ impl<S: StateMachine> Service for S {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = Model::StateMachine;
+    const DESCRIBED_SINCE: Option<u32> = match S::ENCODING {
+        Encoding::Bincode => None,
+        Encoding::SelfDescribing => Some(S::ENCODING_SINCE),
+    };
+
+    fn version_of_proposal(command: &S::Command) -> u32 {
+        S::version_needed(command)
+    }
 
     fn erase(self) -> Erased {
         Erased(erase(self))
@@ -124,6 +151,7 @@ impl<S: PrimaryBackup> Service for Primary<S> {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = Model::PrimaryBackup;
+    const DESCRIBED_SINCE: Option<u32> = S::DESCRIBED_SINCE;
 
     fn erase(self) -> Erased {
         Erased(erase_primary(self.0))

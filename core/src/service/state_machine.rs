@@ -52,7 +52,7 @@
 use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
-use crate::format::codec::{self, Data};
+use crate::format::codec::{self, Data, Encoding, cbor};
 use crate::service::context::Context;
 use crate::service::text;
 
@@ -111,7 +111,7 @@ pub trait StateMachine: Send + 'static {
     /// A command. Clients propose commands, and the log holds them. A command may take up to 16 MiB when encoded, and have up to 128 levels
     /// of nesting.
     ///
-    /// Later builds must be able to decode the commands in the log. So use an enum, and add new variants only at its end.
+    /// Later builds must be able to decode the commands in the log. [`Encoding`] says which changes keep them readable.
     type Command: Data;
     /// The result of `apply`, which the client gets. If the result is larger than 32 MiB, the client gets
     /// [`ProposeError::ReplyGone`](crate::error::ProposeError::ReplyGone) instead. Even then, the command has taken effect.
@@ -122,6 +122,20 @@ pub trait StateMachine: Send + 'static {
     type Answer: Data;
     /// The captured state.
     type Snapshot: Snapshot;
+
+    /// The encoding of all these types, and of the events. Choose [`Encoding::SelfDescribing`] for a new service: it takes any serde type.
+    /// If the service already runs, also set [`StateMachine::ENCODING_SINCE`].
+    const ENCODING: Encoding = Encoding::Bincode;
+
+    /// The first version that has [`StateMachine::ENCODING`]. Earlier versions keep bincode. To switch a running service, increase
+    /// [`StateMachine::VERSION`], and set this to the same number for good.
+    ///
+    /// Clients of the new build follow the switch by themselves. Older clients can still propose and query, but older subscribers cannot
+    /// read on: upgrade those first.
+    ///
+    /// **Old commands and snapshots stay in bincode.** So change the fields of their types only in a later build: when all clients are
+    /// upgraded, all nodes have then taken a snapshot, and you need no older history or backup.
+    const ENCODING_SINCE: u32 = 1;
 
     /// The newest version of the service's rules that this build supports. At least 1.
     ///
@@ -185,7 +199,8 @@ pub trait StateMachine: Send + 'static {
     /// - **Called** by the leader for each proposed command, before the command enters the log. If that version is not in force yet, the
     ///   leader refuses the command, and the client gets [`ProposeError::NotCommitted`](crate::error::ProposeError::NotCommitted). So no
     ///   node gets a command that its build cannot decode. In the primary-backup model, the primary calls this method for each command that
-    ///   `execute` returns.
+    ///   `execute` returns. With [`Encoding::SelfDescribing`], the client calls it too, and tells the leader. So a leader of an older
+    ///   build also refuses a command that uses a field which it does not know.
     /// - **Thread**: a task of the leader, on the async runtime. (In the primary-backup model: the primary's thread.) All later commands
     ///   wait until this method returns.
     /// - **Panic**: the leader refuses this command and continues.
@@ -311,6 +326,23 @@ pub trait Snapshot: Sized + Send + 'static {
     /// - **Do not** stop before the last byte. If bytes remain, the node treats the read as failed.
     fn read(version: u32, input: &mut dyn Read) -> io::Result<Self>;
 
+    /// Replaces [`Snapshot::write`] under [`Encoding::SelfDescribing`]. By default, your own format stays as it is. It can call this
+    /// method on its serde parts.
+    fn write_described(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.write(out)
+    }
+
+    /// Reads what [`Snapshot::write_described`] has written.
+    fn read_described(version: u32, input: &mut dyn Read) -> io::Result<Self> {
+        Self::read(version, input)
+    }
+
+    /// The name of a type in the state that [`Snapshot::read`] cannot read.
+    #[doc(hidden)]
+    fn unfit_part() -> Option<&'static str> {
+        None
+    }
+
     /// Writes the state as text, for `history at`, `history diff` and `lovebird audit`. Put each item on a line of its own, so that
     /// differences are easy to see. By default, this shows the bytes that [`Snapshot::write`] writes.
     ///
@@ -335,6 +367,21 @@ impl<T: Data> Snapshot for T {
 
     fn read(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
         codec::read_from(input)
+    }
+
+    fn write_described(&self, out: &mut dyn Write) -> io::Result<()> {
+        cbor::write(1, self, out)
+    }
+
+    fn read_described(_version: u32, input: &mut dyn Read) -> io::Result<Self> {
+        let mut first = Vec::new();
+        input.take(cbor::MARK.len() as u64).read_to_end(&mut first)?;
+        // A service may have changed its encoding without a new version, while all nodes were stopped.
+        if first == cbor::MARK { cbor::read(input) } else { codec::read_from(&mut first.chain(input)) }
+    }
+
+    fn unfit_part() -> Option<&'static str> {
+        codec::probe::unfit_part::<T>()
     }
 
     fn describe(&self, out: &mut dyn Write) -> io::Result<()> {

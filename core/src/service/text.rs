@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::machine::Capture;
 use super::panics::contain;
-use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::codec::{Bincode, Codec, CodecError, Data};
 
 /// Longest text of a command, a reply or an event.
 const VALUE_BYTES_MAX: usize = 4 << 10;
@@ -28,9 +28,13 @@ pub fn describe(value: &impl Serialize) -> String {
     }
 }
 
-/// Like [`describe`], for an encoded value.
+/// Like [`describe`], for a value in bincode.
 pub fn describe_encoded<T: Data>(bytes: &[u8]) -> String {
-    match contain(|| Bincode::decode::<T>(bytes).map(|value| describe(&value))) {
+    describe_decoded(|| Bincode::decode::<T>(bytes))
+}
+
+pub(super) fn describe_decoded<T: Data>(decode: impl FnOnce() -> Result<T, CodecError>) -> String {
+    match contain(|| decode().map(|value| describe(&value))) {
         Ok(Ok(text)) => text,
         Ok(Err(error)) => format!("(cannot be decoded: {error})"),
         Err(panic) => format!("(decoding it panics: {panic})"),

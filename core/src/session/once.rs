@@ -49,6 +49,11 @@ impl OnceKeys {
         }
     }
 
+    /// Whether this key is remembered for any request. Only the leader asks.
+    pub(crate) fn is_used(&self, Once { id: [high, low, _], .. }: Once) -> bool {
+        self.ids.range([high, low, 0]..=[high, low, u32::MAX]).next().is_some()
+    }
+
     pub(crate) fn enter(&mut self, key: Once, time: u64) {
         self.ids.insert(key.id);
         self.ends.insert((end(key, time), key.id));

@@ -380,6 +380,9 @@ impl LeaderState {
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         Err(Decision::Refused(match self.sessions.once.admit(key, self.time) {
+            Admission::New | Admission::Full if self.sessions.once.is_used(key) => {
+                final_refusal(&Code::KeyReused.mark("the key was used for another request: choose a new key"))
+            }
             Admission::New => return Ok(()),
             Admission::Duplicate => return Err(Decision::Duplicate(number)),
             // `Outcome::Expired` is the answer of an older release, which takes the key for a session.

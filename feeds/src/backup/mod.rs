@@ -20,12 +20,12 @@ use std::io;
 use std::sync::Arc;
 
 use lovebird_core::client::operator::{Operator, OperatorError};
-use lovebird_core::client::subscription::reader::decode_state;
 use lovebird_core::format::directory::Directory;
 use lovebird_core::format::fence::FenceState;
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::format::position::Position;
 use lovebird_core::ports::runtime;
+use lovebird_core::service::encoding::Values;
 use lovebird_core::service::state_machine::Snapshot;
 
 use crate::operators::{decode, encode};
@@ -64,7 +64,7 @@ pub struct Feeds(Registry);
 impl Feeds {
     /// Decodes the state in the registry's snapshot.
     pub fn read(state: &[u8]) -> io::Result<Feeds> {
-        decode_state(1, state).map(|Stored(registry)| Feeds(registry))
+        Values::<Registry>::read_state(1, &mut &*state).map(|Stored(registry)| Feeds(registry))
     }
 
     /// Encodes that state.

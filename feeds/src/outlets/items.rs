@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::format::codec::Data;
-use lovebird_core::service::state_machine::Snapshot;
+use lovebird_core::format::reply::replies;
+use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
 
 use super::{Failure, Input};
 use crate::{ItemId, SourceId};
@@ -25,17 +27,19 @@ impl<T> Clone for Decoder<T> {
 }
 
 impl<T: Data> Decoder<T> {
-    pub(crate) fn commands() -> Self {
+    pub(crate) fn commands<S: Service>() -> Self {
         let record: ReadRecord<T> = |record, push| {
-            record.command().map(push).map_err(|error| format!("cannot decode its command: {error}"))
+            Values::<S>::decode(&record.payload)
+                .map(push)
+                .map_err(|error| format!("cannot decode its command: {error}"))
         };
         Decoder { reads_events: false, record, state: None }
     }
 
-    pub(crate) fn events() -> Self {
+    pub(crate) fn events<S: Service>() -> Self {
         let record: ReadRecord<T> = |record, push| {
-            record
-                .events()
+            replies(record.events)
+                .map(Values::<S>::decode_reply)
                 .try_for_each(|event| event.map(&mut *push))
                 .map_err(|error| format!("cannot decode its events: {error}"))
         };
@@ -44,13 +48,12 @@ impl<T: Data> Decoder<T> {
 }
 
 impl<T: 'static> Decoder<T> {
-    pub(crate) fn with_state<S: Snapshot, I: IntoIterator<Item = T>>(
+    pub(crate) fn with_state<S: Service, I: IntoIterator<Item = T>>(
         self,
-        items: impl Fn(S) -> I + Send + Sync + 'static,
+        items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
     ) -> Self {
-        let read = move |version, bytes: &[u8], push: &mut dyn FnMut(T)| {
-            lovebird_core::client::subscription::reader::decode_state(version, bytes)
-                .map(|state| items(state).into_iter().for_each(push))
+        let read = move |version, mut bytes: &[u8], push: &mut dyn FnMut(T)| {
+            Values::<S>::read_state(version, &mut bytes).map(|state| items(state).into_iter().for_each(push))
         };
         Decoder { state: Some(Arc::new(read)), ..self }
     }

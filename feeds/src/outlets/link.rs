@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use lovebird_core::format::codec::{Bincode, Codec, Data};
+use lovebird_core::format::codec::Encoding;
 use lovebird_core::format::directory::group_of;
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::format::position::Position;
 use lovebird_core::format::record::PAYLOAD_BYTES_MAX;
+use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
 
 use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
@@ -31,7 +33,11 @@ type Commands = Vec<(u64, Vec<u8>)>;
 /// Returns the commands for each of so many target groups.
 type Route = dyn Fn(&SourceId, Input, u32) -> Result<BTreeMap<u32, Commands>, Failure> + Send + Sync;
 
+/// Encodes the commands again if their target has not switched to its newest encoding yet.
+type Adapt = for<'a> fn(&'a AnyClient, &'a mut Commands) -> BoxFuture<'a, Result<(), String>>;
+
 pub(crate) struct Link {
+    adapt: Adapt,
     target: String,
     route: Box<Route>,
 }
@@ -45,37 +51,50 @@ struct LinkPipe {
 }
 
 impl Link {
-    pub(crate) fn new<T: 'static, P: Data, I: IntoIterator<Item = P>>(
+    pub(crate) fn new<G: Service, T: 'static, I: IntoIterator<Item = G::Proposal>>(
         decoder: Decoder<T>,
         target: String,
         map: impl Fn(T) -> I + Send + Sync + 'static,
-        key: fn(&P) -> &[u8],
+        key: fn(&G::Proposal) -> &[u8],
     ) -> Link {
         let route = move |source: &SourceId, input, count| {
             let mut routed = BTreeMap::<u32, Commands>::new();
             for (id, item) in decoder.items(source, input)? {
                 for command in map(item) {
-                    routed
-                        .entry(group_of(key(&command), count))
-                        .or_default()
-                        .push((id.index, encode(&command)?));
+                    routed.entry(group_of(key(&command), count)).or_default().push((
+                        id.index,
+                        encode::<G>(Values::<G>::NEWEST, &command).map_err(Failure::Refused)?,
+                    ));
                 }
             }
             Ok(routed)
         };
-        Link { target, route: Box::new(route) }
+        Link {
+            adapt: |target, commands| adapt::<G>(target, commands).boxed(),
+            target,
+            route: Box::new(route),
+        }
     }
 }
 
-fn encode(command: &impl Data) -> Result<Vec<u8>, Failure> {
-    match Bincode::encode(command) {
-        Ok(bytes) if bytes.len() <= PAYLOAD_BYTES_MAX => Ok(bytes),
-        Ok(bytes) => Err(Failure::Refused(format!(
-            "a command has {} bytes, at most {PAYLOAD_BYTES_MAX} are allowed",
-            bytes.len()
-        ))),
-        Err(error) => Err(Failure::Refused(format!("a command cannot be encoded: {error}"))),
+fn encode<G: Service>(encoding: Encoding, command: &G::Proposal) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::with_capacity(120);
+    match Values::<G>::write_proposal(encoding, command, &mut bytes) {
+        Ok(()) if bytes.len() <= PAYLOAD_BYTES_MAX => Ok(bytes),
+        Ok(()) => {
+            Err(format!("a command has {} bytes, at most {PAYLOAD_BYTES_MAX} are allowed", bytes.len()))
+        }
+        Err(error) => Err(format!("a command cannot be encoded: {error}")),
     }
+}
+
+async fn adapt<G: Service>(target: &AnyClient, commands: &mut Commands) -> Result<(), String> {
+    if Values::<G>::SWITCHES && target.encoding_of::<G>().await == Encoding::Bincode {
+        for (_, bytes) in commands {
+            *bytes = encode::<G>(Encoding::Bincode, &Values::<G>::decode(bytes).map_err(|error| error.0)?)?;
+        }
+    }
+    Ok(())
 }
 
 impl Outlet for Link {
@@ -117,11 +136,16 @@ impl Pipe for LinkPipe {
     async fn deliver(&mut self, input: Input, _: Position) -> Result<Option<Rest>, Failure> {
         let targets = self.lane.place.groups(&self.outlet.target).await.map_err(Failure::Refused)?;
         let (outlet, source, count) = (self.outlet.clone(), self.lane.source.clone(), targets.count());
-        let routed =
+        let mut routed =
             self.lane.isolation.run(async move { (outlet.route)(&source, input, count) }.boxed()).await?;
-        let sending = routed.iter().map(|(number, commands)| {
+        let adapt = self.outlet.adapt;
+        let sending = routed.iter_mut().map(|(number, commands)| {
             let (client, id, known) = (targets.client(*number), self.id, self.cursors.get(number).copied());
-            async move { send(client?, id, known, commands).await }
+            async move {
+                let client = client?;
+                adapt(&client, commands).await?;
+                send(client, id, known, commands).await
+            }
         });
         let results = join_all(sending).await;
         for ((number, commands), result) in routed.iter().zip(results) {

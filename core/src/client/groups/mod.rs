@@ -1,22 +1,30 @@
 //! The client of a service that is split into groups.
 
+mod lazy;
 mod routes;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Answered, Client, ClientOptions, Committed};
+use super::{Answered, Client, ClientOptions, Committed, Key, OnceKey};
 use crate::error::{GroupsError, ProposeError, QueryError};
 use crate::format::directory::{Directory, group_of};
 use crate::ports::transport::{Read, Transport};
 use crate::service::Service;
+pub use lazy::LazyGroups;
 pub(crate) use routes::NameClients;
 
 /// A command or a query that belongs to one key. The key chooses the group ([`group_of`]).
 pub trait Keyed {
     /// The key. Return the same bytes for the same thing in every build. Otherwise its commands go to different groups.
     fn key(&self) -> &[u8];
+}
+
+impl Keyed for String {
+    fn key(&self) -> &[u8] {
+        self.as_bytes()
+    }
 }
 
 /// A handle to use all groups of one name. It finds the group of each command by its [key](Keyed), and the leader of that group.
@@ -123,6 +131,38 @@ impl<S: Service> GroupClient<S> {
     {
         let client = self.for_key(proposal.key());
         client.propose(proposal).await
+    }
+
+    /// Like [`Client::propose_as`], in the group of the command. Each group remembers its own keys.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn propose_as(
+        &self,
+        key: &Key,
+        proposal: S::Proposal,
+    ) -> Result<Committed<S::Reply>, ProposeError>
+    where
+        S::Proposal: Keyed,
+    {
+        let client = self.for_key(proposal.key());
+        client.propose_as(key, proposal).await
+    }
+
+    /// Like [`Client::propose_once`], in the group of the command. Each group remembers its own keys.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn propose_once(
+        &self,
+        key: &OnceKey,
+        proposal: S::Proposal,
+    ) -> Result<Committed<S::Reply>, ProposeError>
+    where
+        S::Proposal: Keyed,
+    {
+        let client = self.for_key(proposal.key());
+        client.propose_once(key, proposal).await
     }
 
     /// Asks the group of the query's key.

@@ -13,13 +13,13 @@ use tokio::sync::oneshot;
 use super::history::query_as_of;
 use super::{Answered, Client};
 use crate::error::{Cause, QueryError};
-use crate::format::codec::{Bincode, Codec};
 use crate::format::query_batch::{QUERY_BYTES_MAX, QUERY_HEADER_BYTES};
 use crate::format::reply::Reply;
 use crate::ports::queue::{Queue, Queued};
 use crate::ports::runtime::Instant;
 use crate::ports::transport::{Confirm, Read};
 use crate::service::Service;
+use crate::service::encoding::Values;
 
 impl<S: Service> Client<S> {
     /// Queries the state. Returns the answer, and the log index at which the state was read. `read` says how fresh the state must be. If in
@@ -40,7 +40,9 @@ impl<S: Service> Client<S> {
     pub async fn query(&self, query: S::Query, read: Read) -> Result<Answered<S::Answer>, QueryError> {
         let _calling = self.core.calling();
         let disagree = |reason: String| QueryError::Codec { reason };
-        let query = Bincode::encode(&query).map_err(|e| disagree(e.to_string()))?;
+        let deadline = Instant::now() + self.timeout;
+        let encoding = self.encoding_of::<S>().await;
+        let query = Values::<S>::encode(encoding, &query).map_err(|e| disagree(e.to_string()))?;
         if query.len() > QUERY_BYTES_MAX {
             let bytes = query.len();
             return Err(disagree(format!(
@@ -58,7 +60,7 @@ impl<S: Service> Client<S> {
                     Box::pin(query_as_of(self.core.nodes(), index, query.into(), self.timeout)).await?;
                 return Ok(Answered {
                     index,
-                    answer: Bincode::decode_response(&answer).map_err(|e| disagree(e.to_string()))?,
+                    answer: Values::<S>::decode_response(&answer).map_err(|e| disagree(e.to_string()))?,
                 });
             }
         };
@@ -67,7 +69,7 @@ impl<S: Service> Client<S> {
             confirm,
             at_least: index.max(self.seen()),
             query,
-            deadline: Instant::now() + self.timeout,
+            deadline,
             failure: None,
             silence_max: sender::SILENCE_MAX,
             done,
@@ -81,7 +83,7 @@ impl<S: Service> Client<S> {
         }
         let (index, answer) = outcome?;
         self.observe(index);
-        let answer = Bincode::decode_response(&answer).map_err(|e| disagree(e.to_string()))?;
+        let answer = Values::<S>::decode_response(&answer).map_err(|e| disagree(e.to_string()))?;
         Ok(Answered { index, answer })
     }
 }

@@ -21,11 +21,10 @@ use std::time::{Duration, SystemTime};
 
 use crate::client::operator::OperatorError;
 use crate::error::SubscribeError;
-use crate::format::codec::{Bincode, Codec};
 use crate::format::entry::EntryKind;
 use crate::format::position::Position;
 use crate::ports::transport::IfPurged;
-use crate::service::machine::read_state;
+use crate::service::encoding::Values;
 use crate::service::{Model, Service};
 pub use outputs::{Output, Outputs};
 use reader::{Item, RawRecord, Reader};
@@ -162,7 +161,7 @@ impl<S: Service> Subscription<S> {
                     reason: format!("the state up to this record is unreadable: {error}"),
                 };
                 // After an error or a panic, the next call asks for the state again. The later records are useless without it.
-                let snapshot = read_state(version, &mut &bytes[..]).map_err(unreadable)?;
+                let snapshot = Values::<S>::read_state(version, &mut &bytes[..]).map_err(unreadable)?;
                 self.reader.accept_state(index);
                 Ok(Event::State { index, version, snapshot })
             }
@@ -195,7 +194,7 @@ fn decode<S: Service>(record: RawRecord) -> Result<Event<S>, SubscribeError> {
         EntryKind::Outcomes => Model::PrimaryBackup,
         _ => Model::StateMachine,
     };
-    match Bincode::decode(&payload) {
+    match Values::<S>::decode(&payload) {
         Ok(command) => Ok(Event::Record(Logged { index, term, time, model, command })),
         Err(error) => Err(SubscribeError::Codec { index, reason: error.to_string() }),
     }

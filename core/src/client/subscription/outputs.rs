@@ -11,7 +11,7 @@ use super::Subscription;
 use super::reader::{Item, RawRecord, Reader};
 use crate::client::operator::OperatorError;
 use crate::error::{Cause, SubscribeError};
-use crate::format::codec::{Bincode, Codec, CodecError, Data};
+use crate::format::codec::{CodecError, Data};
 use crate::format::entry::EntryKind;
 use crate::format::output::{RawOutput, take_output};
 use crate::format::position::Position;
@@ -20,7 +20,7 @@ use crate::ports::runtime::Instant;
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Endpoint, TransportError};
 use crate::service::Service;
-use crate::service::context::{decode_events, decode_reply};
+use crate::service::encoding::Values;
 
 /// If some nodes cannot compute an output and the others cannot be reached, the subscription tries for this long.
 const FAILING_MAX: Duration = Duration::from_secs(10);
@@ -95,10 +95,11 @@ impl<S: Service, E: Data> Outputs<S, E> {
         else {
             return Err(failed(CodecError("the node has sent a state instead".to_owned())));
         };
-        let reply = replies(reply).next().map(decode_reply).transpose().map_err(failed)?;
-        let command = reply.as_ref().map(|_| Bincode::decode(&payload)).transpose().map_err(failed)?;
+        let reply = replies(reply).next().map(Values::<S>::decode_reply).transpose().map_err(failed)?;
+        let command = reply.as_ref().map(|_| Values::<S>::decode(&payload)).transpose().map_err(failed)?;
         let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(time_ns);
-        Ok(Output { index, term, time, command, reply, events: decode_events(events).map_err(failed)? })
+        let events: Result<_, _> = replies(events).map(Values::<S>::decode_reply).collect();
+        Ok(Output { index, term, time, command, reply, events: events.map_err(failed)? })
     }
 
     /// See [`Subscription::next_index`].

@@ -11,12 +11,10 @@ use super::outputs::Failures;
 use super::registration::Registration;
 use crate::client::{Denials, Nodes};
 use crate::error::{Cause, SubscribeError};
-use crate::format::codec::{Bincode, Codec, CodecError, Data};
 use crate::format::entry::{Entry, EntryKind};
 use crate::format::identity::ClusterId;
 use crate::format::position::{Position, log_identity};
 use crate::format::record::{Record, records};
-use crate::format::reply::replies;
 use crate::planted::{self, Bug};
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::refusal::Code;
@@ -24,9 +22,6 @@ use crate::ports::transport::{
     ClusterInfo, Endpoint, IfPurged, Replies, SubscribeReply, SubscribeRequest, TransportError,
     TransportResult, calls,
 };
-use crate::service::context::decode_reply;
-use crate::service::machine::read_state;
-use crate::service::state_machine::Snapshot;
 
 /// Pause between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,23 +53,6 @@ pub struct RawRecord {
     pub reply: Bytes,
     /// A batch with the events. Empty unless the reader follows the outputs.
     pub events: Bytes,
-}
-
-impl RawRecord {
-    /// Decodes the command.
-    pub fn command<C: Data>(&self) -> Result<C, CodecError> {
-        Bincode::decode(&self.payload)
-    }
-
-    /// Decodes the events.
-    pub fn events<E: Data>(self) -> impl Iterator<Item = Result<E, CodecError>> {
-        replies(self.events).map(decode_reply)
-    }
-}
-
-/// Decodes the bytes of an [`Item::State`].
-pub fn decode_state<T: Snapshot>(version: u32, mut bytes: &[u8]) -> std::io::Result<T> {
-    read_state(version, &mut bytes)
 }
 
 /// The next item of a [`Reader`].

@@ -172,6 +172,12 @@ impl<'de> Input<'de> {
     }
 }
 
+#[cold]
+fn needs_names(name: &str) -> Error {
+    let is_serdes_own = name.contains("::__") || name.contains("private");
+    Error(super::unfit(if is_serdes_own { "#[serde(tag)]`, `untagged` or `flatten" } else { name }))
+}
+
 /// Decodes a signed integer. The input 0, 1, 2, 3, 4, … stands for 0, -1, 1, -2, 2, …
 fn signed(value: u128) -> i128 {
     (value >> 1) as i128 ^ -((value & 1) as i128)
@@ -362,11 +368,11 @@ impl<'de> de::Deserializer<'de> for Decoder<'_, 'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        self.input.fail("the type needs a self-describing format, which this one is not")
+        Err(needs_names(std::any::type_name::<V::Value>()))
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        self.input.fail("the type needs the names of fields, which are not encoded")
+        Err(needs_names(std::any::type_name::<V::Value>()))
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {

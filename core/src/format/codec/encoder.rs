@@ -13,6 +13,8 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant,
 };
 
+use super::REMEDY;
+
 /// The reason why a value was not encoded.
 #[derive(Debug)]
 pub(super) enum Error {
@@ -32,6 +34,15 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Output(error) => error,
+            Error::Value(reason) => io::Error::new(io::ErrorKind::InvalidInput, reason),
+        }
+    }
+}
 
 impl ser::Error for Error {
     fn custom<T: fmt::Display>(text: T) -> Self {
@@ -92,9 +103,9 @@ impl<W: Write> Encoder<W> {
     fn length(&mut self, length: Option<usize>) -> Result<(), Error> {
         match length {
             Some(length) => self.integer(length as u64),
-            None => Err(Error::Value(
-                "the number of elements must be known in advance: remove `#[serde(flatten)]`, if the type has it".to_owned(),
-            )),
+            None => Err(Error::Value(format!(
+                "bincode must know the number of elements in advance: remove `#[serde(flatten)]`, or {REMEDY}"
+            ))),
         }
     }
 }
@@ -279,7 +290,7 @@ macro_rules! parts {
 
             $(fn $skip(&mut self, name: $name) -> Result<(), Error> {
                 Err(Error::Value(format!(
-                    "the field {name:?} was skipped, which the format does not support: remove `#[serde(skip_serializing_if)]`"
+                    "the field {name:?} was skipped, which bincode does not support: remove `#[serde(skip_serializing_if)]`, or {REMEDY}"
                 )))
             })?
 

@@ -1,17 +1,21 @@
 //! Codecs turn the users' types into bytes and back.
 //!
-//! An entry's header names the codec of its records, so that later versions can add another codec. The default is bincode 2 in its standard
-//! configuration. It is compact and fast, but not self-describing. If a `Command` must stay readable across versions of a service, make it
-//! an enum, and add new variants only at its end.
+//! The default is bincode 2 in its standard configuration, which an entry's header names. A service may choose another [`Encoding`]. Each
+//! value in that encoding begins with a mark, so one log, and even one entry, can hold both.
 
+pub(crate) mod cbor;
 mod decoder;
 mod encoder;
+pub(crate) mod probe;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 
+use std::any::type_name;
 use std::io::{self, Read, Write};
 
 use bincode::config::{self, Configuration, Limit, LittleEndian, Varint};
+use bincode::error::DecodeError;
+use bincode::serde::DecodeError as SerdeError;
 use bytes::BufMut;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,9 +36,32 @@ const DEPTH_DECODED_MAX: u32 = 2 * DEPTH_MAX;
 /// the memory of structs, tuples, enums and options.
 pub const MEMORY_MAX: usize = 256 << 20;
 
+/// How a service's commands, replies, queries, answers, events and snapshots become bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// Compact, without names. Types that need names cannot use it: `tag`, `untagged`, `flatten`, `skip_serializing_if`, JSON values and
+    /// decimals. A later version can add only variants, at the end of an enum.
+    Bincode,
+    /// CBOR with the names of fields and variants. Any serde type works, and a later version can add fields that have a default. Rename
+    /// nothing in the serde form of a type.
+    ///
+    /// A map keeps its order. So, as with bincode, equal values have equal bytes unless they contain a `HashMap` or a `HashSet`. Use
+    /// `bytes::Bytes` for binary data: a `Vec<u8>` is a list of numbers.
+    SelfDescribing,
+}
+
+/// Ends each error about a type that bincode cannot hold.
+pub(crate) const REMEDY: &str = "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service";
+
+/// Says that bincode cannot read this type.
+pub(crate) fn unfit(name: &str) -> String {
+    format!("bincode cannot read `{name}`, which needs a self-describing format: {REMEDY}")
+}
+
 /// Types that can be a command, a reply, a query or an answer: all serde types that own their data.
 ///
-/// Enum variants with `#[serde(skip)]` must come last. serde counts them when it writes, but not when it reads. So each later variant would
+/// With bincode, enum variants with `#[serde(skip)]` must come last. serde counts them when it writes, but not when it reads. So each later variant would
 /// be read as the wrong one. A node refuses a command, a request or a query with such a variant, and takes no snapshot of such a state. A
 /// client returns an error instead of such a reply or answer.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
@@ -72,7 +99,7 @@ pub struct Bincode;
 impl Bincode {
     /// Encodes a value and writes it to `out`. After an error, `out` may hold a part of the value.
     pub(crate) fn encode_to<T: Serialize>(value: &T, out: impl Write) -> Result<(), CodecError> {
-        value.serialize(&mut Encoder::new(out)).map_err(|error| CodecError(error.to_string()))
+        value.serialize(&mut Encoder::new(out)).map_err(|error| naming(type_name::<T>(), error.to_string()))
     }
 
     /// Returns the value, and the sum of the variant numbers in `bytes`.
@@ -82,7 +109,8 @@ impl Bincode {
         memory: usize,
     ) -> Result<(T, u64), CodecError> {
         let mut input = Input::new(bytes, memory);
-        let value = T::deserialize(input.decoder(depth)).map_err(|error| CodecError(error.0))?;
+        let value =
+            T::deserialize(input.decoder(depth)).map_err(|error| naming(type_name::<T>(), error.0))?;
         match input.left() {
             0 => Ok((value, input.variant_sum)),
             left => Err(left_over(left)),
@@ -129,6 +157,13 @@ fn check_variants<T: Data>((value, read): (T, u64)) -> Result<T, CodecError> {
     }
 }
 
+/// Names the whole type if the error is about a part of it.
+#[cold]
+fn naming(name: &str, error: String) -> CodecError {
+    let is_unnamed = error.ends_with(REMEDY) && !error.contains(name);
+    CodecError(if is_unnamed { format!("in `{name}`, {error}") } else { error })
+}
+
 fn left_over(bytes: usize) -> CodecError {
     CodecError(format!("{bytes} bytes are left over after the value"))
 }
@@ -158,10 +193,7 @@ impl Codec for Bincode {
 
 /// Writes a value of any size to `out`.
 pub fn write_to(value: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    value.serialize(&mut Encoder::new(out)).map_err(|error| match error {
-        encoder::Error::Output(error) => error,
-        encoder::Error::Value(reason) => io::Error::new(io::ErrorKind::InvalidInput, reason),
-    })
+    Ok(value.serialize(&mut Encoder::new(out))?)
 }
 
 /// Sums the numbers of all enum variants in a value. The sum does not depend on the order of a hash map.
@@ -175,5 +207,10 @@ pub(crate) fn variant_sum(value: &impl Serialize) -> io::Result<u64> {
 /// Reads a value of any size from `input`. Use this only for trusted input. Snapshots are trusted, because their checksums are verified
 /// while they are read.
 pub fn read_from<T: DeserializeOwned>(mut input: &mut dyn Read) -> io::Result<T> {
-    bincode::serde::decode_from_std_read(&mut input, config::standard()).map_err(io::Error::other)
+    bincode::serde::decode_from_std_read(&mut input, config::standard()).map_err(|error| match error {
+        DecodeError::Serde(SerdeError::AnyNotSupported | SerdeError::IdentifierNotSupported) => {
+            io::Error::other(unfit(type_name::<T>()))
+        }
+        error => io::Error::other(error),
+    })
 }

@@ -43,15 +43,18 @@ pub enum Code {
     UnknownCall,
     /// No caller treats this refusal specially, or only a newer build knows its code.
     Other,
+    /// The key of the command belongs to another request.
+    KeyReused,
 }
 
 /// The names of the codes on the wire.
-const NAMES: [(Code, &str); 5] = [
+const NAMES: [(Code, &str); 6] = [
     (Code::SessionsFull, "sessions-full"),
     (Code::LimitReached, "limit-reached"),
     (Code::NoReplayFree, "no-replay-free"),
     (Code::UnknownCall, "unknown-call"),
     (Code::Other, "other"),
+    (Code::KeyReused, "key-reused"),
 ];
 
 impl Code {

@@ -182,6 +182,7 @@ impl SnapshotManager {
                     crate::sometimes!("a snapshot cannot be taken, and its node goes on");
                     let next = pause.map_or(RETRY_MIN, |pause| (pause * 2).min(RETRY_MAX));
                     pause = Some(next);
+                    *runtime::lock(&self.replica.telemetry().snapshot_failure) = error.to_string();
                     self.replica.telemetry().snapshot_failed();
                     crate::throttled!(
                         error,
