@@ -77,9 +77,22 @@ impl Authority {
     /// # Errors
     /// Fails if one of the files exists or cannot be written.
     pub fn issue(&self, cluster: &str, owner: &Caller, validity: Duration) -> io::Result<()> {
+        self.issue_for_hosts(cluster, owner, validity, Vec::new())
+    }
+
+    fn issue_for_hosts(
+        &self,
+        cluster: &str,
+        owner: &Caller,
+        validity: Duration,
+        hosts: Vec<String>,
+    ) -> io::Result<()> {
         let mut params = params(&owner.to_string(), validity);
         let uri = certificate_uri(cluster, owner).try_into().map_err(io::Error::other)?;
         params.subject_alt_names = vec![SanType::URI(uri)];
+        params
+            .subject_alt_names
+            .extend(CertificateParams::new(hosts).map_err(io::Error::other)?.subject_alt_names);
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -120,8 +133,26 @@ fn at(path: &Path, error: impl Display) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
 }
 
+/// Reads `HOST` or `ID=HOST`.
+pub(crate) fn host(text: &str) -> Result<(Option<u64>, String), &'static str> {
+    let (id, host) = text.trim().split_once('=').map_or((None, text.trim()), |(id, host)| (Some(id), host));
+    let id = id.map(str::parse).transpose().map_err(|_| "expected the id of a node before `=`")?;
+    let is_label = |label: &str| {
+        !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    };
+    match host.parse::<std::net::IpAddr>().is_ok()
+        || host.strip_prefix("*.").unwrap_or(host).split('.').all(is_label)
+    {
+        true => Ok((id, host.to_owned())),
+        false => Err("expected a host name in ASCII or an IP address, without a port"),
+    }
+}
+
 pub(crate) fn run(options: CertificateOptions) -> Result<Answer, Failure> {
-    let CertificateOptions { cluster, node_ids, clients, operators, out, days } = options;
+    let CertificateOptions { cluster, node_ids, clients, operators, hosts, out, days } = options;
+    if let Some(id) = hosts.iter().filter_map(|(id, _)| *id).find(|id| !node_ids.contains(id)) {
+        return Err(Failure::File(format!("--hosts names node {id}, but --nodes does not")));
+    }
     let mut owners: Vec<Caller> = node_ids.iter().map(|id| Caller::new(CallerRole::Node, id)).collect();
     owners.extend(clients.iter().map(|name| Caller::new(CallerRole::Client, name)));
     owners.extend(operators.iter().map(|name| Caller::new(CallerRole::Operator, name)));
@@ -137,7 +168,11 @@ pub(crate) fn run(options: CertificateOptions) -> Result<Answer, Failure> {
     }
     let failure = |error| Failure::File(format!("cannot create the certificates: {error}"));
     let authority = Authority::open(&out).map_err(failure)?;
-    owners.iter().try_for_each(|owner| authority.issue(&cluster, owner, DAY * days)).map_err(failure)?;
+    for owner in &owners {
+        let own = hosts.iter().filter(|(id, _)| owner.node().is_some_and(|node| id.unwrap_or(node) == node));
+        let own = own.map(|(_, host)| host.clone()).collect();
+        authority.issue_for_hosts(&cluster, owner, DAY * days, own).map_err(failure)?;
+    }
     let out = out.display().to_string();
     let flags = |owner: &Caller| {
         format!("  --tls-ca {out}/ca.pem --tls-cert {out}/{0}.pem --tls-key {out}/{0}.key\n", stem(owner))

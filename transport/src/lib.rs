@@ -91,7 +91,7 @@ mod wire;
 pub use grpc::{GrpcTransport, files_max, serve};
 pub use memory::{Conditions, Delivery, Envelope, Host, MemoryNetwork, MemoryTransport};
 #[cfg(not(madsim))]
-pub use tls::{Security, Tls, TlsError, certificate_uri};
+pub use tls::{Identities, Security, Tls, TlsError, certificate_uri};
 
 #[cfg(all(feature = "testing", not(madsim)))]
 #[doc(hidden)]

@@ -55,6 +55,9 @@ pub(crate) struct GlobalOptions {
     /// PEM file with the operator's private key.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) tls_key: Option<PathBuf>,
+    /// File that maps other names in certificates to owners, such as SPIFFE ids.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) tls_identities: Option<PathBuf>,
 }
 
 impl GlobalOptions {
@@ -92,6 +95,10 @@ pub(crate) struct CertificateOptions {
     /// Names of operators, separated by commas.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = name)]
     pub(crate) operators: Vec<String>,
+    /// Host names and IP addresses for all nodes, or ID=HOST for one. Standard clients, such as curl, check them.
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = crate::certificates::host)]
+    #[arg(default_value = "localhost,127.0.0.1,::1")]
+    pub(crate) hosts: Vec<(Option<NodeId>, String)>,
     /// Directory for the files.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,

@@ -142,10 +142,16 @@ fn load_tls(options: &GlobalOptions) -> Result<Option<(Tls, String)>, Failure> {
     match (&options.tls_ca, &options.tls_cert, &options.tls_key) {
         (None, None, None) => Ok(None),
         (Some(ca), Some(certificate), Some(key)) => {
-            let tls =
-                Tls::from_files(ca, certificate, key).map_err(|error| Failure::File(error.to_string()))?;
+            let identities = options.tls_identities.as_ref();
+            let more =
+                identities.map(|file| format!(" --tls-identities {}", file.display())).unwrap_or_default();
+            let identities = identities.map(lovebird::security::Identities::from_file).transpose();
+            let tls = identities.and_then(|identities| {
+                Tls::from_files_with(ca, certificate, key, identities.unwrap_or_default())
+            });
+            let tls = tls.map_err(|error| Failure::File(error.to_string()))?;
             let [ca, certificate, key] = [ca, certificate, key].map(|file| file.display());
-            Ok(Some((tls, format!(" --tls-ca {ca} --tls-cert {certificate} --tls-key {key}"))))
+            Ok(Some((tls, format!(" --tls-ca {ca} --tls-cert {certificate} --tls-key {key}{more}"))))
         }
         _ => Args::command()
             .error(ErrorKind::MissingRequiredArgument, "TLS needs --tls-ca, --tls-cert and --tls-key")

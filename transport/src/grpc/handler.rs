@@ -49,7 +49,11 @@ pub(super) async fn answer(
     if method.path.starts_with("Clients/") {
         body.watch();
     }
+    Ok(respond(body))
+}
+
+pub(super) fn respond(body: Replies) -> Response<Body> {
     let mut response = Response::new(Body::new(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    Ok(response)
+    response
 }

@@ -7,6 +7,7 @@ mod accept;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod handler;
+mod health;
 mod router;
 mod connection_limit;
 mod replies;

@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 use super::codec::PACKAGE;
 use super::connection_limit::{Call, Remote};
 use super::handler::answer;
+use super::health;
 use super::status::to_status;
 
 /// Passes each call to the endpoint of its connection. The body of a refused call is never read.
@@ -34,6 +35,12 @@ impl Service<Request<Body>> for Router {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let remote =
             request.extensions_mut().remove::<Arc<Remote>>().expect("each connection has its caller");
+        if matches!(request.uri().path(), health::CHECK | health::WATCH) {
+            let checked = async move {
+                health::answer(&remote, admit(&remote, Action::Status).map_err(to_status)?, request).await
+            };
+            return Box::pin(async { Ok(checked.await.unwrap_or_else(Status::into_http)) });
+        }
         let admitted = match request.uri().path().strip_prefix(PACKAGE).and_then(Method::at) {
             Some(method) => admit(&remote, method.action).map(|call| (method, call)).map_err(to_status),
             None => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lovebird_core::ports::access::{Caller, CallerRole};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -15,12 +15,13 @@ use rustls::{RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage};
 
 use super::owner::Owner;
-use super::{ALPN, TlsError};
+use super::{ALPN, Identities, TlsError};
 
 pub(super) struct Files {
     pub(super) ca: PathBuf,
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
+    pub(super) identities: Identities,
 }
 
 /// The checked contents of the [`Files`].
@@ -35,6 +36,7 @@ pub(super) struct Credentials {
     pub(super) own: Arc<SingleCertAndKey>,
     pub(super) server: Arc<ServerConfig>,
     roots: Arc<RootCertStore>,
+    identities: Identities,
 }
 
 impl Files {
@@ -50,13 +52,13 @@ impl Files {
             roots.add(ca).map_err(|error| unusable(&self.ca, error))?;
         }
         let chain = read_certificates(&self.certificate)?;
-        let owner = Owner::of(&chain[0]).map_err(invalid)?;
+        let owner = Owner::of(&chain[0], &self.identities).map_err(invalid)?;
         let expiry_s = chain.iter().filter_map(expiry_s).min().unwrap_or(0);
         if expiry_s < UnixTime::now().as_secs() {
             return Err(invalid("has expired: renew it, or correct this machine's clock".to_owned()));
         }
-        let key = PrivateKeyDer::from_pem_file(&self.key)
-            .map_err(|error| unreadable(&self.key, "private key", error))?;
+        let key = PrivateKeyDer::from_pem_slice(read_text(&self.key)?.as_bytes())
+            .map_err(|_| unreadable(&self.key, "private key"))?;
         let own = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {
                 invalid(format!("does not belong to the key in {}", self.key.display()))
@@ -82,6 +84,7 @@ impl Files {
             own,
             server: Arc::new(server),
             roots,
+            identities: self.identities.clone(),
         };
         // If this node would refuse its own certificate, so would its peers.
         if credentials.owner.caller.role == CallerRole::Node {
@@ -123,7 +126,7 @@ impl Credentials {
 
     /// Returns the owner of a verified certificate, if the owner belongs to this cluster.
     pub(super) fn identify(&self, certificate: &CertificateDer<'_>) -> Result<Caller, String> {
-        let owner = Owner::of(certificate)?;
+        let owner = Owner::of(certificate, &self.identities)?;
         if owner.cluster != self.owner.cluster {
             return Err(format!("belongs to another cluster, {:?}", owner.cluster));
         }
@@ -144,19 +147,29 @@ pub(super) fn expiry_s(certificate: &CertificateDer<'_>) -> Option<u64> {
 
 /// Returns at least one certificate.
 fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-    let all = all.and_then(|all| if all.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(all) });
-    all.map_err(|error| unreadable(file, "certificate", error))
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read_text(file)?.as_bytes()).collect();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| unreadable(file, "certificate"))
 }
 
-fn unreadable(file: &Path, content: &str, error: pem::Error) -> TlsError {
-    match error {
-        pem::Error::Io(error) => unusable(file, error),
-        // The parser's own error may quote a secret.
-        _ => unusable(file, format!("expected an unencrypted {content} in PEM format")),
-    }
+/// Reads a file as editors and shells save it: also in UTF-16, with byte order marks, or with white space around its lines.
+pub(super) fn read_text(file: &Path) -> Result<String, TlsError> {
+    let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
+    };
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(&bytes).into_owned(),
+    };
+    Ok(text.replace('\u{feff}', "").lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
-fn unusable(file: &Path, reason: impl Display) -> TlsError {
+/// The parser's own error may quote a secret.
+fn unreadable(file: &Path, content: &str) -> TlsError {
+    unusable(file, format!("expected an unencrypted {content} in PEM format"))
+}
+
+pub(super) fn unusable(file: &Path, reason: impl Display) -> TlsError {
     TlsError(format!("cannot use {}: {reason}", file.display()))
 }

@@ -1,12 +1,14 @@
 //! Mutual TLS 1.3.
 //!
-//! Each certificate names its owner in a URI (`owner`). Host names do not matter, so a node keeps its certificate when it moves.
+//! Each certificate names its owner in a URI (`owner`), or has a name that `identities` maps.
+//! Host names do not matter, so a node keeps its certificate when it moves.
 //! `credentials` reads and checks the files, `connect` opens connections, and `grpc/accept.rs` accepts them.
 //!
 //! A connection lasts only as long as the other side's certificate is valid. It closes when that certificate expires, or when a reload
 //! removes its CA. Sessions are never resumed, so each connection shows its certificate.
 
 mod owner;
+mod identities;
 mod credentials;
 mod connect;
 
@@ -19,15 +21,18 @@ use lovebird_core::ports::access::Caller;
 use lovebird_core::ports::runtime;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use webpki::KeyUsage;
 
+use crate::connection::Connection;
 use crate::sync::lock;
 pub(crate) use connect::{Connector, HandshakeRefused};
 use credentials::{Credentials, Files};
+pub use identities::Identities;
 pub use owner::certificate_uri;
 
 /// Longest time between two checks of a connection's certificate. The wall clock may jump, so one timer until the expiry is not enough.
@@ -90,7 +95,20 @@ impl Tls {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Result<Tls, TlsError> {
-        let files = Files { ca: ca.into(), certificate: certificate.into(), key: key.into() };
+        Tls::from_files_with(ca, certificate, key, Identities::default())
+    }
+
+    /// Like [`Tls::from_files`], but also accepts certificates with other names. That includes this process's own certificate.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn from_files_with(
+        ca: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+        identities: Identities,
+    ) -> Result<Tls, TlsError> {
+        let files = Files { ca: ca.into(), certificate: certificate.into(), key: key.into(), identities };
         let current = watch::Sender::new(Arc::new(files.read()?));
         Ok(Tls { files: Arc::new(Mutex::new(files)), current })
     }
@@ -147,6 +165,20 @@ impl Tls {
         let stream = TlsAcceptor::from(self.credentials().server.clone()).accept(stream).await?;
         let peer = PeerCertificate::new(self, stream.get_ref().1, KeyUsage::client_auth());
         Ok((stream, peer))
+    }
+
+    /// The same for HTTP/1.1. Returns the caller, or the reason why it is a stranger.
+    #[doc(hidden)]
+    pub async fn accept_http(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Result<Caller, String>)> {
+        let mut server = self.credentials().server.clone();
+        Arc::make_mut(&mut server).alpn_protocols = vec![b"http/1.1".to_vec()];
+        let stream = TlsAcceptor::from(server).accept(stream).await?;
+        let peer = PeerCertificate::new(self, stream.get_ref().1, KeyUsage::client_auth());
+        let caller = peer.caller();
+        Ok((Connection::new(Box::new(stream), (), peer.distrusted()), caller))
     }
 }
 

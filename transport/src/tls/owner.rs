@@ -6,6 +6,8 @@ use lovebird_core::ports::access::{Caller, CallerRole};
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
+use super::Identities;
+
 const SCHEME: &str = "lovebird://";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,17 +27,26 @@ const SPECIAL: &percent_encoding::AsciiSet =
 
 impl Owner {
     /// Reads the owner without verifying the certificate. The error completes the sentence "the certificate …".
-    pub(super) fn of(certificate: &CertificateDer<'_>) -> Result<Owner, String> {
+    pub(super) fn of(certificate: &CertificateDer<'_>, identities: &Identities) -> Result<Owner, String> {
         let certificate =
             EndEntityCert::try_from(certificate).map_err(|error| format!("cannot be read ({error})"))?;
-        let mut owners =
-            certificate.valid_uri_names().filter_map(|uri| uri.strip_prefix(SCHEME)).map(Owner::parse);
-        match (owners.next(), owners.next()) {
-            (Some(Some(owner)), None) => Ok(owner),
+        let own = certificate.valid_uri_names().filter(|uri| uri.starts_with(SCHEME));
+        let mut owners: Vec<_> = own.map(Owner::of_uri).collect();
+        if owners.is_empty() {
+            let names = certificate.valid_uri_names().chain(certificate.valid_dns_names());
+            owners.extend(names.filter_map(|name| identities.uri_of(name)).map(|uri| Owner::of_uri(&uri)));
+            owners.dedup();
+        }
+        match &owners[..] {
+            [Some(owner)] => Ok(owner.clone()),
             _ => Err(format!(
-                "needs exactly one URI such as {SCHEME}CLUSTER/node/1, …/client/NAME or …/operator/NAME"
+                "needs exactly one URI such as {SCHEME}CLUSTER/node/1, …/client/NAME or …/operator/NAME, or a name that --tls-identities maps to one"
             )),
         }
+    }
+
+    pub(super) fn of_uri(uri: &str) -> Option<Owner> {
+        Owner::parse(uri.strip_prefix(SCHEME)?)
     }
 
     fn parse(path: &str) -> Option<Owner> {
