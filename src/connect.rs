@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lovebird_core::client::operator::Operator;
-use lovebird_core::client::{Client, ClientOptions, GroupClient};
+use lovebird_core::client::{Client, ClientOptions, GroupClient, LazyGroups};
 use lovebird_core::error::{GroupsError, StartError};
 use lovebird_core::format::identity::ClusterName;
 use lovebird_core::ports::runtime;
@@ -95,6 +95,44 @@ pub async fn connect_groups_tls<S: Service>(
         options,
     )
     .await
+}
+
+/// Like [`connect_groups`], but returns at once, and connects at the first use.
+///
+/// # Panics
+/// Panics if `addresses` is empty.
+pub fn lazy_groups<S: Service>(
+    cluster: &str,
+    addresses: impl IntoIterator<Item = impl Into<String>>,
+    name: &str,
+) -> LazyGroups<S> {
+    lazy(options(cluster), Security::Plaintext, shuffled(addresses), name)
+}
+
+/// Like [`lazy_groups`], with TLS.
+///
+/// # Panics
+/// Panics if `addresses` is empty.
+pub fn lazy_groups_tls<S: Service>(
+    tls: Tls,
+    addresses: impl IntoIterator<Item = impl Into<String>>,
+    name: &str,
+) -> LazyGroups<S> {
+    lazy(options(&tls.cluster()), Security::Tls(tls), shuffled(addresses), name)
+}
+
+fn lazy<S: Service>(
+    options: ClientOptions,
+    security: Security,
+    addresses: Vec<String>,
+    name: &str,
+) -> LazyGroups<S> {
+    assert!(!addresses.is_empty(), "a client needs the address of at least one node");
+    LazyGroups::new(name, move |name| {
+        let (transport, addresses) =
+            (Arc::new(GrpcTransport::with_security(security.clone())), addresses.clone());
+        Box::pin(async move { GroupClient::connect(transport, addresses, &name, options).await })
+    })
 }
 
 fn shuffled(addresses: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {

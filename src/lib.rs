@@ -70,6 +70,7 @@
 //! |---|---|
 //! | write a service | [`StateMachine`], [`Context`]; [`PrimaryBackup`] if a command needs a clock, random numbers or other services |
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
+//! | run it as a server with JSON over HTTP | the module `serve`, with the feature of that name |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
 //! | follow the log, the replies or the events | [`guide::subscriptions`], [`Client::subscribe`], [`Client::outputs`] |
@@ -100,6 +101,8 @@ mod connect;
 pub mod history;
 #[cfg(not(madsim))]
 pub mod security;
+#[cfg(all(feature = "serve", not(madsim)))]
+pub mod serve;
 #[cfg(not(madsim))]
 pub mod testing;
 
@@ -109,17 +112,21 @@ pub mod limits;
 #[cfg(not(madsim))]
 pub use builder::{NodeBuilder, remove_data};
 #[cfg(not(madsim))]
-pub use connect::{connect, connect_groups, connect_groups_tls, connect_tls, operate, operate_tls};
+pub use connect::{
+    connect, connect_groups, connect_groups_tls, connect_tls, lazy_groups, lazy_groups_tls, operate,
+    operate_tls,
+};
 pub use limits::Limits;
 pub use lovebird_core::client::operator::{CatchingUp, Export, Operator, OperatorError, Piece};
 pub use lovebird_core::client::subscription::{Event, Logged, Output, Outputs, Subscription};
 pub use lovebird_core::client::{
-    Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed, OnceKey,
+    Answered, Attempt, Client, ClientOptions, Committed, GroupClient, KEYS_KEPT, Key, Keyed, LazyGroups,
+    OnceKey,
 };
 pub use lovebird_core::error::{
     Cause, GroupsError, ProposeError, QueryError, StartError, Stopped, SubscribeError,
 };
-pub use lovebird_core::format::codec::Data;
+pub use lovebird_core::format::codec::{Data, Encoding};
 pub use lovebird_core::format::directory::{self, Arrangement, Directory, GroupLimits, group_of};
 pub use lovebird_core::format::identity::{GroupId, NodeId};
 pub use lovebird_core::format::position::{InvalidPosition, Position};
@@ -136,7 +143,7 @@ pub use lovebird_core::ports::transport::{
 pub use lovebird_core::service::context::{Context, Random};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
-pub use lovebird_core::service::{Model, Service};
+pub use lovebird_core::service::{Model, NoService, Service};
 pub use lovebird_core::session::NAME_BYTES_MAX;
 pub use lovebird_storage::Compression;
 #[cfg(not(madsim))]

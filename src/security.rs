@@ -12,6 +12,8 @@
 //! The command `lovebird certificates` creates such certificates. `docs/security.md` in the repository shows how to use your own CA, how
 //! to rotate certificates, and how to switch a running cluster to TLS.
 //!
+//! [`Identities`] gives these roles to certificates with SPIFFE ids or DNS names.
+//!
 //! # Your own rules
 //!
 //! [`default_rules`] go by the role alone. These rules make one client read-only:
@@ -38,7 +40,7 @@ use lovebird_core::format::identity::NodeId;
 use tokio::net::TcpListener;
 
 pub use lovebird_core::ports::access::{Action, Caller, CallerRole, Denied, default_rules};
-pub use lovebird_transport::{Tls, TlsError, certificate_uri};
+pub use lovebird_transport::{Identities, Tls, TlsError, certificate_uri};
 
 /// Checks that a node starts with its own certificate.
 pub(crate) fn check_owner(tls: &Tls, cluster: &str, id: NodeId) -> Result<(), StartError> {

@@ -9,8 +9,6 @@ mod rules;
 
 #[path = "../examples/arithmetic/parse.rs"]
 mod parse;
-#[path = "../examples/arithmetic/peer.rs"]
-mod peer;
 #[path = "../examples/arithmetic/service.rs"]
 mod service;
 

@@ -15,27 +15,27 @@
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::sse::{self, KeepAlive, Sse};
-use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, Stream};
 use lovebird::feeds::{self, Feed};
+use lovebird::serve::axum::Json;
+use lovebird::serve::axum::extract::rejection::QueryRejection;
+use lovebird::serve::axum::extract::{Query, State};
+use lovebird::serve::axum::http::{HeaderMap, StatusCode};
+use lovebird::serve::axum::response::sse::{self, KeepAlive, Sse};
+use lovebird::serve::axum::response::{IntoResponse, Response};
+use lovebird::serve::{App, Call, Failure};
 use lovebird::{Event, Logged, Read, SubscribeError, Subscription};
 use lovebird_webhook::Webhook;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::groups::{GroupOptions, NAME, Variables, in_group};
-use crate::http::{Calculator, default_timeout_ms, failure, reply, status_code, timeout};
+use crate::http::{Calculator, in_group};
 use crate::service::Command;
 
 /// Maximum number of records in one reply.
 const LIMIT_MAX: u64 = 10_000;
 
-/// Interval of keep-alive messages on a stream. The interval is short enough that `listener.rs` does not close the connection as idle.
+/// Interval of keep-alive messages on a stream. The interval is short enough that the server does not close the connection as idle.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Query parameters of the URL.
@@ -47,15 +47,6 @@ pub struct Parameters {
     limit: u64,
     #[serde(default)]
     follow: bool,
-    #[serde(default = "default_timeout_ms")]
-    timeout_ms: u64,
-    group: Option<u32>,
-}
-
-/// Query parameters of `/snapshot`.
-#[derive(Deserialize)]
-pub struct SnapshotParameters {
-    group: Option<u32>,
 }
 
 fn default_from() -> u64 {
@@ -67,40 +58,33 @@ fn default_limit() -> u64 {
 }
 
 pub async fn log<S: Calculator>(
-    State(variables): State<Variables<S>>,
+    State(app): State<App<S>>,
     parameters: Result<Query<Parameters>, QueryRejection>,
     headers: HeaderMap,
-) -> Response {
-    let Query(Parameters { mut from, limit, follow, timeout_ms, group }) = match parameters {
-        Ok(parameters) => parameters,
-        Err(rejection) => return failure(StatusCode::BAD_REQUEST, &rejection.body_text()),
-    };
+    call: Call,
+) -> Result<Response, Failure> {
+    let Query(Parameters { mut from, limit, follow }) =
+        parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
     // When a client reconnects, it repeats its first URL, and adds the id of the last event that it received.
     if let Some(last) = headers.get("last-event-id").filter(|_| follow) {
         match last.to_str().ok().and_then(|last| last.parse::<u64>().ok()) {
             Some(last) => from = last.saturating_add(1),
-            None => return failure(StatusCode::BAD_REQUEST, "invalid Last-Event-ID: expected a log index"),
+            None => return Err(Failure::invalid("invalid Last-Event-ID: expected a log index")),
         }
     }
-    let timeout = match variables.check_group(group).and(timeout(timeout_ms)) {
-        Ok(timeout) if from > 0 && (1..=LIMIT_MAX).contains(&limit) => timeout,
-        Ok(_) => {
-            let text = format!("invalid range: from must be at least 1, and limit from 1 to {LIMIT_MAX}");
-            return failure(StatusCode::BAD_REQUEST, &text);
-        }
-        Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
-    };
-    let client = match variables.client(group, timeout).await {
-        Ok(client) => client,
-        Err(response) => return response,
-    };
+    if from == 0 || !(1..=LIMIT_MAX).contains(&limit) {
+        return Err(Failure::invalid(format!(
+            "invalid range: from must be at least 1, and limit from 1 to {LIMIT_MAX}"
+        )));
+    }
+    let (timeout, (group, client)) = (call.time_left(), app.client(&call).await?);
     // This node surely holds the records from `first` on. A group may be on other nodes, so only a read tells how far its log goes.
     let (first, applied) = match group {
-        None => (variables.node.status().first, variables.node.status().applied),
-        Some(_) => match client.query(String::new(), Read::Stale).await {
-            Ok(answered) => (answered.index + 1, answered.index),
-            Err(error) => return failure(status_code(error.http_status()), &error.to_string()),
-        },
+        None => (app.node().status().first, app.node().status().applied),
+        Some(_) => client
+            .query(String::new(), Read::Stale)
+            .await
+            .map(|answered| (answered.index + 1, answered.index))?,
     };
     let subscription = client.subscribe(from);
     if follow {
@@ -109,21 +93,16 @@ pub async fn log<S: Calculator>(
             // no longer reply with status 410. So the server asks the other nodes first.
             let first = tokio::time::timeout(timeout, client.subscribe(from).next()).await;
             if let Ok(Err(error @ SubscribeError::Purged { .. })) = first {
-                return refused(&error);
+                return Err(refused(error));
             }
         }
         let keep_alive = KeepAlive::new().interval(KEEP_ALIVE);
-        return Sse::new(events(subscription)).keep_alive(keep_alive).into_response();
+        return Ok(Sse::new(events(subscription)).keep_alive(keep_alive).into_response());
     }
     let last = applied.min(from.saturating_add(limit - 1));
-    match tokio::time::timeout(timeout, read(subscription, last)).await {
-        Ok(Ok(records)) => Json(records).into_response(),
-        Ok(Err(error)) => refused(&error),
-        Err(_) => failure(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "timed out while reading the log: try again with a larger timeout_ms",
-        ),
-    }
+    let records =
+        tokio::time::timeout(timeout, read(subscription, last)).await.map_err(|_| timed_out("log"))?;
+    Ok(Json(records.map_err(refused)?).into_response())
 }
 
 /// Reads the records up to `last`, which this node must already have applied.
@@ -159,36 +138,20 @@ fn events<S: Calculator>(
     })
 }
 
-pub async fn snapshot<S: Calculator>(
-    State(variables): State<Variables<S>>,
-    parameters: Result<Query<SnapshotParameters>, QueryRejection>,
-) -> Response {
-    let group = parameters.map(|parameters| parameters.group).map_err(|rejection| rejection.body_text());
-    let group = match group.and_then(|group| variables.check_group(group).map(|()| group)) {
-        Ok(group) => group,
-        Err(text) => return failure(StatusCode::BAD_REQUEST, &text),
-    };
-    let timeout = Duration::from_millis(default_timeout_ms());
-    let mut subscription = match variables.client(group, timeout).await {
-        Ok(client) => client.subscribe_with_state(),
-        Err(response) => return response,
-    };
-    match tokio::time::timeout(timeout, subscription.next()).await {
-        Ok(Ok(Event::State { index, snapshot, .. })) => {
-            reply(StatusCode::OK, in_group(group, json!({ "index": index, "variables": snapshot })))
+pub async fn snapshot<S: Calculator>(State(app): State<App<S>>, call: Call) -> Result<Json<Value>, Failure> {
+    let (group, client) = app.client(&call).await?;
+    let first = tokio::time::timeout(call.time_left(), client.subscribe_with_state().next()).await;
+    match first.map_err(|_| timed_out("state"))?.map_err(refused)? {
+        Event::State { index, snapshot, .. } => {
+            Ok(Json(in_group(group, json!({ "index": index, "variables": snapshot }))))
         }
-        Ok(Ok(Event::Record(_) | Event::Wake { .. })) => {
-            failure(StatusCode::INTERNAL_SERVER_ERROR, "expected the state, got a record")
-        }
-        Ok(Err(error)) => refused(&error),
-        Err(_) => failure(StatusCode::SERVICE_UNAVAILABLE, "timed out while reading the state: try again"),
+        _ => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "expected the state, got a record")),
     }
 }
 
 /// The feed for `--webhook`. Without `--groups`, each record is in group 0.
-pub fn feed<S: Calculator>(webhook: Webhook, options: GroupOptions) -> Feed {
-    let source = feeds::commands::<S>(if options.groups.is_some() { NAME } else { feeds::FIRST });
-    webhook.at_least_once("webhook", source, |id, command| {
+pub fn feed<S: Calculator>(webhook: Webhook, source: &str) -> Feed {
+    webhook.at_least_once("webhook", feeds::commands::<S>(source), |id, command| {
         in_group(Some(id.group()), json_of(id.index(), id.term(), id.time(), &command))
     })
 }
@@ -209,13 +172,19 @@ fn json_of(index: u64, term: u64, time: SystemTime, command: &Command) -> Value 
     })
 }
 
-fn refused(error: &SubscribeError) -> Response {
-    let status = status_code(error.http_status());
+fn timed_out(what: &str) -> Failure {
+    Failure::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!("timed out while reading the {what}: try again with a larger timeout_ms"),
+    )
+}
+
+fn refused(error: SubscribeError) -> Failure {
     match error {
-        SubscribeError::Purged { first, .. } => {
+        SubscribeError::Purged { .. } => {
             let text = format!("{error} (GET /snapshot, then GET /log from the next index on)");
-            reply(status, json!({ "error": text, "first": first, "snapshot": "/snapshot" }))
+            Failure::from(error).with("error", text).with("snapshot", "/snapshot")
         }
-        _ => failure(status, &error.to_string()),
+        _ => error.into(),
     }
 }

@@ -11,67 +11,76 @@
 //! 4. `http.rs` sends the reply to the client.
 //!
 //! With `--mode primary-backup`, only one node executes the command (`primary.rs`), and the log holds the result.
-//! With `--groups N`, the variables are spread over N logs (`groups.rs`). The command `history` shows past states.
+//! With `--groups N`, the variables are spread over N logs. The command `history` shows past states. `lovebird::serve` has all
+//! that is not about arithmetic.
 
 #![forbid(unsafe_code)]
 // The modules use `pub` as in a library, although no other crate imports them.
 #![allow(unreachable_pub, missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod groups;
 mod http;
-mod launch;
-mod listener;
 mod log;
-mod monitoring;
-mod node;
 mod parse;
-mod peer;
 mod primary;
 mod service;
-mod tls;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use lovebird::serve::{CommandLine, Server, clap};
+use lovebird::{Keyed, Primary, feeds};
+use lovebird_webhook::Webhook;
 
-/// A replicated arithmetic service. Without a command, starts three nodes on this machine.
-#[derive(Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    after_help = "`arithmetic history --help` explains the debugger for past states."
-)]
-struct Arguments {
-    #[command(subcommand)]
-    mode: Option<Mode>,
-    #[command(flatten)]
-    launch: launch::Options,
+use service::{Arithmetic, Command, Operator};
+
+/// The name of the groups in the cluster's directory.
+const GROUPS: &str = "variables";
+
+const SUGGESTIONS: &[&str] =
+    &["curl -d 'x+=5' URL/", "curl -d 'x?' URL/", "curl URL/variables/x", "curl -d 'x/=0' URL/"];
+
+#[derive(clap::Args)]
+struct Flags {
+    /// Model of the service, the same on all nodes. The model cannot change while the data exists.
+    #[arg(long, value_enum, default_value_t = Mode::StateMachine)]
+    mode: Mode,
+    /// Post all records to this URL, as JSON arrays, until the status is 2xx. Give all nodes the same URL.
+    #[arg(long, value_name = "URL")]
+    webhook: Option<Webhook>,
 }
 
-#[derive(Subcommand)]
+#[derive(Clone, Copy, clap::ValueEnum)]
 enum Mode {
-    /// Runs one node.
-    Node(Box<node::Options>),
+    /// The log holds the clients' commands, such as `x+=5`.
+    StateMachine,
+    /// One node executes the commands. The log holds the results, such as `x=6`.
+    PrimaryBackup,
+}
+
+impl Keyed for Command {
+    fn key(&self) -> &[u8] {
+        self.name.as_bytes()
+    }
 }
 
 fn main() -> ExitCode {
-    lovebird::history::command(service::Arithmetic::default);
-    run()
+    let (command_line, Flags { mode, webhook }) = CommandLine::parse("arithmetic");
+    match mode {
+        Mode::StateMachine => run(Arithmetic::default, command_line, webhook),
+        Mode::PrimaryBackup => run(Primary::<Arithmetic>::default, command_line, webhook),
+    }
 }
 
-#[tokio::main]
-async fn run() -> ExitCode {
-    let arguments = Arguments::parse();
-    monitoring::start_logging();
-    let outcome = match arguments.mode {
-        None => launch::run(arguments.launch).await,
-        Some(Mode::Node(options)) => node::run(*options).await,
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("arithmetic: {error}");
-            ExitCode::FAILURE
-        }
+fn run<S: http::Calculator>(
+    service: fn() -> S,
+    command_line: CommandLine,
+    webhook: Option<Webhook>,
+) -> ExitCode {
+    let no_effect = || Command { name: "_".to_owned(), operator: Operator::Multiply, operand: 1 };
+    let mut server =
+        Server::new(service).groups(GROUPS, 0).routes(http::routes()).compatible(no_effect, SUGGESTIONS);
+    if let Some(webhook) = webhook {
+        server = server.feed(log::feed::<S>(webhook, command_line.groups().map_or(feeds::FIRST, |_| GROUPS)));
     }
+    server.run(command_line)
 }

@@ -1,13 +1,14 @@
 //! Parses statements: `x+=5`, `x-=2`, `y*=2`, `y/=3`, and `x?`.
 //!
 //! ```text
+//! body      = statement { ( ";" | line break ) [ statement ] }
 //! statement = name ( "?" | operator integer )
 //! operator  = "+=" | "-=" | "*=" | "/="
 //! name      = ( letter | "_" ) { letter | digit | "_" }         ASCII
 //! integer   = [ "-" ] digit { digit }                           64 bits, signed
 //! ```
 //!
-//! ASCII white space is allowed before and after a statement and between its parts, but not inside a part.
+//! ASCII white space and `// comments` are allowed before and after a statement and between its parts, but not inside a part.
 
 use std::fmt;
 
@@ -62,25 +63,25 @@ impl fmt::Display for Command {
 }
 
 /// Parses the body of a request.
-pub fn statement(body: &[u8]) -> Result<Statement, ParseError> {
+pub fn statements(body: &[u8]) -> Result<Vec<Statement>, ParseError> {
     let text = std::str::from_utf8(body).map_err(|e| {
         let position = e.valid_up_to();
         ParseError { position, expected: UTF8, found: format!("the byte {:#04x}", body[position]) }
     })?;
-    let mut cursor = Cursor { text, position: 0 };
+    let mut cursor = Cursor { text, position: text.len() - text.trim_start_matches('\u{feff}').len() };
+    let mut statements = Vec::new();
     cursor.white_space();
-    let name = cursor.name()?;
-    cursor.white_space();
-    let statement = match cursor.operator()? {
-        None => Statement::Query(name),
-        Some(operator) => {
+    loop {
+        statements.push(cursor.statement()?);
+        let mut is_separated = cursor.white_space().contains(['\n', '\r']);
+        while !cursor.take_while(|byte| byte == b';').is_empty() {
+            is_separated = true;
             cursor.white_space();
-            Statement::Command(Command { name, operator, operand: cursor.integer()? })
         }
-    };
-    cursor.white_space();
-    cursor.end()?;
-    Ok(statement)
+        if !is_separated || cursor.rest().is_empty() {
+            return cursor.end().map(|()| statements);
+        }
+    }
 }
 
 /// Parses a text that contains only a name, such as a part of a path.
@@ -110,8 +111,24 @@ impl<'a> Cursor<'a> {
         &rest[..length]
     }
 
-    fn white_space(&mut self) {
-        self.take_while(|byte| byte.is_ascii_whitespace());
+    /// Also skips comments. Returns all that it has skipped.
+    fn white_space(&mut self) -> &'a str {
+        let start = self.position;
+        loop {
+            self.take_while(|byte| byte.is_ascii_whitespace());
+            if !self.rest().starts_with("//") {
+                return &self.text[start..self.position];
+            }
+            self.take_while(|byte| !b"\n\r".contains(&byte));
+        }
+    }
+
+    fn statement(&mut self) -> Result<Statement, ParseError> {
+        let name = self.name()?;
+        self.white_space();
+        let Some(operator) = self.operator()? else { return Ok(Statement::Query(name)) };
+        self.white_space();
+        Ok(Statement::Command(Command { name, operator, operand: self.integer()? }))
     }
 
     fn name(&mut self) -> Result<String, ParseError> {
@@ -175,6 +192,23 @@ mod tests {
 
     fn command(name: &str, operator: Operator, operand: i64) -> Statement {
         Statement::Command(Command { name: name.to_owned(), operator, operand })
+    }
+
+    fn statement(body: &[u8]) -> Result<Statement, ParseError> {
+        statements(body).map(|all| <[_; 1]>::try_from(all).unwrap()).map(|[only]| only)
+    }
+
+    #[test]
+    fn statements_may_have_comments_and_neighbours() {
+        let both = vec![command("x", Operator::Divide, 5), Statement::Query("y".to_owned())];
+        for body in ["x/=5;y?", "x/=5\ry?;", "\u{feff}// é\r\nx/=5 // a; z?\r\n\r\ny? //", "x/=5 ; ;\n y?\n"]
+        {
+            assert_eq!(statements(body.as_bytes()).as_ref(), Ok(&both), "{body:?}");
+        }
+        assert_eq!(
+            [failure("// x?"), failure("x? y?"), failure("x?\ny")],
+            [(5, NAME), (3, END), (4, OPERATOR)]
+        );
     }
 
     /// The position of the error, and the expected input.
@@ -265,7 +299,6 @@ mod tests {
         assert_eq!(failure("x+=+5"), (3, INTEGER));
         assert_eq!(failure("x+=--5"), (4, INTEGER));
         assert_eq!(failure("x+=5.5"), (4, END));
-        assert_eq!(failure("x+=5;"), (4, END));
         assert_eq!(failure("x??"), (2, END));
         assert_eq!(failure("x?+=5"), (2, END));
     }

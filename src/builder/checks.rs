@@ -57,3 +57,12 @@ pub(super) fn origin_from_contacts(
     }
     Ok(Origin::FromMember { cluster: info.id, initial_members: info.initial_members })
 }
+
+/// Reports a type that cannot work, even in a program without logs. The node starts all the same: it may never meet a value of that type.
+pub(crate) fn report_unfit(reason: &str) {
+    if tracing::enabled!(tracing::Level::ERROR) {
+        tracing::error!("{reason}");
+    } else {
+        eprintln!("lovebird: {reason}");
+    }
+}

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use lovebird_core::error::StartError;
 use lovebird_core::format::directory::GroupLimits;
 use lovebird_core::node::groups::{Group, GroupDefinition};
-use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
+use lovebird_core::service::{NoService, Service};
 
 use super::NodeBuilder;
 
@@ -40,6 +41,13 @@ impl GroupSettings {
     }
 }
 
+impl NodeBuilder<NoService> {
+    /// Creates a builder for a node whose services are all in [groups](NodeBuilder::groups).
+    pub fn only_groups() -> Self {
+        NodeBuilder::new(NoService::default)
+    }
+}
+
 impl<S: Service> NodeBuilder<S> {
     /// Adds a service that is split into `count` groups, beside the node's first state machine. Each group has its own log and its own
     /// leader. `make` creates the initial state of one group. [The guide](crate::guide::groups) has an example.
@@ -56,6 +64,7 @@ impl<S: Service> NodeBuilder<S> {
         count: u32,
         make: impl Fn(&Group) -> G + Send + Sync + 'static,
     ) -> Self {
+        self.settings.unfit = self.settings.unfit.or_else(|| Values::<G>::check_types().err());
         self.settings.groups.definitions.push(GroupDefinition::new(name, count, make));
         self
     }

@@ -27,6 +27,7 @@ use lovebird_core::ports::limits::Limits;
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{Endpoint, Health};
 use lovebird_core::repair::Repairs;
+use lovebird_core::service::encoding::Values;
 use lovebird_core::service::{Model, Service};
 use lovebird_feeds::runner::{Plan, Runner};
 use lovebird_storage::repair::{known_addresses, was_emptied};
@@ -36,6 +37,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use crate::{contacts, security};
+pub(crate) use checks::report_unfit;
 use checks::{check, origin_from_contacts};
 use groups::GroupSettings;
 use storage::open_storage;
@@ -106,6 +108,9 @@ struct Settings {
     repairs: bool,
     clock_jump_max: Duration,
     log_bytes: Option<u64>,
+    expects_keys: bool,
+    /// Names a type that cannot work with the encoding of its service.
+    unfit: Option<String>,
     /// The repairs after a failed attempt to start, and the members' addresses that the damaged directory has shown.
     mended: Option<Vec<String>>,
     remembered: BTreeSet<String>,
@@ -119,7 +124,8 @@ impl<S: Service> NodeBuilder<S> {
     /// Pass a function that returns a [`StateMachine`](crate::StateMachine), for example `Counter::default`. For the primary-backup model,
     /// the function must wrap your service: `Primary(service)`, see [`Primary`](crate::Primary).
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        NodeBuilder { make: Arc::new(make), settings: Settings::default() }
+        let settings = Settings { unfit: Values::<S>::check_types().err(), ..Settings::default() };
+        NodeBuilder { make: Arc::new(make), settings }
     }
 
     /// Sets the cluster's name. It must be the same on all nodes. The node refuses clients and nodes that use another name.
@@ -292,6 +298,20 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    /// Prepares all groups for [`OnceKey`](crate::OnceKey) as soon as all members run. Otherwise a group's first such key fails while a
+    /// member is down. The cluster can then no longer go back to release 0.2.0.
+    pub fn expect_once_keys(mut self) -> Self {
+        self.settings.expects_keys = true;
+        self
+    }
+
+    /// The certificates, and the rules for callers. Fails if a type of a service cannot work.
+    #[cfg(feature = "serve")]
+    pub(crate) fn checked_access(&self) -> Result<(Option<Tls>, Authorizer), String> {
+        let rules = self.settings.rules.clone().unwrap_or_else(|| Arc::new(security::default_rules));
+        self.settings.unfit.clone().map_or(Ok((self.settings.tls.clone(), rules)), Err)
+    }
+
     /// Limits the number of connections from other machines, and the memory that the node uses for their requests. [`crate::limits`] has
     /// the details.
     pub fn limits(mut self, limits: Limits) -> Self {
@@ -312,6 +332,7 @@ impl<S: Service> NodeBuilder<S> {
     /// The text of the [`StartError`] says what is wrong and what to do. A failed start loses no data, and you can use the data directory
     /// again.
     pub async fn start(self) -> Result<Node<S>, StartError> {
+        self.settings.unfit.iter().for_each(|reason| report_unfit(reason));
         // The start runs in a separate task. If the caller drops the future, this task shuts the node down.
         let (done, started) = oneshot::channel();
         let (confirm, confirmed) = oneshot::channel();
@@ -330,8 +351,9 @@ impl<S: Service> NodeBuilder<S> {
     }
 
     async fn start_here(self) -> Result<Node<S>, StartError> {
-        let Settings { listen, mut options, rules, data_dir, clock_jump_max, log_bytes, .. } =
-            self.settings.clone();
+        let Settings {
+            listen, mut options, rules, data_dir, clock_jump_max, log_bytes, expects_keys, ..
+        } = self.settings.clone();
         if options.build == 0 {
             options.build = runtime::blocking(history::build_of_executable).await;
         }
@@ -341,7 +363,8 @@ impl<S: Service> NodeBuilder<S> {
             hosting.iter().flat_map(|hosting| &hosting.definitions).filter(|name| name.name != FEEDS_NAME);
         let groups = names.map(|name| u64::from(name.count.max(1)));
         options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
-        let extras = Extras { repairs: Some(repairs), clock_jump_max, log_bytes, ..feeds.extras() };
+        let extras =
+            Extras { repairs: Some(repairs), clock_jump_max, log_bytes, expects_keys, ..feeds.extras() };
         let node = Node::open_with_extras((self.make)(), parts, options, hosting, extras).await?;
         node.replay_with(move || (self.make)());
         feeds.start(&node.access());

@@ -30,6 +30,7 @@ pub(super) struct Arguments {
     pub(super) group: Option<String>,
     /// The files with the CAs, the certificate and the key.
     pub(super) tls: Option<[String; 3]>,
+    pub(super) identities: Option<String>,
 }
 
 impl Arguments {
@@ -37,7 +38,7 @@ impl Arguments {
         let whole_log = arguments.extract_if(.., |argument| argument == "--whole-log").count() > 0;
         let (mut words, mut nodes, mut places, mut group, mut tls) =
             (Vec::new(), Vec::new(), Vec::new(), None, [None, None, None]);
-        let mut arguments = arguments.into_iter();
+        let (mut arguments, mut identities) = (arguments.into_iter(), None);
         while let Some(argument) = arguments.next() {
             let Some(option) = argument.strip_prefix("--") else {
                 words.push(argument);
@@ -54,6 +55,7 @@ impl Arguments {
                 "tls-ca" => tls[0] = Some(value?),
                 "tls-cert" => tls[1] = Some(value?),
                 "tls-key" => tls[2] = Some(value?),
+                "tls-identities" => identities = Some(value?),
                 _ => return Err(format!("unknown option --{name}")),
             }
         }
@@ -71,7 +73,7 @@ impl Arguments {
             [Some(ca), Some(certificate), Some(key)] => Some([ca, certificate, key]),
             _ => return Err("TLS needs --tls-ca, --tls-cert and --tls-key".to_owned()),
         };
-        Ok(Arguments { command, place, group, tls })
+        Ok(Arguments { command, place, group, tls, identities })
     }
 }
 

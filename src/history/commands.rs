@@ -8,9 +8,10 @@ use lovebird_core::ports::transport::{HistoryReply, Question, RecordText};
 use lovebird_core::service::text::STATE_TEXT_BYTES_MAX;
 use similar::TextDiff;
 
-use super::Subject;
 use super::arguments::{Arguments, Command, Index};
 use super::origin::Origin;
+use super::{Debugger, Subject};
+use crate::security::{Identities, Tls};
 
 /// A difference shows this many equal lines around each change.
 const CONTEXT_LINES: usize = 2;
@@ -25,9 +26,17 @@ struct Session<'a> {
     has_warned_of_cut: bool,
 }
 
-pub(super) fn run(subject: &Subject, arguments: Arguments, out: &mut dyn Write) -> io::Result<()> {
-    let Arguments { command, place, group, tls } = arguments;
-    let origin = Origin::open(place, group.as_deref(), tls, subject.make.clone())?;
+pub(super) fn run(debugger: &Debugger, arguments: Arguments, out: &mut dyn Write) -> io::Result<()> {
+    let Arguments { command, place, group, tls, identities } = arguments;
+    let tls = tls.map(|[ca, certificate, key]| {
+        Tls::from_files_with(
+            ca,
+            certificate,
+            key,
+            identities.map(Identities::from_file).transpose()?.unwrap_or_default(),
+        )
+    });
+    let (origin, ref subject) = Origin::open(place, group.as_deref(), tls, debugger)?;
     let (first, last) = (origin.first, origin.last);
     let existing = |index: Index| match index.unwrap_or(last) {
         index if index > last => {

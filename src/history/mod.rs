@@ -24,15 +24,17 @@ mod arguments;
 mod origin;
 mod commands;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::{Arc, mpsc};
 
-use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::history::MakeService;
 use lovebird_core::ports::runtime::Worker;
-use lovebird_core::service::Service;
-use lovebird_core::service::text::{describe_encoded, parse};
+use lovebird_core::service::encoding::Values;
+use lovebird_core::service::text::parse;
+use lovebird_core::service::{Erased, Service};
 
+use crate::{Directory, Group, GroupId};
 use arguments::Arguments;
 #[doc(hidden)]
 pub use commands::difference;
@@ -40,10 +42,84 @@ pub use commands::difference;
 const USAGE: &str = include_str!("usage.txt");
 
 /// The service, without its types.
+#[derive(Clone)]
 struct Subject {
-    make: MakeService,
+    make: Arc<dyn Fn(&Group) -> Erased + Send + Sync>,
     encode_query: fn(&str) -> Result<Vec<u8>, String>,
     describe_answer: fn(&[u8]) -> String,
+}
+
+impl Subject {
+    fn new<S: Service>(make: impl Fn(&Group) -> S + Send + Sync + 'static) -> Self {
+        Subject {
+            make: Arc::new(move |group| make(group).erase()),
+            encode_query: |text| {
+                let query = parse::<S::Query>(text);
+                #[cfg(feature = "serve")]
+                let query = query.or_else(|error| serde_json::from_str(text).map_err(|_| error));
+                Values::<S>::encode(Values::<S>::NEWEST, &query?).map_err(|error| error.0)
+            },
+            describe_answer: Values::<S>::describe::<S::Answer>,
+        }
+    }
+}
+
+/// The debugger of a program with several services. `--group` chooses among them.
+///
+/// ```no_run
+/// # use lovebird::{NoService, Service, history::Debugger};
+/// # fn example<A: Service, B: Service>(orders: fn() -> A, stock: fn() -> B) {
+/// Debugger::new(NoService::default).groups("orders", move |_| orders()).groups("stock", move |_| stock()).command();
+/// # }
+/// ```
+#[must_use]
+pub struct Debugger {
+    first: Subject,
+    names: BTreeMap<String, Subject>,
+}
+
+impl Debugger {
+    /// `make` creates the first state machine, and that of all names which you do not add.
+    pub fn new<S: Service>(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Debugger { first: Subject::new(move |_| make()), names: BTreeMap::new() }
+    }
+
+    /// Adds the service of a name, as in [`NodeBuilder::groups`](crate::NodeBuilder::groups).
+    pub fn groups<G: Service>(
+        mut self,
+        name: impl Into<String>,
+        make: impl Fn(&Group) -> G + Send + Sync + 'static,
+    ) -> Self {
+        self.names.insert(name.into(), Subject::new(make));
+        self
+    }
+
+    /// See [`command`].
+    pub fn command(self) {
+        let mut arguments =
+            std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
+        if arguments.next().is_some_and(|first| first == "history") {
+            std::process::exit(self.run(arguments).into());
+        }
+    }
+
+    /// See [`run`].
+    pub fn run(self, arguments: impl IntoIterator<Item = String>) -> u8 {
+        run_untyped(self, arguments.into_iter().collect())
+    }
+
+    /// The service of a group. A file has no directory, so there only the label tells the name.
+    fn subject(&self, directory: &Directory, id: GroupId, label: Option<&str>) -> (Subject, MakeService) {
+        let (machine, group) = match directory.name_of(id) {
+            Some((name, of)) => (&*of.machine, Group::new(name, id - of.first, of.count)),
+            None => {
+                let name = label.and_then(|label| label.split('/').next()).unwrap_or_default();
+                (name, Group::new(name, 0, 1))
+            }
+        };
+        let subject = self.names.get(machine).unwrap_or(&self.first).clone();
+        (subject.clone(), Arc::new(move || (subject.make)(&group)))
+    }
 }
 
 /// If the program's first argument is `history`, runs the debugger and ends the process. Otherwise returns at once. `make` creates the
@@ -51,27 +127,19 @@ struct Subject {
 ///
 /// The exit code is 0 after success, 1 after a failure, and 2 for a wrong command line.
 pub fn command<S: Service>(make: impl Fn() -> S + Send + Sync + 'static) {
-    let mut arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
-    if arguments.next().is_some_and(|first| first == "history") {
-        std::process::exit(run(make, arguments).into());
-    }
+    Debugger::new(make).command();
 }
 
-/// Like [`command`], but takes the arguments after `history`, and returns the exit code. Use it if your program has its own parser, or
-/// several services. It blocks the calling thread.
+/// Like [`command`], but takes the arguments after `history`, and returns the exit code. Use it if your program has its own parser.
+/// It blocks the calling thread.
 pub fn run<S: Service>(
     make: impl Fn() -> S + Send + Sync + 'static,
     arguments: impl IntoIterator<Item = String>,
 ) -> u8 {
-    let subject = Subject {
-        make: Arc::new(move || make().erase()),
-        encode_query: |text| Bincode::encode(&parse::<S::Query>(text)?).map_err(|error| error.to_string()),
-        describe_answer: describe_encoded::<S::Answer>,
-    };
-    run_untyped(subject, arguments.into_iter().collect())
+    Debugger::new(make).run(arguments)
 }
 
-fn run_untyped(subject: Subject, arguments: Vec<String>) -> u8 {
+fn run_untyped(debugger: Debugger, arguments: Vec<String>) -> u8 {
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         return u8::from(io::stdout().write_all(USAGE.as_bytes()).is_err());
     }
@@ -85,7 +153,7 @@ fn run_untyped(subject: Subject, arguments: Vec<String>) -> u8 {
     // A deeply nested state needs the large stack of a worker. And the calling thread may already run an async runtime.
     let (done, ended) = mpsc::channel();
     Worker::start("lovebird-history")
-        .submit(move || drop(done.send(commands::run(&subject, arguments, &mut io::stdout().lock()))));
+        .submit(move || drop(done.send(commands::run(&debugger, arguments, &mut io::stdout().lock()))));
     match ended.recv().unwrap_or_else(|_| Err(io::Error::other("the debugger has panicked"))) {
         Ok(()) => 0,
         // A program such as `head` has read enough.

@@ -9,16 +9,17 @@ use lovebird_core::client::operator::Operator;
 use lovebird_core::error::QueryError;
 use lovebird_core::format::directory::{DIRECTORY_GROUP, Directory};
 use lovebird_core::format::identity::{ClusterId, GroupId};
-use lovebird_core::history::{Archive, MakeService};
+use lovebird_core::history::Archive;
 use lovebird_core::node::groups::read_directory;
 use lovebird_core::ports::limits::TIMEOUT_MAX;
 use lovebird_core::ports::transport::{HistoryReply, Question};
 use lovebird_storage::ReadOnlyDisk;
 use lovebird_storage::rescue::{StoredHistory, StoredPast};
-use lovebird_transport::Tls;
+use lovebird_transport::{Tls, TlsError};
 use tokio::runtime::{Builder, Runtime};
 
 use super::arguments::Place;
+use super::{Debugger, Subject};
 
 /// Answers questions about the states from `first` to `last`.
 pub(super) struct Origin {
@@ -36,42 +37,45 @@ impl Origin {
     pub(super) fn open(
         place: Place,
         group: Option<&str>,
-        tls: Option<[String; 3]>,
-        make: MakeService,
-    ) -> io::Result<Origin> {
-        let archive = match place {
-            Place::Nodes(nodes) => return Origin::connect(nodes, group, tls),
-            Place::Data(path, whole_log) => open_directory(&path, group, whole_log, make)?,
-            Place::File(_) if group.is_some() => {
+        tls: Option<Result<Tls, TlsError>>,
+        debugger: &Debugger,
+    ) -> io::Result<(Origin, Subject)> {
+        let (archive, subject) = match place {
+            Place::Nodes(nodes) => {
+                return Origin::connect(nodes, group, tls.transpose().map_err(io::Error::other)?, debugger);
+            }
+            Place::Data(path, whole_log) => open_directory(&path, group, whole_log, debugger)?,
+            Place::File(_) if group.is_some() && debugger.names.is_empty() => {
                 return Err(io::Error::other("a file holds only one group: leave out --group"));
             }
             // Without records, the seed of the random numbers matters only to a query that draws some.
-            Place::File(path) => Archive::new(
-                Arc::new(StoredPast::of_file(Arc::new(ReadOnlyDisk), &path)?),
-                ClusterId::default(),
-                0,
-                make,
-            ),
+            Place::File(path) => {
+                let (subject, make) = debugger.subject(&Directory::default(), 0, group);
+                let past = Arc::new(StoredPast::of_file(Arc::new(ReadOnlyDisk), &path)?);
+                (Archive::new(past, ClusterId::default(), 0, make), subject)
+            }
         };
         let (first, last) = archive
             .range()
             .ok_or_else(|| io::Error::other("the directory has no usable snapshot, and its log is purged"))?;
-        Ok(Origin { first, last, answers: Answers::Files(Box::new(archive)) })
+        Ok((Origin { first, last, answers: Answers::Files(Box::new(archive)) }, subject))
     }
 
-    fn connect(nodes: Vec<String>, group: Option<&str>, tls: Option<[String; 3]>) -> io::Result<Origin> {
+    fn connect(
+        nodes: Vec<String>,
+        group: Option<&str>,
+        tls: Option<Tls>,
+        debugger: &Debugger,
+    ) -> io::Result<(Origin, Subject)> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let tls = tls
-            .map(|[ca, certificate, key]| Tls::from_files(ca, certificate, key))
-            .transpose()
-            .map_err(io::Error::other)?;
         let connect = |nodes: Vec<String>| match &tls {
             Some(tls) => crate::operate_tls(tls.clone(), nodes),
             None => crate::operate(nodes),
         };
         let mut operator = connect(nodes.clone());
         let directory = runtime.block_on(operator.directory()).map_err(io::Error::other)?.unwrap_or_default();
-        if let group @ 1.. = find(&directory, group)? {
+        let group = find(&directory, group)?;
+        if group > 0 {
             // The given nodes need not hold the group.
             let others = directory
                 .nodes
@@ -93,7 +97,8 @@ impl Origin {
             }
         }
         let (first, last) = range.ok_or_else(|| io::Error::other(reasons.join("; ")))?;
-        Ok(Origin { first, last, answers: Answers::Nodes(runtime, operator.with_timeout(TIMEOUT_MAX)) })
+        let answers = Answers::Nodes(runtime, operator.with_timeout(TIMEOUT_MAX));
+        Ok((Origin { first, last, answers }, debugger.subject(&directory, group, None).0))
     }
 
     /// Returns the answer. Shows the progress of a long replay on a terminal. `index` is the lowest log index that the question needs.
@@ -136,13 +141,14 @@ fn open_directory(
     path: &Path,
     label: Option<&str>,
     whole_log: bool,
-    make: MakeService,
-) -> io::Result<Archive> {
+    debugger: &Debugger,
+) -> io::Result<(Archive, Subject)> {
     let stored = StoredHistory::open(Arc::new(ReadOnlyDisk), path)?;
     // Names never change. So a name counts even if its record is not known to be committed.
     let directory =
         stored.past(DIRECTORY_GROUP)?.map(|past| read_directory(Arc::new(past.with_uncertain_records())));
-    let group = find(&directory.transpose().map_err(io::Error::other)?.unwrap_or_default(), label)?;
+    let directory = directory.transpose().map_err(io::Error::other)?.unwrap_or_default();
+    let group = find(&directory, label)?;
     let missing = || format!("{} holds no records of the group {}", path.display(), label.unwrap_or("0"));
     let past = stored.past(group)?.ok_or_else(|| io::Error::other(missing()))?;
     let past = if whole_log { past.with_uncertain_records() } else { past };
@@ -151,7 +157,8 @@ fn open_directory(
             "history: records at the end of the log that may or may not be committed: {count}. --whole-log includes them"
         );
     }
-    Ok(Archive::new(Arc::new(past), stored.identity.origin(), group, make))
+    let (subject, make) = debugger.subject(&directory, group, None);
+    Ok((Archive::new(Arc::new(past), stored.identity.origin(), group, make), subject))
 }
 
 /// The group that `--group` names. A cluster with many groups needs that option: its group 0 is often empty.

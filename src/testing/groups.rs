@@ -8,6 +8,7 @@ use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::ports::runtime;
 use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
 
 use super::{CLIENT, Cluster, POLL_INTERVAL, TIMEOUT, common_state};
 use crate::{ClientOptions, Group, GroupClient, ReplicaStatus, Role};
@@ -59,6 +60,7 @@ impl<S: Service> Cluster<S> {
         make: impl Fn(&Group) -> G + Send + Sync + 'static,
     ) -> Self {
         assert!(self.nodes.is_empty(), "the nodes run already: call `with_groups` before `started`");
+        Values::<G>::check_types().unwrap_or_else(|reason| crate::builder::report_unfit(&reason));
         let name = name.into();
         self.names.push((name.clone(), |cluster, name| Box::pin(cluster.compare_groups::<G>(name))));
         let added = GroupDefinition::new(name, count, make);
@@ -134,7 +136,7 @@ impl<S: Service> Cluster<S> {
                 let own = self.node(id).groups::<G>(name).await;
                 clients.push((id, own.unwrap_or_else(|error| panic!("node {id}: {error}")).group(number)));
             }
-            common_state(&format!("{name}/{number}: "), clients).await;
+            common_state(self, &format!("{name}/{number}: "), clients).await;
         }
     }
 

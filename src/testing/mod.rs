@@ -87,7 +87,7 @@ use lovebird_core::node::{Node, Options};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ReplicaActivity, Role};
 use lovebird_core::service::Service;
-use lovebird_core::service::state_machine::Snapshot;
+use lovebird_core::service::encoding::Values;
 use lovebird_transport::MemoryNetwork;
 
 use hosts::{Host, Machine};
@@ -179,6 +179,7 @@ impl<S: Service> Cluster<S> {
     /// Prepares `size` nodes with [`quick`] options. [`Cluster::started`] starts them. `make` creates the service of the node with this id.
     #[must_use = "no node runs before `started`"]
     pub fn new(size: u64, make: impl Fn(NodeId) -> S + Send + Sync + 'static) -> Cluster<S> {
+        Values::<S>::check_types().unwrap_or_else(|reason| crate::builder::report_unfit(&reason));
         Cluster {
             network: MemoryNetwork::new(),
             initial_members: (1..=size).collect(),
@@ -337,7 +338,7 @@ impl<S: Service> Cluster<S> {
         })
         .await;
         let clients = self.nodes.iter().map(|(id, node)| (*id, node.client())).collect();
-        let (id, index, version, bytes) = common_state("", clients).await;
+        let (id, index, version, bytes) = common_state(self, "", clients).await;
         let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
         let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
         assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
@@ -405,17 +406,26 @@ impl<S> fmt::Debug for Cluster<S> {
 /// Reads the state through each node's own client, and panics if two states differ. Returns one of the nodes, and the log index, version
 /// and bytes of the state. Each message of a panic begins with `prefix`.
 async fn common_state<S: Service>(
+    cluster: &Cluster<impl Service>,
     prefix: &str,
     clients: Vec<(NodeId, Client<S>)>,
 ) -> (NodeId, u64, u32, Vec<u8>) {
     let mut common = None;
     for (id, client) in clients {
-        let first = runtime::timeout(TIMEOUT, client.subscribe_with_state().next()).await;
+        let mut subscription = client.subscribe_with_state();
+        let first = tokio::select! {
+            biased;
+            first = runtime::timeout(TIMEOUT, subscription.next()) => first,
+            reason = cluster.until("the node gives its state", || cluster.node(id).unfit_state()) => {
+                panic!("{prefix}node {id} cannot take a snapshot: {}", Values::<S>::check_types().err().unwrap_or(reason))
+            }
+        };
         let Ok(Ok(Event::State { index, version, snapshot })) = first else {
             panic!("{prefix}node {id} does not give its state: {first:?}");
         };
         let mut bytes = Vec::new();
-        snapshot.write(&mut bytes).unwrap_or_else(|error| panic!("{prefix}the state of node {id}: {error}"));
+        Values::<S>::write_state(version, &snapshot, &mut bytes)
+            .unwrap_or_else(|error| panic!("{prefix}the state of node {id}: {error}"));
         let (other, other_index, _, expected) =
             common.get_or_insert_with(|| (id, index, version, bytes.clone()));
         assert!(index == *other_index, "{prefix}commands were proposed while the states were compared");

@@ -52,6 +52,12 @@ const DRIVERS: &[Driver] = &[
         names: &["thread_rng"],
         reason: "passes that name on",
     },
+    Driver { file: "src/serve/listener.rs", names: &["Instant::now"], reason: "the simulator has no HTTP" },
+    Driver {
+        file: "transport/src/tls/credentials.rs",
+        names: &["std::fs"],
+        reason: "the simulator has no TLS",
+    },
     Driver {
         file: "storage/src/disk/real.rs",
         names: &["std::fs"],

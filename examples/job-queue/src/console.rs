@@ -1,45 +1,34 @@
 //! Runs one of three nodes, and carries out the lines that you type.
 
 use std::error::Error;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use job_queue::client::QueueClient;
 use job_queue::service::Queue;
-use lovebird::NodeBuilder;
+use lovebird::Node;
+use lovebird::serve::{Lines, Server};
 
 const HELP: &str = "Type `add NAME PRIORITY TASK`, `take`, `finish NAME`, `fail NAME`, `dead`, `revive NAME` or \
                     `discard NAME`. Ctrl-D ends the node.";
 const TIMEOUT: Duration = Duration::from_secs(20);
 const ATTEMPTS: u32 = 3;
 
-#[tokio::main]
-pub async fn main() -> Result<(), Box<dyn Error>> {
-    let id: u64 = std::env::args().nth(1).ok_or("name the node: 1, 2 or 3")?.parse()?;
-    let address = |id| format!("127.0.0.1:720{id}");
-    let node = NodeBuilder::new(Queue::default)
-        .repair_automatically()
-        .follow_clock_jumps(Duration::from_hours(24))
-        .cluster("job-queue")
-        .id(id)
-        .member(1, address(1))
-        .member(2, address(2))
-        .member(3, address(3))
-        .listen(address(id))
-        .data_dir(format!("data/{id}"))
-        .start()
-        .await?;
+pub fn main() -> ExitCode {
+    Server::new(Queue::default).name("job-queue").main_with_console(7201, console)
+}
+
+async fn console(node: Node<Queue>, mut lines: Lines) {
+    let id = node.status().id;
     println!("Node {id} runs. {HELP}");
 
     let client = QueueClient::new(node.client());
     let worker = format!("console-{id}");
-    // The loop blocks the main thread only. The node runs on the other threads of tokio's runtime.
-    for line in std::io::stdin().lines() {
-        if let Err(error) = run(&client, &worker, &line?).await {
+    while let Some(line) = lines.next().await {
+        if let Err(error) = run(&client, &worker, &line).await {
             println!("{error}");
         }
     }
-    node.shutdown().await;
-    Ok(())
 }
 
 async fn run(client: &QueueClient, worker: &str, line: &str) -> Result<(), Box<dyn Error>> {

@@ -1,9 +1,11 @@
 //! Runs one of three nodes, carries out the lines that you type, and prints all events of the book.
 
 use std::error::Error;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use lovebird::NodeBuilder;
+use lovebird::Node;
+use lovebird::serve::{Lines, Server};
 use order_book::client::{self, BookClient, Feed};
 use order_book::service::{Book, Event, Order, Side};
 
@@ -11,35 +13,22 @@ const HELP: &str =
     "Type `buy ID QUANTITY PRICE`, `sell ID QUANTITY PRICE`, `cancel ID` or `show`. Ctrl-D ends the node.";
 const LIFETIME: Duration = Duration::from_secs(30);
 
-#[tokio::main]
-pub async fn main() -> Result<(), Box<dyn Error>> {
-    let id: u64 = std::env::args().nth(1).ok_or("name the node: 1, 2 or 3")?.parse()?;
-    let address = |id| format!("127.0.0.1:730{id}");
-    let node = NodeBuilder::new(Book::default)
-        .repair_automatically()
-        .follow_clock_jumps(Duration::from_hours(24))
-        .cluster("order-book")
-        .id(id)
-        .member(1, address(1))
-        .member(2, address(2))
-        .member(3, address(3))
-        .listen(address(id))
-        .data_dir(format!("data/{id}"))
-        .start()
-        .await?;
+pub fn main() -> ExitCode {
+    Server::new(Book::default).name("order-book").main_with_console(7301, console)
+}
+
+async fn console(node: Node<Book>, mut lines: Lines) {
+    let id = node.status().id;
     println!("Node {id} runs. {HELP}");
 
     let client = BookClient::new(node.client());
     let printer = tokio::spawn(print_events(client.feed(1)));
-    // The loop blocks the main thread only. The node runs on the other threads of tokio's runtime.
-    for line in std::io::stdin().lines() {
-        if let Err(error) = run(&client, &line?).await {
+    while let Some(line) = lines.next().await {
+        if let Err(error) = run(&client, &line).await {
             println!("{error}");
         }
     }
     printer.abort();
-    node.shutdown().await;
-    Ok(())
 }
 
 async fn run(client: &BookClient, line: &str) -> Result<(), Box<dyn Error>> {

@@ -3,7 +3,6 @@
 //! The launcher holds a pipe to each node's standard input, but never writes to the pipe. A node stops when its pipe is closed. If the
 //! launcher is killed, the kernel closes the pipes, so the nodes stop, too.
 
-use std::error::Error;
 use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -11,15 +10,15 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use lovebird::{Client, Read};
-use lovebird_webhook::Webhook;
+use futures_util::future::LocalBoxFuture;
 use tokio::process::{ChildStdin, Command};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::groups::{self, GroupOptions};
-use crate::node::{CLUSTER, Mode, shutdown_signal};
-use crate::service::Arithmetic;
+use super::Outcome;
+use super::flags::GroupFlags;
+use super::signals::shutdown_signal;
+use crate::{Client, NoService};
 
 /// The smallest cluster that survives the loss of a node.
 const NODES: u16 = 3;
@@ -28,7 +27,7 @@ const NODES: u16 = 3;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
-pub struct Options {
+pub(super) struct Launcher {
     /// Directory for the nodes' data, in the subdirectories 1, 2 and 3.
     #[arg(long, value_name = "DIR", default_value = "data")]
     data: PathBuf,
@@ -38,20 +37,31 @@ pub struct Options {
     /// First of three ports for messages between the nodes.
     #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=65533))]
     raft_port: u16,
-    /// Model of the service. The model cannot change while the data exists.
-    #[arg(long, value_enum, default_value_t = Mode::StateMachine)]
-    mode: Mode,
     #[command(flatten)]
-    groups: GroupOptions,
-    /// Post all records to this URL, as JSON arrays, until the status is 2xx.
-    #[arg(long, value_name = "URL", value_parser = |url: &str| Webhook::new(url).map(|_| url.to_owned()))]
-    webhook: Option<String>,
+    pub(super) groups: GroupFlags,
     /// Delete the old data before the start. Fails if one of the directories is not the data directory of a node.
     #[arg(long)]
     fresh: bool,
+    #[arg(skip)]
+    pub(super) cluster: &'static str,
+    /// Further arguments of the nodes.
+    #[arg(skip)]
+    pub(super) inherited: Vec<String>,
+    /// Variables that are meant for a single node, and that these three must not see.
+    #[arg(skip)]
+    pub(super) variables: Vec<String>,
 }
 
-impl Options {
+impl Launcher {
+    /// Runs three nodes until a signal stops the launcher, or until all nodes have ended by themselves.
+    pub(super) fn run<'a>(
+        self,
+        groups: Option<&'a str>,
+        suggestions: &'a [&str],
+    ) -> LocalBoxFuture<'a, Outcome> {
+        Box::pin(run(self, groups, suggestions))
+    }
+
     fn directory(&self, id: u16) -> PathBuf {
         self.data.join(id.to_string())
     }
@@ -83,11 +93,7 @@ impl Options {
         for peer in 1..=NODES {
             arguments.extend(["--peer".to_owned(), format!("{peer}={}", self.raft(peer))]);
         }
-        if self.mode == Mode::PrimaryBackup {
-            arguments.extend(["--mode", "primary-backup"].map(str::to_owned));
-        }
-        arguments.extend(self.groups.arguments());
-        arguments.extend(self.webhook.iter().flat_map(|url| ["--webhook".to_owned(), url.clone()]));
+        arguments.extend(self.inherited.clone());
         arguments
     }
 }
@@ -102,8 +108,7 @@ struct Nodes {
     exits: JoinSet<(u16, io::Result<ExitStatus>)>,
 }
 
-/// Runs three nodes until a signal stops the launcher, or until all nodes have ended by themselves.
-pub async fn run(options: Options) -> Result<(), Box<dyn Error>> {
+async fn run(options: Launcher, groups: Option<&str>, suggestions: &[&str]) -> Outcome {
     let stop_request = shutdown_signal(false)?;
     tokio::pin!(stop_request);
     check_ports(&options)?;
@@ -117,7 +122,8 @@ pub async fn run(options: Options) -> Result<(), Box<dyn Error>> {
         nodes.start(&program, &options, id)?;
     }
     let early = tokio::select! {
-        () = wait_until_ready(&options) => None,
+        biased;
+        () = wait_until_ready(&options, groups) => None,
         () = &mut stop_request => return nodes.end().await,
         ended = nodes.exits.join_next() => ended,
     };
@@ -126,9 +132,10 @@ pub async fn run(options: Options) -> Result<(), Box<dyn Error>> {
         nodes.end().await?;
         return Err(format!("{text} before the cluster was ready; see its error above").into());
     }
-    welcome(&program, &options, &nodes.process_ids);
+    welcome(&program, &options, &nodes.process_ids, suggestions);
     loop {
         tokio::select! {
+            biased;
             () = &mut stop_request => return nodes.end().await,
             ended = nodes.exits.join_next() => match ended {
                 Some(ended) => println!("{}; nodes still running: {}", describe(ended?), nodes.exits.len()),
@@ -139,8 +146,12 @@ pub async fn run(options: Options) -> Result<(), Box<dyn Error>> {
 }
 
 impl Nodes {
-    fn start(&mut self, program: &Path, options: &Options, id: u16) -> Result<(), Box<dyn Error>> {
-        let mut child = Command::new(program)
+    fn start(&mut self, program: &Path, options: &Launcher, id: u16) -> Outcome {
+        let mut command = Command::new(program);
+        let mut child = options
+            .variables
+            .iter()
+            .fold(&mut command, Command::env_remove)
             .args(options.node_arguments(id))
             .arg("--until-stdin-ends")
             // The three nodes share this terminal, so they log only errors by default.
@@ -157,13 +168,13 @@ impl Nodes {
     }
 
     /// Stops the nodes by closing their pipes, and waits for them. Kills the nodes that do not stop in time.
-    async fn end(mut self) -> Result<(), Box<dyn Error>> {
+    async fn end(mut self) -> Outcome {
         self.pipes.clear();
         let all = async {
             while let Some(ended) = self.exits.join_next().await {
                 let (id, status) = ended?;
                 if !status.as_ref().is_ok_and(ExitStatus::success) {
-                    eprintln!("arithmetic: {}", describe((id, status)));
+                    eprintln!("{}", describe((id, status)));
                 }
             }
             Ok::<(), JoinError>(())
@@ -189,7 +200,7 @@ fn describe((id, status): (u16, io::Result<ExitStatus>)) -> String {
 }
 
 /// Checks that all ports are free before any node starts. So the user gets one clear error instead of three.
-fn check_ports(options: &Options) -> Result<(), Box<dyn Error>> {
+fn check_ports(options: &Launcher) -> Outcome {
     for id in 1..=NODES {
         for (address, flag) in [(options.http(id), "--http-port"), (options.raft(id), "--raft-port")] {
             TcpListener::bind(&address).map_err(|error| {
@@ -202,11 +213,11 @@ fn check_ports(options: &Options) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn remove_data(options: &Options) -> Result<(), Box<dyn Error>> {
+fn remove_data(options: &Launcher) -> Outcome {
     for id in 1..=NODES {
         let directory = options.directory(id);
         if directory.try_exists()? {
-            lovebird::remove_data(&directory)
+            crate::remove_data(&directory)
                 .map_err(|error| format!("--fresh cannot delete {}: {error}", directory.display()))?;
         }
     }
@@ -215,31 +226,30 @@ fn remove_data(options: &Options) -> Result<(), Box<dyn Error>> {
 
 /// Waits until the cluster answers a linearizable read. Such a read needs a leader and a majority of the nodes. With groups, waits for
 /// each of them.
-async fn wait_until_ready(options: &Options) {
+async fn wait_until_ready(options: &Launcher, groups: Option<&str>) {
     let addresses: Vec<String> = (1..=NODES).map(|id| options.raft(id)).collect();
-    wait_for_read(lovebird::connect(CLUSTER, &addresses)).await;
-    while options.groups.groups.is_some() {
-        match lovebird::connect_groups(CLUSTER, &addresses, groups::NAME).await {
+    wait_for_read(crate::connect(options.cluster, &addresses)).await;
+    while let Some(name) = groups {
+        match crate::connect_groups(options.cluster, &addresses, name).await {
             Ok(groups) => {
                 for number in 0..groups.count() {
                     wait_for_read(groups.group(number)).await;
                 }
                 return;
             }
-            Err(error) => eprintln!("arithmetic: still waiting: {error}"),
+            Err(error) => eprintln!("still waiting: {error}"),
         }
     }
 }
 
-async fn wait_for_read(client: Client<Arithmetic>) {
-    let client = client.with_timeout(Duration::from_secs(1));
-    while client.query("x".to_owned(), Read::Linearizable).await.is_err() {
+async fn wait_for_read(client: Client<NoService>) {
+    while client.backlog(0, true).await.is_err() {
         // A node that does not listen yet refuses the connection at once. So the loop pauses before the next attempt.
         sleep(Duration::from_millis(20)).await;
     }
 }
 
-fn welcome(program: &Path, options: &Options, process_ids: &[u32]) {
+fn welcome(program: &Path, options: &Launcher, process_ids: &[u32], suggestions: &[&str]) {
     let first = options.http(1);
     println!(
         "Three nodes are running. Their data is in {}. Press Ctrl-C to stop them.\n",
@@ -253,10 +263,9 @@ fn welcome(program: &Path, options: &Options, process_ids: &[u32]) {
         );
     }
     println!("\nTry these commands, with any node:\n");
-    println!("  curl -d 'x+=5' http://{first}/");
-    println!("  curl -d 'x?' http://{}/", options.http(2));
-    println!("  curl http://{}/variables/x", options.http(NODES));
-    println!("  curl -d 'x/=0' http://{first}/");
+    for (suggestion, id) in suggestions.iter().zip((1..=NODES).cycle()) {
+        println!("  {}", suggestion.replace("URL", &format!("http://{}", options.http(id))));
+    }
     println!("  curl http://{first}/status");
     println!(
         "\nKill a node (kill -9 PROCESS) and continue with the others. This command starts node 1 again:\n"

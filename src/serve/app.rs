@@ -1,0 +1,187 @@
+//! Brings a request to the group that it belongs to.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use metrics_exporter_prometheus::PrometheusHandle;
+
+use super::call::AnyKey;
+use super::{Call, Failure};
+use crate::directory::DIRECTORY_GROUP;
+use crate::{
+    Answered, Cause, Client, Committed, LazyGroups, NoService, Node, OnceKey, ProposeError, Read, Service,
+    group_of,
+};
+
+/// How the service is split.
+pub(super) struct Routing<S: Service> {
+    pub(super) name: String,
+    /// 0 if the first state machine holds everything.
+    pub(super) count: u32,
+    pub(super) command_key: fn(&S::Proposal) -> Option<&[u8]>,
+    pub(super) query_key: fn(&S::Query) -> Option<&[u8]>,
+    pub(super) no_effect: Option<fn() -> S::Proposal>,
+}
+
+impl<S: Service> Default for Routing<S> {
+    fn default() -> Self {
+        Routing { name: String::new(), count: 0, command_key: |_| None, query_key: |_| None, no_effect: None }
+    }
+}
+
+impl<S: Service> Routing<S> {
+    /// The name of the groups, if there are any.
+    pub(super) fn groups(&self) -> Option<&str> {
+        (self.count > 0).then_some(&self.name)
+    }
+
+    pub(super) fn name_of_keys(&self) -> String {
+        format!("{}.keys", self.name)
+    }
+}
+
+/// The running service, as the state of your routes. Each result comes with its group, which is `None` without groups. Cheap to clone.
+pub struct App<S: Service>(Arc<Shared<S>>);
+
+struct Shared<S: Service> {
+    node: Node<S>,
+    routing: Routing<S>,
+    groups: LazyGroups<S>,
+    keys: LazyGroups<NoService>,
+    metrics: PrometheusHandle,
+}
+
+impl<S: Service> Clone for App<S> {
+    fn clone(&self) -> Self {
+        App(self.0.clone())
+    }
+}
+
+impl<S: Service> App<S> {
+    pub(super) fn new(node: Node<S>, routing: Routing<S>, metrics: PrometheusHandle) -> Self {
+        let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
+        App(Arc::new(Shared { node, routing, groups, keys, metrics }))
+    }
+
+    /// This node.
+    pub fn node(&self) -> &Node<S> {
+        &self.0.node
+    }
+
+    pub(super) fn routing(&self) -> &Routing<S> {
+        &self.0.routing
+    }
+
+    pub(super) fn metrics(&self) -> String {
+        self.0.metrics.render()
+    }
+
+    /// Whether the node has a state from a time without groups. The new groups would not have it.
+    pub(super) fn would_hide_data(&self) -> bool {
+        let report = self.node().groups_report();
+        let exists = |name| match &report.directory {
+            Some(directory) => directory.names.contains_key(name),
+            None => report.replicas.iter().any(|replica| replica.group != DIRECTORY_GROUP),
+        };
+        self.routing().groups().is_some_and(|name| !exists(name)) && self.node().status().last > 0
+    }
+
+    /// Proposes a command as `POST /commands` does, under the call's key.
+    pub async fn propose(
+        &self,
+        call: &Call,
+        proposal: S::Proposal,
+    ) -> Result<(Option<u32>, Committed<S::Reply>), Failure> {
+        if matches!(call.read(), Read::AsOf(_)) {
+            return Err(Failure::invalid("a command cannot change the past: leave out at"));
+        }
+        let group = self.choose(call, (self.routing().command_key)(&proposal))?;
+        let client = self.client_of(call, group).await?;
+        let outcome = match call.key() {
+            None => client.propose(proposal).await,
+            Some(AnyKey::Numbered(key)) => client.propose_as(&key, proposal).await,
+            Some(AnyKey::Plain(key)) => match self.claim(call, &key).await {
+                Some(error @ ProposeError::NotCommitted { cause: Cause::KeyReused, .. }) => Err(error),
+                _ => client.with_timeout(call.time_left()).propose_once(&key, proposal).await,
+            },
+        };
+        Ok((group, outcome.map_err(|error| Failure::from(error).in_group(group))?))
+    }
+
+    /// Stores a key in the one group that sees all of them. Exactly-once does not depend on this.
+    async fn claim(&self, call: &Call, key: &OnceKey) -> Option<ProposeError> {
+        let timeout = call.time_left() / 2;
+        match self.routing().no_effect {
+            _ if self.routing().count < 2 => None,
+            Some(command) => {
+                self.node().client().with_timeout(timeout).propose_once(key, command()).await.err()
+            }
+            None => self
+                .0
+                .keys
+                .with_timeout(timeout)
+                .connected()
+                .await
+                .ok()?
+                .group(0)
+                .propose_once(key, ())
+                .await
+                .err(),
+        }
+    }
+
+    /// Asks a query as `POST /queries` does, with the call's freshness.
+    pub async fn query(
+        &self,
+        call: &Call,
+        query: S::Query,
+    ) -> Result<(Option<u32>, Answered<S::Answer>), Failure> {
+        let group = self.choose(call, (self.routing().query_key)(&query))?;
+        self.query_in(call, group, query).await
+    }
+
+    pub(super) async fn query_in(
+        &self,
+        call: &Call,
+        group: Option<u32>,
+        query: S::Query,
+    ) -> Result<(Option<u32>, Answered<S::Answer>), Failure> {
+        let answered = self.client_of(call, group).await?.query(query, call.read()).await;
+        Ok((group, answered.map_err(|error| Failure::from(error).in_group(group))?))
+    }
+
+    /// The client of the group that the parameter `group` or `key` names.
+    pub async fn client(&self, call: &Call) -> Result<(Option<u32>, Client<S>), Failure> {
+        let group = self.choose(call, None)?;
+        Ok((group, self.client_of(call, group).await?))
+    }
+
+    /// A value's own key beats the parameters.
+    pub(super) fn choose(&self, call: &Call, own_key: Option<&[u8]>) -> Result<Option<u32>, Failure> {
+        let key = own_key.or(call.group_key.as_deref().map(str::as_bytes));
+        match (self.routing().count, key, call.group) {
+            (0, None, Some(_)) => {
+                Err(Failure::invalid("this service has no groups: leave the parameter group out"))
+            }
+            (0, ..) => Ok(None),
+            (count, Some(key), _) => Ok(Some(group_of(key, count))),
+            (count, None, Some(group)) if group < count => Ok(Some(group)),
+            (count, None, _) => Err(Failure::invalid(format!(
+                "each group has its own log and state: choose one with key=TEXT, or from group=0 to group={}",
+                count - 1
+            ))),
+        }
+    }
+
+    pub(super) async fn client_of(&self, call: &Call, group: Option<u32>) -> Result<Client<S>, Failure> {
+        let Some(group) = group else { return Ok(self.node().client().with_timeout(call.time_left())) };
+        let groups = self.0.groups.with_timeout(call.time_left()).connected().await?;
+        // With another number, this node would look in the wrong groups.
+        if groups.count() != self.routing().count {
+            let text =
+                format!("the cluster has {0} groups: start this node with --groups {0}", groups.count());
+            return Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text));
+        }
+        Ok(groups.group(group).with_timeout(call.time_left()))
+    }
+}

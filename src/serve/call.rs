@@ -1,0 +1,218 @@
+//! What a request says beside its command or query.
+
+use std::time::Duration;
+
+use axum::extract::{FromRequest, Query, Request};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
+use axum::http::{HeaderMap, StatusCode};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use lovebird_core::format::record::SEQUENCE_MAX;
+use lovebird_core::ports::runtime::{self, Instant};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Failure, json};
+use crate::{Key, NAME_BYTES_MAX, OnceKey, Read};
+
+const TIMEOUT_MS_MAX: u64 = crate::limits::TIMEOUT_MAX.as_millis() as u64;
+
+/// If the server closes a connection while the client is still sending, the client may never see the refusal. So the server drops the rest
+/// of a body that is too large, for at most this time.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+
+/// The value of `--body-bytes`.
+#[derive(Clone, Copy)]
+pub(super) struct BodyLimit(pub(super) usize);
+
+/// A request's body, its `Idempotency-Key`, and the parameters that `/commands` and `/queries` take. Make it the last argument of a
+/// handler, and pass it to [`App`](super::App).
+#[derive(Clone, Debug)]
+pub struct Call {
+    body: Vec<u8>,
+    deadline: Instant,
+    read: Read,
+    key: Option<(String, Option<u64>)>,
+    /// The method and path, which count as a part of the key's request.
+    target: String,
+    pub(super) group: Option<u32>,
+    pub(super) group_key: Option<String>,
+}
+
+pub(super) enum AnyKey {
+    Numbered(Key),
+    Plain(OnceKey),
+}
+
+#[derive(Deserialize)]
+struct Parameters {
+    timeout_ms: Option<u64>,
+    read: Option<Freshness>,
+    #[serde(rename = "at-least", alias = "at_least")]
+    at_least: Option<u64>,
+    at: Option<u64>,
+    group: Option<u32>,
+    key: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Freshness {
+    Linearizable,
+    Lease,
+    Stale,
+}
+
+impl Parameters {
+    /// Required freshness of a read.
+    fn read(&self) -> Result<Read, &'static str> {
+        if let Some(index) = self.at {
+            let is_alone = self.at_least.is_none() && self.read.is_none();
+            return is_alone
+                .then_some(Read::AsOf(index))
+                .ok_or("at names one state: leave out at-least and read");
+        }
+        match (self.at_least, self.read) {
+            (Some(index), None | Some(Freshness::Stale)) => Ok(Read::AtLeast(index)),
+            (Some(_), Some(_)) => Err("at-least and read contradict each other: give only one of them"),
+            (None, None | Some(Freshness::Linearizable)) => Ok(Read::Linearizable),
+            (None, Some(Freshness::Lease)) => Ok(Read::Lease),
+            (None, Some(Freshness::Stale)) => Ok(Read::Stale),
+        }
+    }
+}
+
+impl Call {
+    /// The body.
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+
+    /// The freshness that the parameters ask for.
+    pub fn read(&self) -> Read {
+        self.read
+    }
+
+    /// What is left of `timeout_ms`.
+    pub fn time_left(&self) -> Duration {
+        Instant::now().until(self.deadline)
+    }
+
+    /// The call for a further command of the same request. Each number gives another key, and 0 gives the request's own.
+    #[must_use]
+    pub fn step(&self, number: usize) -> Call {
+        let mut call = self.clone();
+        if let Some((text, _)) = call.key.as_mut().filter(|_| number > 0) {
+            // A header cannot contain this character.
+            *text += &format!("\n{number}");
+        }
+        call
+    }
+
+    pub(super) fn key(&self) -> Option<AnyKey> {
+        Some(match self.key.clone()? {
+            (name, Some(number)) => AnyKey::Numbered(Key { name, number }),
+            (text, None) => {
+                // A client may write the same JSON with other spaces, or its fields in another order.
+                let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
+                    json.sort_all_objects();
+                    json.to_string().into_bytes()
+                });
+                let request = [self.target.as_bytes(), sorted.as_deref().unwrap_or(&self.body)].concat();
+                AnyKey::Plain(OnceKey::plain(text).for_request(request))
+            }
+        })
+    }
+
+    fn of(request: Request) -> BoxFuture<'static, Result<Call, Failure>> {
+        Box::pin(async move {
+            let (parameters, key) =
+                (Query::<Parameters>::try_from_uri(request.uri()), key(request.headers()));
+            let target = format!("{} {}", request.method(), request.uri().path());
+            let body = body(request).await?;
+            let Query(parameters) =
+                parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
+            let timeout_ms = parameters.timeout_ms.unwrap_or(5000);
+            if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
+                return Err(Failure::invalid(format!(
+                    "invalid timeout_ms {timeout_ms}: expected 1 to {TIMEOUT_MS_MAX}"
+                )));
+            }
+            let group = parameters.group.map(|group| group.to_string()).or(parameters.key.clone());
+            Ok(Call {
+                body,
+                deadline: Instant::now() + Duration::from_millis(timeout_ms),
+                read: parameters.read().map_err(Failure::invalid)?,
+                key: key.map_err(|expected| {
+                    Failure::invalid(format!("invalid Idempotency-Key: expected {expected}"))
+                })?,
+                target: format!("{target} {}\n", group.unwrap_or_default()),
+                group: parameters.group,
+                group_key: parameters.key,
+            })
+        })
+    }
+}
+
+impl<S: Send + Sync> FromRequest<S> for Call {
+    type Rejection = Failure;
+
+    fn from_request(request: Request, _: &S) -> impl Future<Output = Result<Call, Failure>> + Send {
+        Call::of(request)
+    }
+}
+
+async fn body(request: Request) -> Result<Vec<u8>, Failure> {
+    let (head, body) = request.into_parts();
+    let limit = head.extensions.get().map_or(1 << 20, |BodyLimit(bytes)| *bytes);
+    let announced = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let (mut pieces, mut body) = (body.into_data_stream(), Vec::new());
+    while body.len().max(announced.unwrap_or(0)) <= limit {
+        match pieces.next().await {
+            Some(piece) => body.extend_from_slice(
+                &piece.map_err(|error| Failure::invalid(format!("cannot read the body: {error}")))?,
+            ),
+            None if head
+                .headers
+                .get(CONTENT_ENCODING)
+                .is_some_and(|name| ["gzip", "deflate", "br", "zstd"].iter().any(|of| name == of)) =>
+            {
+                return Err(Failure::new(
+                    StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                    "the body is compressed: send it as it is",
+                ));
+            }
+            None => return Ok(body),
+        }
+    }
+    if !body.is_empty() || !head.headers.contains_key(EXPECT) {
+        let _ = runtime::timeout(DRAIN_MAX, async { while let Some(Ok(_)) = pieces.next().await {} }).await;
+    }
+    Err(Failure::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        format!("the body is too large: at most {limit} bytes are allowed"),
+    ))
+}
+
+/// Reads a plain key, or a name and its number. The error says what was expected.
+fn key(headers: &HeaderMap) -> Result<Option<(String, Option<u64>)>, String> {
+    let Some(value) = headers.get("idempotency-key") else { return Ok(None) };
+    let any = || "one key in ASCII, such as a UUID, or NAME/NUMBER, such as alice/17".to_owned();
+    let is_single = headers.get_all("idempotency-key").iter().all(|other| other == value);
+    let text =
+        value.to_str().ok().filter(|text| is_single && !text.trim_matches('"').is_empty()).ok_or_else(any)?;
+    if text.starts_with('"') {
+        // Each string of RFC 8941 is also one of JSON.
+        return serde_json::from_str(text).map(|text| Some((text, None))).map_err(|_| any());
+    }
+    let is_number = |text: &str| text.parse::<i128>().is_ok();
+    let Some((name, number)) = text.rsplit_once('/').filter(|(_, number)| is_number(number)) else {
+        return Ok(Some((text.to_owned(), None)));
+    };
+    match (name.len(), number.parse()) {
+        (1..=NAME_BYTES_MAX, Ok(number @ 1..=SEQUENCE_MAX)) => Ok(Some((name.to_owned(), Some(number)))),
+        _ => Err(format!(
+            "a NAME of 1 to {NAME_BYTES_MAX} bytes and a NUMBER from 1 to {SEQUENCE_MAX}, or quotes around a plain key"
+        )),
+    }
+}

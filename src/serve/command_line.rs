@@ -1,0 +1,157 @@
+//! Reads the arguments and the environment.
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+
+use super::flags::{GroupFlags, NodeFlags};
+use super::launcher::Launcher;
+
+/// These flags have no variable. A forgotten `LOVEBIRD_FRESH` would delete the data at each start.
+const WITHOUT_VARIABLE: [&str; 2] = ["fresh", "until-stdin-ends"];
+
+const VARIABLES: &str = "Each flag but --fresh is also a variable: --tls-ca is LOVEBIRD_TLS_CA. Commas separate the values of a repeated flag. \
+                         A flag beats its variable.";
+
+/// What the program is asked to do, for [`Server::run`](super::Server::run).
+pub struct CommandLine {
+    pub(super) name: String,
+    pub(super) mode: Mode,
+}
+
+pub(super) enum Mode {
+    Launcher(Launcher),
+    Node(Box<NodeFlags>),
+}
+
+impl Mode {
+    pub(super) fn groups(&self) -> Option<u32> {
+        match self {
+            Mode::Launcher(launcher) => launcher.groups.groups,
+            Mode::Node(flags) => flags.groups.groups,
+        }
+    }
+}
+
+impl CommandLine {
+    /// Reads the server's flags and your own. `name` is the default of `--cluster`. After `--help` or a mistake, this ends the process.
+    ///
+    /// Your flags need long names. They get variables, too, and the three local nodes inherit them. The debugger takes them only from
+    /// their variables.
+    pub fn parse<F: Args>(name: &str) -> (CommandLine, F) {
+        CommandLine::parse_with_port(name, 7001)
+    }
+
+    /// The value of `--groups`.
+    pub fn groups(&self) -> Option<u32> {
+        self.mode.groups()
+    }
+
+    pub(super) fn parse_with_port<F: Args>(name: &str, raft_port: u16) -> (CommandLine, F) {
+        let (mode, matches) = read(name.to_owned().leak(), raft_port, F::augment_args);
+        (CommandLine { name: name.to_owned(), mode }, flags(&matches))
+    }
+}
+
+fn flags<F: FromArgMatches>(matches: &ArgMatches) -> F {
+    F::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
+}
+
+fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mode, ArgMatches) {
+    let node = own(NodeFlags::augment_args(Command::new("node")))
+        .mut_arg("cluster", |flag| flag.default_value(name))
+        .about("Runs one node")
+        .after_help(VARIABLES);
+    let whole = own(Launcher::augment_args(Command::new(name)))
+        .mut_arg("raft_port", |flag| flag.default_value(&*raft_port.to_string().leak()))
+        .about("A replicated service. Without a command, starts three nodes on this machine")
+        .after_help("`history --help` explains the debugger for past states.")
+        .args_conflicts_with_subcommands(true)
+        .subcommand_negates_reqs(true)
+        .subcommand(node.clone());
+    let inherited = own(GroupFlags::augment_args(Command::new(name)));
+
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    match arguments.get(1) {
+        None if node.get_arguments().any(|flag| variable(flag).is_some()) => arguments.push("node".into()),
+        Some(first) if first == "history" => arguments.truncate(1),
+        _ => {}
+    }
+    let is_node = arguments.get(1).is_some_and(|first| first == "node");
+    let used = add_variables(if is_node { &node } else { &inherited }, &mut arguments);
+    let mut matches = whole.try_get_matches_from(arguments).unwrap_or_else(|error| {
+        if error.use_stderr() && !used.is_empty() {
+            eprintln!("These variables count as flags: {}", used.join(", "));
+        }
+        error.exit()
+    });
+    if let Some((_, matches)) = matches.remove_subcommand() {
+        return (Mode::Node(Box::new(flags(&matches))), matches);
+    }
+    let mut launcher: Launcher = flags(&matches);
+    launcher.cluster = name;
+    launcher.inherited = inherited.get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
+    launcher.variables = node.get_arguments().filter_map(variable).map(|(name, _)| name).collect();
+    (Mode::Launcher(launcher), matches)
+}
+
+/// The name and the value of a flag's variable, unless it is empty.
+fn variable(flag: &Arg) -> Option<(String, String)> {
+    let long = flag.get_long().filter(|long| !WITHOUT_VARIABLE.contains(long))?;
+    let name = format!("LOVEBIRD_{}", long.replace('-', "_").to_uppercase());
+    let value = std::env::var_os(&name)?.into_string().unwrap_or_else(|_| invalid(&name, "UTF-8 text"));
+    Some((name, value.trim().to_owned())).filter(|(_, value)| !value.is_empty())
+}
+
+fn invalid(variable: &str, expected: &str) -> ! {
+    clap::Error::raw(ErrorKind::InvalidValue, format!("invalid {variable}: expected {expected}\n")).exit()
+}
+
+/// Appends a flag for each variable whose flag is not given. Returns the names of these variables.
+fn add_variables(command: &Command, arguments: &mut Vec<OsString>) -> Vec<String> {
+    let mut used = Vec::new();
+    for flag in command.get_arguments() {
+        let Some((long, (name, value))) = flag.get_long().map(|long| format!("--{long}")).zip(variable(flag))
+        else {
+            continue;
+        };
+        let short = flag.get_short().map(|short| format!("-{short}"));
+        let is_flag = |given: &str| {
+            given.split('=').next() == Some(&long)
+                || short.as_ref().is_some_and(|short| given.starts_with(short))
+        };
+        if arguments.iter().any(|given| is_flag(&given.to_string_lossy())) {
+            continue;
+        }
+        let with = |value: &str| OsString::from(format!("{long}={value}"));
+        match (flag.get_action(), &*value.to_lowercase()) {
+            (ArgAction::Append, _) => {
+                arguments.extend(value.split(',').map(str::trim).filter(|part| !part.is_empty()).map(with))
+            }
+            (ArgAction::Set, _) => arguments.push(with(&value)),
+            (_, "1" | "true" | "yes" | "on") => arguments.push(long.into()),
+            (_, "0" | "false" | "no" | "off") => {}
+            _ => invalid(&name, "true or false"),
+        }
+        used.push(name);
+    }
+    used
+}
+
+/// The arguments that give another process the same flag.
+fn as_given(flag: &Arg, matches: &ArgMatches) -> Vec<String> {
+    let (id, long) = (flag.get_id().as_str(), format!("--{}", flag.get_long().unwrap_or_default()));
+    match flag.get_action() {
+        _ if matches.value_source(id) != Some(ValueSource::CommandLine) => Vec::new(),
+        ArgAction::Set | ArgAction::Append => matches
+            .get_raw(id)
+            .into_iter()
+            .flatten()
+            .map(|value| format!("{long}={}", value.display()))
+            .collect(),
+        ArgAction::Count => vec![long; matches.get_count(id).into()],
+        _ => vec![long],
+    }
+}

@@ -1,0 +1,103 @@
+//! Errors as HTTP replies.
+
+use std::fmt::Display;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{GroupsError, ProposeError, QueryError, SubscribeError};
+
+/// A status, and a JSON object whose field `error` is a sentence. In a handler, `?` turns Lovebird's errors into this.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub struct Failure {
+    #[serde(skip)]
+    status: StatusCode,
+    body: Value,
+}
+
+impl Failure {
+    /// Creates a failure.
+    pub fn new(status: StatusCode, error: impl Display) -> Self {
+        Failure { status, body: json!({ "error": error.to_string() }) }
+    }
+
+    /// A failure with the status 400.
+    pub fn invalid(error: impl Display) -> Self {
+        Failure::new(StatusCode::BAD_REQUEST, error)
+    }
+
+    /// Sets a field of the object.
+    #[must_use]
+    pub fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
+        self.body[field] = value.into();
+        self
+    }
+
+    /// Adds the field `group`, if there is one. A log index means something only within its group.
+    #[must_use]
+    pub fn in_group(self, group: Option<u32>) -> Self {
+        group.into_iter().fold(self, |failure, group| failure.with("group", group))
+    }
+
+    /// The status.
+    pub fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    fn of(status: u16, error: &impl Display) -> Self {
+        Failure::new(StatusCode::from_u16(status).expect("Lovebird's errors have valid statuses"), error)
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        (self.status, Json(self.body)).into_response()
+    }
+}
+
+impl From<ProposeError> for Failure {
+    fn from(error: ProposeError) -> Self {
+        let failure = Failure::of(error.http_status(), &error);
+        match error {
+            ProposeError::NotCommitted { .. } => failure.with("outcome", "not-committed"),
+            ProposeError::Unknown { .. } => failure.with("outcome", "unknown"),
+            ProposeError::Expired { .. } => failure.with("outcome", "expired"),
+            ProposeError::KeyTooOld => failure.with("index", ()).with("outcome", "settled"),
+            ProposeError::ReplyGone { index } => failure.with("index", index).with("outcome", "settled"),
+            ProposeError::Codec { index, .. } => failure.with("index", index),
+        }
+    }
+}
+
+impl From<QueryError> for Failure {
+    fn from(error: QueryError) -> Self {
+        let failure = Failure::of(error.http_status(), &error);
+        match error {
+            QueryError::Unavailable { applied, .. } => {
+                failure.with("outcome", "not-committed").with("index", applied)
+            }
+            QueryError::NotKept { first, .. } => failure.with("first", first),
+            _ => failure,
+        }
+    }
+}
+
+impl From<SubscribeError> for Failure {
+    fn from(error: SubscribeError) -> Self {
+        let failure = Failure::of(error.http_status(), &error);
+        match error {
+            SubscribeError::Purged { first, .. } => failure.with("first", first),
+            _ => failure,
+        }
+    }
+}
+
+impl From<GroupsError> for Failure {
+    fn from(error: GroupsError) -> Self {
+        Failure::new(StatusCode::SERVICE_UNAVAILABLE, error).with("outcome", "not-committed")
+    }
+}

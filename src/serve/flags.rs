@@ -1,0 +1,223 @@
+//! The flags of a node, and the settings that they stand for.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+
+use super::Outcome;
+use super::discovery::{DnsFlags, Place};
+use crate::directory::GROUPS_MAX;
+use crate::security::Identities;
+use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
+
+#[derive(Args)]
+pub(super) struct NodeFlags {
+    /// This node's id, at least 1.
+    #[arg(long, required_unless_present = "dns", conflicts_with = "dns")]
+    id: Option<NodeId>,
+    /// Directory for the node's log and snapshots.
+    #[arg(long, value_name = "DIR")]
+    pub(super) data: PathBuf,
+    /// Address on which this node listens to clients.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(super) http: SocketAddr,
+    /// Address on which this node listens to the other nodes.
+    #[arg(long, value_name = "ADDRESS")]
+    raft: SocketAddr,
+    /// Id and address of an initial member. Give this option once for each initial member, including this node.
+    #[arg(long = "peer", value_name = "ID=ADDRESS", value_parser = peer, required_unless_present_any = ["join", "dns"], conflicts_with = "dns")]
+    peers: Vec<(NodeId, String)>,
+    /// To join a running cluster, give the address of one of its nodes. Use this option instead of --peer. May be repeated. The new node
+    /// waits until an operator adds it to the cluster.
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["peers", "dns"])]
+    join: Vec<String>,
+    #[command(flatten)]
+    discovery: DnsFlags,
+    /// Use this option if the node's disk is lost and cannot be recovered. If the data directory is empty, the node rejoins the cluster
+    /// under its old id.
+    #[arg(long)]
+    replace: bool,
+    /// Leave damaged files and replicas to `lovebird repair`. By default, the node repairs itself.
+    #[arg(long)]
+    no_repair: bool,
+    /// PEM file with the CAs that this node trusts.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_ca: Option<PathBuf>,
+    /// PEM file with this node's certificate. Here and in --tls-key, {id} stands for the node's id. On SIGHUP, the node reads all three files again.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// PEM file with this node's private key.
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_key: Option<PathBuf>,
+    /// File that maps other names in certificates to owners. A line is, for example: `*.example.org lovebird://CLUSTER/client/*`.
+    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    tls_identities: Option<PathBuf>,
+    /// Accept connections without TLS on any --raft address. Anybody who reaches it can then read and destroy the data.
+    #[arg(long)]
+    insecure: bool,
+    /// Accept requests without TLS on any --http address. Anybody who reaches it can then read and change the data.
+    #[arg(long)]
+    pub(super) insecure_http: bool,
+    /// Maximum size in bytes of the body of a request.
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 20, value_parser = value_parser!(u32).range(1..=64 << 20))]
+    pub(super) body_bytes: u32,
+    /// Maximum number of HTTP connections. Further clients wait.
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..))]
+    pub(super) http_connections: u16,
+    /// Name of the cluster, the same on all nodes.
+    #[arg(long, value_name = "NAME", required = false)]
+    cluster: String,
+    #[command(flatten)]
+    pub(super) groups: GroupFlags,
+    /// Take a snapshot when the log has grown by this number of records. --snapshot-bytes may cause an earlier snapshot.
+    #[arg(long, value_name = "RECORDS", default_value_t = 100_000)]
+    snapshot_records: u64,
+    /// Take a snapshot when the log has grown by this number of bytes. --snapshot-records may cause an earlier snapshot.
+    #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
+    snapshot_bytes: u64,
+    /// While this node leads, fetch snapshots from the followers. Each follower has this many milliseconds to deliver one.
+    #[arg(long, value_name = "MS")]
+    fetch_snapshots_ms: Option<u64>,
+    /// Number of old records that the log keeps after a snapshot, for slow followers.
+    #[arg(long, value_name = "RECORDS", default_value_t = 10_000)]
+    keep_records: u64,
+    /// Maximum size in bytes of the old records that the log keeps after a snapshot.
+    #[arg(long, value_name = "BYTES", default_value_t = 256 << 20)]
+    keep_bytes: u64,
+    /// With `--groups`: maximum size in bytes of the logs of all groups together. By default 2 GiB, unless other flags ask for a longer log.
+    #[arg(long, value_name = "BYTES")]
+    log_budget: Option<u64>,
+    /// Keep the history of this many hours, for past states. Without this option, the history begins at the newest snapshot.
+    #[arg(long, value_name = "HOURS")]
+    history_hours: Option<u32>,
+    /// Maximum size in bytes of that history.
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 30, requires = "history_hours")]
+    history_bytes: u64,
+    /// Let the audit compare the whole state after this number of records, the same on all nodes.
+    #[arg(long, value_name = "RECORDS", value_parser = clap::value_parser!(u64).range(1..))]
+    audit_states_every: Option<u64>,
+    /// Interval of the leader's heartbeats in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 100)]
+    heartbeat_ms: u64,
+    /// Election timeout in milliseconds. If the leader sends nothing for one and a half to two election timeouts, the other nodes elect a
+    /// new leader.
+    #[arg(long, value_name = "MS", default_value_t = 500)]
+    election_ms: u64,
+    /// Time in milliseconds after which a plain Idempotency-Key expires, or a name that no request uses.
+    #[arg(long, value_name = "MS", default_value_t = 24 * 3600 * 1000)]
+    key_expiry_ms: u64,
+    /// Delete the old data before the start. Fails if the directory is not the data directory of a node.
+    #[arg(long)]
+    pub(super) fresh: bool,
+    /// Stop when standard input is closed. Standard input must be a pipe. The launcher uses this option, so that the nodes stop even if the
+    /// launcher is killed.
+    #[arg(long, hide = true)]
+    pub(super) until_stdin_ends: bool,
+}
+
+#[derive(Args, Clone, Copy)]
+pub(super) struct GroupFlags {
+    /// Split the service into this number of groups, the same on all nodes. The number cannot change while the data exists.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(GROUPS_MAX)))]
+    pub(super) groups: Option<u32>,
+    /// Put each group on this number of nodes, instead of on all. Counts only when the cluster creates its groups.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    replicas: Option<u32>,
+}
+
+fn peer(text: &str) -> Result<(NodeId, String), String> {
+    let (id, address) = text.split_once('=').ok_or("expected ID=HOST:PORT, such as 1=127.0.0.1:7001")?;
+    let id = id.parse().map_err(|_| format!("invalid peer id {id:?}: expected a number"))?;
+    if address.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
+        return Err(format!("invalid peer address {address:?}: expected HOST:PORT, such as 127.0.0.1:7001"));
+    }
+    Ok((id, address.to_owned()))
+}
+
+impl NodeFlags {
+    pub(super) fn place(&self) -> Outcome<Place> {
+        let given = || Place {
+            id: self.id.unwrap_or(0),
+            members: self.peers.clone(),
+            contacts: self.join.clone(),
+            is_discovered: false,
+        };
+        Ok(self.discovery.place(self.raft.port())?.unwrap_or_else(given))
+    }
+
+    pub(super) fn tls(&self, id: NodeId) -> Outcome<Option<Tls>> {
+        let (Some(ca), Some(certificate), Some(key)) = (&self.tls_ca, &self.tls_cert, &self.tls_key) else {
+            return Ok(None);
+        };
+        let own = |file: &PathBuf| {
+            file.to_str().map_or(file.clone(), |file| file.replace("{id}", &id.to_string()).into())
+        };
+        let identities = self.tls_identities.as_ref().map(Identities::from_file).transpose()?;
+        Ok(Some(Tls::from_files_with(ca, own(certificate), own(key), identities.unwrap_or_default())?))
+    }
+
+    pub(super) fn apply<S: Service>(&self, builder: NodeBuilder<S>, tls: Option<Tls>) -> NodeBuilder<S> {
+        let client_options = ClientOptions {
+            key_expiry: Duration::from_millis(self.key_expiry_ms),
+            ..ClientOptions::default()
+        };
+        let mut builder = builder
+            .client_options(client_options)
+            .cluster(&self.cluster)
+            .listen(self.raft.to_string())
+            .data_dir(&self.data)
+            .snapshot_every(self.snapshot_records, self.snapshot_bytes)
+            .keep_records(self.keep_records)
+            .keep_bytes(self.keep_bytes)
+            .heartbeat(Duration::from_millis(self.heartbeat_ms))
+            .election_timeout(Duration::from_millis(self.election_ms));
+        if let Some(bytes) = self.log_budget {
+            builder = builder.log_budget(bytes);
+        }
+        if let Some(timeout_ms) = self.fetch_snapshots_ms {
+            builder = builder.leave_snapshots_to_followers(Duration::from_millis(timeout_ms));
+        }
+        if let Some(hours) = self.history_hours {
+            builder = builder.keep(Duration::from_hours(hours.into()), self.history_bytes, u64::MAX);
+        }
+        if let Some(records) = self.audit_states_every {
+            builder = builder.audit_states_every(records);
+        }
+        builder = builder.follow_clock_jumps(Duration::from_hours(24));
+        if !self.no_repair {
+            builder = builder.repair_automatically();
+        }
+        if self.replace {
+            builder = builder.replace();
+        }
+        if let Some(tls) = tls {
+            builder = builder.tls(tls);
+        }
+        if self.insecure {
+            builder = builder.insecure();
+        }
+
+        if let Some(count) = self.groups.replicas {
+            builder = builder.replicas(count);
+        }
+        builder
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_an_id_and_an_address() {
+        for address in ["127.0.0.1:7001", "node-2.example:7001", "[::1]:7001"] {
+            assert_eq!(peer(&format!("2={address}")), Ok((2, address.to_owned())));
+        }
+        for text in ["", "1", "127.0.0.1:7001", "x=127.0.0.1:7001", "1=", "1=host", "1=:7001", "1=host:70000"]
+        {
+            assert!(peer(text).is_err(), "{text:?} must not parse as a peer");
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! A whole server for a service, with JSON over HTTP. It needs the feature `serve`. [The guide](crate::guide::server) has its routes.
+//!
+//! ```no_run
+//! # use lovebird::NoService as Seats;
+//! fn main() -> std::process::ExitCode {
+//!     lovebird::serve::main(Seats::default)
+//! }
+//! ```
+//!
+//! | command line | runs |
+//! |---|---|
+//! | nothing | three nodes on this machine |
+//! | `node FLAGS`, or variables such as `LOVEBIRD_DATA` | one node. `node --help` lists the flags |
+//! | `history` | the [debugger](crate::history) |
+//!
+//! SIGTERM and Ctrl-C stop a node cleanly, and SIGHUP reloads its certificates. `RUST_LOG` chooses what it logs. It repairs itself, and
+//! follows jumps of the clocks of up to a day. It refuses to start with a type that its [encoding](crate::Encoding) cannot hold.
+//!
+//! # Your own groups, routes and flags
+//!
+//! ```no_run
+//! # use lovebird::{Keyed, Service, feeds::Feed};
+//! use lovebird::serve::axum::{Router, routing::get};
+//! use lovebird::serve::{CommandLine, Server, clap};
+//!
+//! #[derive(clap::Args)]
+//! struct Flags {
+//!     /// The text of `GET /hello`.
+//!     #[arg(long, default_value = "hello")]
+//!     greeting: String,
+//! }
+//!
+//! # fn example<S: Service<Proposal: Keyed, Query: Keyed>>(seats: fn() -> S, reports: Feed) -> std::process::ExitCode {
+//! let (command_line, flags) = CommandLine::parse::<Flags>("seats");
+//! Server::new(seats)
+//!     .groups("seats", 8)
+//!     .feed(reports)
+//!     .routes(Router::new().route("/hello", get(flags.greeting)))
+//!     .run(command_line)
+//! # }
+//! ```
+
+mod command_line;
+mod flags;
+mod discovery;
+mod launcher;
+mod node;
+mod console;
+mod signals;
+mod listener;
+mod access;
+mod call;
+mod failure;
+mod app;
+mod json;
+mod routes;
+mod events;
+mod monitoring;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::routing::{MethodRouter, get};
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use lovebird_core::service::encoding::Values;
+
+use crate::feeds::Feed;
+use crate::history::Debugger;
+use crate::{Data, Group, Keyed, Node, NodeBuilder, Service};
+pub use app::App;
+use app::Routing;
+pub use call::Call;
+pub use command_line::CommandLine;
+use command_line::Mode;
+pub use console::Lines;
+pub use failure::Failure;
+#[doc(no_inline)]
+pub use {axum, clap};
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type Setting<S> = Box<dyn FnOnce(NodeBuilder<S>) -> NodeBuilder<S>>;
+
+/// The whole `main` of a server. Short for `Server::new(make).main()`.
+pub fn main<S: Service>(make: impl Fn() -> S + Send + Sync + 'static) -> ExitCode {
+    Server::new(make).main()
+}
+
+/// Configures a server and runs it.
+#[must_use = "nothing runs before `main`"]
+pub struct Server<S: Service> {
+    make: Arc<dyn Fn() -> S + Send + Sync>,
+    name: String,
+    routing: Routing<S>,
+    settings: Vec<Setting<S>>,
+    routes: Router<App<S>>,
+    events: MethodRouter<App<S>>,
+    debugger: Option<Debugger>,
+    /// Whether plain HTTP beyond loopback is only worth a warning, and the data stays readable for release 0.2.0.
+    is_compatible: bool,
+    /// What the launcher suggests. `URL` stands for a node.
+    suggestions: &'static [&'static str],
+}
+
+impl<S: Service> Server<S> {
+    /// `make` creates the service, as for [`NodeBuilder::new`].
+    pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        let make = Arc::new(make);
+        let path = std::any::type_name::<S>().split('<').find(|path| !path.ends_with("::Primary"));
+        let name = path.and_then(|path| path.trim_end_matches('>').rsplit(':').next()).unwrap_or("service");
+        Server {
+            make: make.clone(),
+            name: name.to_lowercase(),
+            routing: Routing::default(),
+            settings: Vec::new(),
+            routes: Router::new(),
+            events: get(events::stream::<S, events::Untyped>),
+            debugger: Some(Debugger::new(move || make())),
+            is_compatible: false,
+            suggestions: &[
+                "curl -d 'A COMMAND IN JSON' URL/commands",
+                "curl -d 'A QUERY IN JSON' URL/queries",
+                "curl -N URL/events",
+            ],
+        }
+    }
+
+    /// Sets the default of `--cluster`. Otherwise it is the name of the service's type, in lower case. Data belongs to its cluster's name,
+    /// so call this before you rename the type.
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Server { name: name.into(), ..self }
+    }
+
+    /// Splits the service into `count` [groups](crate::guide::groups), or as many as `--groups` says. With 0, only that flag splits it.
+    ///
+    /// The cluster also gets the group `NAME.keys`. It notices if two commands for different groups have the same plain `Idempotency-Key`.
+    /// That costs such a command a second write. While that group is full or does not answer, each group notices only its own keys.
+    pub fn groups(mut self, name: impl Into<String>, count: u32) -> Self
+    where
+        S::Proposal: Keyed,
+        S::Query: Keyed,
+    {
+        (self.routing.name, self.routing.count) = (name.into(), count);
+        self.routing.command_key = |command| Some(command.key());
+        self.routing.query_key = |query| Some(query.key());
+        self
+    }
+
+    /// Adds the groups of another service, for example as the target of a link. Your routes reach them with [`Node::lazy_groups`].
+    pub fn other_groups<G: Service>(
+        mut self,
+        name: impl Into<String>,
+        count: u32,
+        make: impl Fn(&Group) -> G + Clone + Send + Sync + 'static,
+    ) -> Self {
+        let name = name.into();
+        self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make.clone()));
+        self.node(move |builder| builder.groups(name, count, make))
+    }
+
+    /// Names the type of the service's events, for `GET /events`. You need this with bincode, and for events with bytes, with integers
+    /// beyond 64 bits, or with maps whose keys are no texts.
+    pub fn events<E: Data>(self) -> Self {
+        Server { events: get(events::stream::<S, E>), ..self }
+    }
+
+    /// Adds a [feed](NodeBuilder::feed).
+    pub fn feed(self, feed: Feed) -> Self {
+        self.node(|builder| builder.feed(feed))
+    }
+
+    /// Changes any setting of the node, after the flags, and within its runtime. [Your rules](NodeBuilder::authorize) also guard the HTTP
+    /// port.
+    pub fn node(mut self, change: impl FnOnce(NodeBuilder<S>) -> NodeBuilder<S> + 'static) -> Self {
+        self.settings.push(Box::new(change));
+        self
+    }
+
+    /// Adds routes with other paths than the server's own. Their handlers can extract `State<App<S>>`, [`Call`] and `Extension<Caller>`.
+    /// `GET` needs the right to query, and the other methods need the right to propose.
+    pub fn routes(self, routes: Router<App<S>>) -> Self {
+        Server { routes: self.routes.merge(routes), ..self }
+    }
+
+    /// For the arithmetic example, which is older than this module. `no_effect` makes a command with which the first state machine can
+    /// replace `NAME.keys`.
+    #[doc(hidden)]
+    pub fn compatible(
+        mut self,
+        no_effect: fn() -> S::Proposal,
+        suggestions: &'static [&'static str],
+    ) -> Self {
+        self.routing.no_effect = Some(no_effect);
+        Server { is_compatible: true, suggestions, ..self }
+    }
+
+    /// Reads the command line, and runs until a signal or a failure. Call this outside of an async runtime.
+    pub fn main(self) -> ExitCode {
+        let (command_line, ()) = CommandLine::parse(&self.name);
+        self.run(command_line)
+    }
+
+    /// Like [`Server::main`], for a program with flags of its own.
+    pub fn run(mut self, CommandLine { name, mode }: CommandLine) -> ExitCode {
+        if let Some(debugger) = self.debugger.take() {
+            debugger.command();
+        }
+        self.settle_groups(&name, mode.groups());
+        let work = async move {
+            Values::<S>::check_types()?;
+            match mode {
+                Mode::Node(flags) => node::run(self, *flags).await,
+                Mode::Launcher(launcher) => launcher.run(self.routing.groups(), self.suggestions).await,
+            }
+        };
+        block_on(&name, tracing::Level::INFO, work.boxed_local())
+    }
+
+    /// Like [`Server::main`], but the argument `1`, `2` or `3` runs that one of three local nodes, without HTTP. It ends when `console`
+    /// returns. The local nodes listen on `first_port` and the next two.
+    pub fn main_with_console(
+        mut self,
+        first_port: u16,
+        console: impl AsyncFnOnce(Node<S>, Lines),
+    ) -> ExitCode {
+        let name = self.name.clone();
+        let Some(id) = std::env::args_os().nth(1).and_then(|first| first.to_str()?.parse().ok()) else {
+            return self.run(CommandLine::parse_with_port::<()>(&name, first_port).0);
+        };
+        self.settle_groups(&name, None);
+        block_on(&name, tracing::Level::ERROR, console::run(self, id, first_port, console).boxed_local())
+    }
+
+    fn settle_groups(&mut self, name: &str, flag: Option<u32>) {
+        self.routing.count = flag.unwrap_or(self.routing.count);
+        if self.routing.name.is_empty() {
+            self.routing.name = name.to_owned();
+        }
+    }
+}
+
+fn block_on(name: &str, level: tracing::Level, work: LocalBoxFuture<'_, Outcome>) -> ExitCode {
+    monitoring::start_logging(level);
+    match tokio::runtime::Runtime::new().map_err(Into::into).and_then(|runtime| {
+        let outcome = runtime.block_on(work);
+        // A read of the console or a look-up of a name may never end.
+        runtime.shutdown_background();
+        outcome
+    }) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{name}: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Runs one node with its HTTP server, from the flags to a clean shutdown.
+
+use std::time::Duration;
+
+use axum::Router;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::net::TcpListener;
+use tokio::time::{sleep, timeout};
+
+use super::discovery::{Place, RETRY_PAUSE};
+use super::flags::NodeFlags;
+use super::listener::{Listener, Visitor};
+use super::signals::{reload_on_hangup, shutdown_signal};
+use super::{App, Outcome, Server, monitoring, routes};
+use crate::{NoService, Node, NodeBuilder, Service, StartError, Stopped, Tls};
+
+/// Timeout for a clean shutdown. After this time, the process exits anyway. This is safe, because a node loses no acknowledged data even if
+/// it is killed.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(20);
+
+/// Time in which open HTTP requests can finish before the node shuts down.
+const LAST_REQUESTS: Duration = Duration::from_secs(1);
+
+impl<S: Service> Server<S> {
+    /// A builder with the service, its groups and the members.
+    pub(super) fn builder(&self, place: &Place) -> NodeBuilder<S> {
+        let (make, for_groups) = (self.make.clone(), self.make.clone());
+        let mut builder = place.apply(NodeBuilder::new(move || make()));
+        if let Some(name) = self.routing.groups() {
+            builder = builder.groups(name, self.routing.count, move |_| for_groups());
+            if self.routing.no_effect.is_none() {
+                builder = builder.groups(self.routing.name_of_keys(), 1, |_| NoService::default());
+            }
+            if place.is_discovered {
+                builder = builder.rebalance_automatically();
+            }
+        }
+        builder
+    }
+
+    /// Applies the user's settings.
+    pub(super) fn finish(&mut self, builder: NodeBuilder<S>) -> NodeBuilder<S> {
+        self.settings.drain(..).fold(builder, |builder, change| change(builder))
+    }
+}
+
+/// Runs a node until somebody stops it, or until it fails.
+pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> Outcome {
+    let place = flags.place()?;
+    let builder = flags.apply(server.builder(&place), flags.tls(place.id)?);
+    let builder = server.finish(if server.is_compatible { builder } else { builder.expect_once_keys() });
+    let (tls, rules) = builder.checked_access()?;
+    tls.clone().map(reload_on_hangup).transpose()?;
+    let router = routes::all(server.routes, server.events);
+    let metrics = monitoring::start_metrics();
+    // This future exists before the node starts, so a signal can also interrupt the start.
+    let mut stop_request = shutdown_signal(flags.until_stdin_ends)?.boxed();
+    let listener = listen(&flags, tls.clone(), server.is_compatible).await?;
+    if flags.fresh && flags.data.try_exists()? {
+        crate::remove_data(&flags.data)?;
+    }
+    let node = tokio::select! {
+        biased;
+        () = &mut stop_request => return Ok(()),
+        node = start(builder, place.is_discovered) => node?,
+    };
+    let app = App::new(node.clone(), server.routing, metrics);
+    if app.would_hide_data() {
+        // Ends the node before the cluster can create its groups. Afterwards, the node could not start without them.
+        node.abort().await;
+        return Err(
+            "the data was written without --groups: leave the groups out, or delete the data with --fresh"
+                .into(),
+        );
+    }
+    let joining = node.clone();
+    tokio::spawn(place.add_itself(tls, Box::new(move || joining.status())));
+    let router = routes::guarded(router.with_state(app), rules, flags.body_bytes as usize);
+    serve(listener, router, stop_request, node.stopped().boxed(), node.shutdown().boxed()).await
+}
+
+async fn listen(flags: &NodeFlags, tls: Option<Tls>, is_compatible: bool) -> Outcome<Listener> {
+    let address = flags.http;
+    let is_local = address.ip().to_canonical().is_loopback();
+    let allows_plain = is_local || flags.insecure_http || is_compatible;
+    if !allows_plain && tls.is_none() {
+        return Err(format!(
+            "without TLS, --http listens only on loopback, not on {address}. Give the node a certificate with --tls-ca, --tls-cert and \
+             --tls-key. If you trust everybody on the network, use --insecure-http"
+        )
+        .into());
+    }
+    if allows_plain && !is_local {
+        tracing::warn!(
+            "anybody who reaches {address} can read and change the data, because it serves plain HTTP without TLS"
+        );
+    }
+    let socket = TcpListener::bind(address).await;
+    let socket = socket
+        .map_err(|error| format!("cannot listen on {address}: {error}; free it or choose another --http"))?;
+    Ok(Listener::new(socket, tls.filter(|_| !is_compatible), allows_plain, flags.http_connections.into()))
+}
+
+async fn start<S: Service>(builder: NodeBuilder<S>, waits_for_cluster: bool) -> Result<Node<S>, StartError> {
+    loop {
+        match builder.clone().start().await {
+            Err(error @ StartError::NoContact { .. }) if waits_for_cluster => {
+                tracing::warn!("this node waits for its cluster: {error}")
+            }
+            ended => return ended,
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Serves until the node ends. The future is boxed, so that the user's crate need not compile the HTTP server.
+fn serve<'a>(
+    listener: Listener,
+    router: Router,
+    stop_request: BoxFuture<'a, ()>,
+    stopped: BoxFuture<'a, Stopped>,
+    shutdown: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        let (end_http, http_ends) = tokio::sync::oneshot::channel::<()>();
+        let http = axum::serve(listener, router.into_make_service_with_connect_info::<Visitor>());
+        let mut http = tokio::spawn(http.with_graceful_shutdown(http_ends.map(drop)).into_future());
+        let stopped = tokio::select! {
+            biased;
+            stopped = stopped => stopped,
+            () = stop_request => Stopped::Shutdown,
+        };
+        // The HTTP server finishes its open requests, but only briefly: streams never finish by themselves. Then the node hands over its
+        // leadership and shuts down, which ends the streams. A client that does not read its reply is left behind.
+        drop(end_http);
+        let is_busy = timeout(LAST_REQUESTS, &mut http).await.is_err();
+        let ended = timeout(SHUTDOWN_MAX, shutdown).await;
+        if is_busy {
+            drop(timeout(LAST_REQUESTS, http).await);
+        }
+        match (stopped, ended) {
+            (Stopped::Shutdown, Ok(())) => Ok(()),
+            (Stopped::Shutdown, Err(_)) => Err(format!(
+                "shutdown took longer than {SHUTDOWN_MAX:?} and was aborted; no acknowledged write is lost"
+            )
+            .into()),
+            (broken, _) => Err(broken.into()),
+        }
+    })
+}

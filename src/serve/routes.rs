@@ -1,0 +1,81 @@
+//! The routes for commands and queries, and what all routes have in common.
+
+use axum::Router;
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
+use axum::http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, post};
+use lovebird_core::ports::access::Authorizer;
+
+use super::call::BodyLimit;
+use super::listener::Visitor;
+use super::{App, Call, Failure, access, json, monitoring};
+use crate::Service;
+
+pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>) -> Router<App<S>> {
+    monitoring::routes()
+        .route("/commands", post(command))
+        .route("/queries", post(query))
+        .route("/events", events)
+        .merge(own)
+}
+
+/// Adds the checks of the caller and of the body's size.
+pub(super) fn guarded(router: Router, rules: Authorizer, body_bytes: usize) -> Router {
+    let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
+        let is_stranger = visitor.0.is_err();
+        let checked = access::check(&rules, visitor, &mut request);
+        request.extensions_mut().insert(BodyLimit(body_bytes));
+        async move {
+            let mut response = match checked {
+                Ok(()) => next.run(request).await,
+                Err(refusal) => refusal.into_response(),
+            };
+            if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
+            }
+            if is_stranger {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        }
+    };
+    let paths =
+        "each server has POST /commands and /queries, and GET /events, /status, /metrics, /health and /ready";
+    let refuse = |status, what| move || async move { Failure::new(status, format!("{what}: {paths}")) };
+    router
+        .fallback(refuse(StatusCode::NOT_FOUND, "unknown path"))
+        .method_not_allowed_fallback(refuse(StatusCode::METHOD_NOT_ALLOWED, "wrong method"))
+        .layer(DefaultBodyLimit::max(body_bytes))
+        .layer(from_fn(guard))
+}
+
+async fn command<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
+    let (group, done) = app.propose(&call, json::read(call.body())?).await?;
+    success(group, done.index, "reply", serde_json::to_string(&done.reply))
+        .map_err(|failure| failure.with("outcome", "settled"))
+}
+
+async fn query<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
+    let query = json::read(call.body())?;
+    let group = app.choose(&call, (app.routing().query_key)(&query).filter(|_| call.group.is_none()))?;
+    let (group, done) = app.query_in(&call, group, query).await?;
+    success(group, done.index, "answer", serde_json::to_string(&done.answer))
+}
+
+fn success(
+    group: Option<u32>,
+    index: u64,
+    field: &str,
+    json: serde_json::Result<String>,
+) -> Result<Response, Failure> {
+    let json = json.map_err(|error| {
+        let text = format!("the request was carried out, but its {field} has no JSON: {error}");
+        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text).with("index", index).in_group(group)
+    })?;
+    let group = group.map(|group| format!(r#","group":{group}"#)).unwrap_or_default();
+    Ok(([(CONTENT_TYPE, "application/json")], format!("{{\"index\":{index},\"{field}\":{json}{group}}}\n"))
+        .into_response())
+}
