@@ -33,6 +33,7 @@
 //! 4. All faults are healed, and the cluster must serve commands. Then all nodes lose power at the same moment, and lose all unsynced data.
 //!    After a restart, they must serve again with the data on their disks. The service's next timer must get its wake.
 //! 5. The checker compares states and logs. It replays the log on a new state machine, which must give the same replies and answers.
+//! 6. Further replays check that the service is [deterministic](#determinism).
 //!
 //! The simulator replaces
 //!
@@ -83,7 +84,8 @@
 //!
 //! The rules for commands and the rules for reads together mean that the service is linearizable. The log gives the order of the commands,
 //! so this check takes only linear time. The module [`linearizable`] has another check, which does not need to know this order.
-//! `tests/cross_check.rs` compares the results of both checks.
+//! `tests/cross_check.rs` compares the results of both checks. That module agrees with
+//! [porcupine-rs](https://crates.io/crates/porcupine-rs) on 120,000 random histories.
 //!
 //! *Subscriptions*: every subscriber gets every record once and in order, even if subscribers and nodes crash. Each record has the same
 //! command, term and time as the applied command. If records are purged, a subscriber can get a state instead. This state must be the state
@@ -98,11 +100,13 @@
 //!
 //! *Timers*: a wake is a record, so the rules for replicas, subscriptions and logs also hold for it. All replicas agree on the next wake.
 //! The log has a wake only where a timer is due. The first command of a leader does not overtake a due timer, and neither does the first
-//! command after a wake. The exception is a service whose wake leaves a timer due.
+//! command after a wake. The exception is a service whose wake leaves a timer due. At the end, the run waits up to ten seconds for the next
+//! wake, and then ends all timers.
 //!
 //! *Versions*: all replicas apply a record under the same version. No build meets a version that it does not support, and no command comes
 //! before its version. A snapshot keeps its version, and the build of this version can read it. No version above an acknowledged hold comes
-//! into force. Under a hold at the older version, a node with the older build does not stop.
+//! into force. Under a hold at the older version, a node with the older build does not stop. The newer build also has one command of the
+//! simulator, so reports may show `VERSION + 1`.
 //!
 //! *At the end*, no log has gaps. If two logs have an entry at the same raft index, both entries have the same bytes. The logs contain the
 //! commands that the replicas applied. Each node serves a command within a time limit.
@@ -118,10 +122,32 @@
 //! checker, so all rules above hold for each group. A group applies only the commands that were sent to it. All nodes have the same
 //! directory at the same index. At the end, `run/group_probe.rs` checks that the groups recover without any request.
 //!
+//! Each group is on one, two, three or all of three to five nodes. At the end, a node is killed and a sleeping leader turns deaf, and each
+//! group must find a new leader.
+//!
 //! With the option `--feeds`, the nodes also run the workload's `feeds`, or else those of `feeds/standard.rs`. No feed may be lost, and all
-//! must reach the end of the log. In half of these runs the network has small windows, and subscribers leave streams unread.
+//! must reach the end of the log. In half of these runs the network has small windows, and subscribers leave streams unread. Sinks fail
+//! before or after their commit, panic, hang, and commit or answer late. The simulator's own feeds must get each item in order, with a
+//! stable id, and once where promised. A cursor of another log must stop its feed.
 //!
 //! The module `disasters` has runs of another kind, with repairs, rescues, restores and slow worlds. It lists its own rules and gaps.
+//!
+//! # Determinism
+//!
+//! After each run, `check/diagnosis` replays the log with a clock that is decades ahead and jumps by a day for each record, and once more
+//! in real time. If a digest, a reply, an event or a timer differs, or if the replicas differed, further replays find the cause:
+//!
+//! | the report blames | examples |
+//! |---|---|
+//! | the system's clock | `SystemTime::now`, `Instant::now`, chrono's `Utc::now`, also if only the date or the year is used |
+//! | the system's random numbers | `getrandom` 0.3 or later, `rand` 0.9 or later, `Uuid::new_v4` |
+//! | the order of a hash table | a loop over a `HashMap` of `std` |
+//! | how long `apply` takes | `Instant::elapsed` within one call. The seed does not decide real time, so this report can vary |
+//! | something outside the state | a static variable, or random numbers that bypass libc, as those of `rand` 0.8 do |
+//! | `snapshot` or `restore` | a forgotten field |
+//!
+//! A read that changes no result passes, such as the time of a log line. So does a read whose effect no replay reaches, such as a time
+//! limit that is never exceeded, and a value that the process reads once and keeps in a static variable. `execute` may read anything.
 //!
 //! # Repeatable runs
 //!
@@ -137,7 +163,7 @@
 //! # What is missing
 //!
 //! - **Members** never change in a plan that damages disks. If a plan destroys the data of a node, this node does not serve again in this
-//!   run. No node changes its address, and there are always at least three voters.
+//!   run. No node changes its address, and there are always at least three voters. A plan that changes members loses one disk at a time.
 //! - **A node with a damaged disk** does not lose power before it has opened its log. When the node opens the log, it writes and syncs a
 //!   proof that the last frame is damaged. If power failed before this sync, the damage would look like a torn write.
 //! - **Syncs** of snapshots, new segments and directories take no time. A power loss can lose only the latest changes of file names, as in
@@ -184,6 +210,20 @@ pub mod run;
 mod disasters;
 #[cfg(madsim)]
 pub mod command;
+
+/// The whole `main` of a simulator for one workload in the state machine model. Its scenario has the name `main`. For several scenarios, or
+/// for the primary-backup model, use [`command::main`].
+#[cfg(madsim)]
+pub fn simulate<W: workload::Workload<Proposal = workload::CommandOf<W>>>() -> std::process::ExitCode {
+    command::main(&[run::Scenario::replicated::<W>("main")])
+}
+
+/// The message of a caught panic.
+#[cfg(madsim)]
+fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default().to_owned()
+}
 
 /// Takes a lock, even a poisoned one. After a panic, the report of the run still needs the data.
 #[cfg(madsim)]

@@ -7,6 +7,8 @@ mod guide;
 mod plans;
 mod command;
 mod cross_check;
+mod diagnosis;
+mod encodings;
 mod faults;
 mod feeds;
 mod mistakes;

@@ -21,35 +21,38 @@ use lovebird_simulation::workload::{CheckInput, Workload};
 /// Number of seeds within which each mistake must be found.
 const SEEDS: u64 = 10;
 
-fn must_be_found(scenario: &Scenario, words: &str) {
-    let mut outcomes = Vec::new();
-    for seed in 1..=SEEDS {
-        let outcome = scenario.seed(seed).run();
-        let violations = &outcome.stats.violations;
-        if violations
-            .iter()
-            .any(|broken| broken.invariant == Invariant::EqualStates && broken.message.contains(words))
-        {
-            return;
-        }
-        outcomes.push(outcome);
-    }
-    panic!("{SEEDS} seeds did not find that {words:?}; they found {outcomes:#?}");
+fn must_be_found(scenario: &Scenario, finding: &str, detail: &str) {
+    let outcome =
+        (1..=SEEDS).map(|seed| scenario.seed(seed).run()).find(|outcome| outcome.broken().is_some());
+    let outcome = outcome.expect("no seed has found the mistake");
+    crate::diagnosis::assert_report(&outcome, finding, &[detail]);
 }
 
 #[test]
 fn order_of_a_hash_table_is_found() {
-    must_be_found(&Scenario::replicated::<mistakes::HashOrder>("hash-order"), "diverge at log index");
+    must_be_found(
+        &Scenario::replicated::<mistakes::HashOrder>("hash-order"),
+        "the order of a hash table",
+        "BTreeMap",
+    );
 }
 
 #[test]
 fn clock_of_the_replica_is_found() {
-    must_be_found(&Scenario::replicated::<mistakes::OwnClock>("own-clock"), "diverge at log index");
+    must_be_found(
+        &Scenario::replicated::<mistakes::OwnClock>("own-clock"),
+        "the system's clock",
+        "+ state.last_ms: ",
+    );
 }
 
 #[test]
 fn snapshot_that_forgets_a_part_is_found() {
-    must_be_found(&Scenario::replicated::<mistakes::PartialSnapshot>("forgetful"), "diverge at log index");
+    must_be_found(
+        &Scenario::replicated::<mistakes::PartialSnapshot>("forgetful"),
+        "loses a part of the state",
+        "- state.orders: 10",
+    );
 }
 
 /// The correct shop, with an additional invariant that soon fails.

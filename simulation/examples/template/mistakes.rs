@@ -6,8 +6,7 @@ use std::marker::PhantomData;
 use std::time::SystemTime;
 
 use lovebird::{Context, StateMachine};
-use lovebird_simulation::plan::Rng;
-use lovebird_simulation::workload::{Workload, mix};
+use lovebird_simulation::workload::{Rng, Workload, mix};
 use serde::{Deserialize, Serialize};
 
 use super::stock::{ITEMS, Order, Receipt, Stock};
@@ -81,7 +80,7 @@ impl Workload for HashOrder {
 }
 
 /// This shop stores the time of its last order. The shop reads this time from the replica's clock, so the replicas differ.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClockShop {
     stock: Stock,
     last_ms: u64,
@@ -117,7 +116,7 @@ impl StateMachine for ClockShop {
 pub(crate) type OwnClock = ShopWorkload<ClockShop>;
 
 /// In this shop, every tenth order is free, so the shop counts its orders. But the shop's snapshot does not contain the number of orders.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct LoyaltyShop {
     stock: Stock,
     orders: u64,
@@ -155,7 +154,7 @@ pub(crate) struct ShopWorkload<M>(PhantomData<fn() -> M>);
 
 impl<M> Workload for ShopWorkload<M>
 where
-    M: StateMachine<Command = Order, Query = u64, Answer = u64, Reply: Debug> + Default,
+    M: StateMachine<Command = Order, Query = u64, Answer = u64, Reply: Debug> + Debug + Default,
 {
     type Machine = M;
     type Proposal = Order;
@@ -171,5 +170,10 @@ where
 
     fn query(_client: u64, rng: &mut Rng) -> u64 {
         rng.below(ITEMS)
+    }
+
+    /// With this function, reports also name fields that the snapshot lacks.
+    fn describe(machine: &M) -> String {
+        format!("{machine:#?}")
     }
 }

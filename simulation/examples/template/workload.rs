@@ -2,8 +2,7 @@
 
 use lovebird::feeds::{InMemory, events};
 use lovebird_simulation::feeds::Feeds;
-use lovebird_simulation::plan::Rng;
-use lovebird_simulation::workload::{CheckInput, Workload};
+use lovebird_simulation::workload::{CheckInput, Rng, Workload};
 
 use super::stock::{ITEMS, Order, Sold, Stock};
 

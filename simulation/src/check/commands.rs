@@ -77,7 +77,7 @@ impl State {
             self.stats.repeated += 1;
             if first != ack {
                 let message = format!(
-                    "{name:?} was acknowledged with log index {index} and {}, but earlier with {} and {}",
+                    "{name} was acknowledged twice, with different results.\nnow: log index {index}, {}\nearlier: log index {}, {}",
                     (self.formatters.reply)(&ack.1),
                     first.0,
                     (self.formatters.reply)(&first.1)
@@ -89,7 +89,7 @@ impl State {
         let observed_before = sent.observed_before;
         self.require(index > observed_before, Invariant::Linearizable, || {
             format!(
-                "{name:?} got log index {index}, but a client had seen log index {observed_before} before it was sent"
+                "{name} got log index {index}, but a client had seen log index {observed_before} before it was sent"
             )
         });
         sent.acknowledged = Some(ack.clone());
@@ -109,7 +109,7 @@ impl State {
         self.require(sent.mode == ProposeMode::NoSession || is_too_new || wait.waited >= wait.timeout, Invariant::NoEarlyError, || {
             let Wait { waited, timeout } = wait;
             format!(
-                "the caller of {name:?} got an error after {waited:?}, before its timeout of {timeout:?}: {error}"
+                "the caller of {name} got an error after {waited:?}, before its timeout of {timeout:?}: {error}"
             )
         });
     }
@@ -148,14 +148,14 @@ impl State {
                     ProposeMode::NoSession => false,
                 };
                 self.require(may_expire, Invariant::Once, || {
-                    format!("the session of {name:?} was reported as expired too early")
+                    format!("the session of {name} was reported as expired too early")
                 });
             }
             ProposeError::KeyTooOld | ProposeError::ReplyGone { .. } | ProposeError::Codec { .. } => {
                 self.report(
                     Invariant::Once,
                     Vec::new(),
-                    format!("the caller of {name:?} got an impossible error: {error}"),
+                    format!("the caller of {name} got an impossible error: {error}"),
                 );
             }
         }
@@ -226,7 +226,7 @@ impl Checker {
     pub(crate) fn on_result(&self, name: ProposalId, wait: Wait, result: &Result) {
         let mut state = self.state();
         let Some(mut sent) = state.commands.get(&name).cloned() else {
-            let message = format!("a caller got a result for {name:?}, which no client has sent");
+            let message = format!("a caller got a result for {name}, which no client has sent");
             return state.report(Invariant::RefusedIsGone, Vec::new(), message);
         };
         let stage = match result {

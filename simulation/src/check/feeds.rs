@@ -7,7 +7,7 @@ use lovebird_feeds::ItemId;
 
 use super::{Checker, Invariant, State};
 use crate::lock;
-use crate::service::{ProposalId, encode, nanos};
+use crate::service::{ProposalId, nanos};
 
 /// What a destination must get, in the order of the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Destination {
         let expected = self.first_item(&state, from);
         state.stats.subscriber_records += 1;
         state.require(expected.as_ref() == Some(&item), Invariant::Subscription, || {
-            format!("{} got {item:?}, but its next item is {expected:?}", self.name)
+            format!("{} got a wrong item.\ngot: {item:?}\nexpected: {expected:?}", self.name)
         });
         *next = (id.index(), id.number() + 1).max(*next);
     }
@@ -73,7 +73,10 @@ impl Destination {
             let mut state = checker.state();
             let missing = self.first_item(&state, *next);
             state.require(missing.is_none(), Invariant::Subscription, || {
-                format!("{} lacks {missing:?}, but its feed claims to have delivered everything", self.name)
+                format!(
+                    "{} lacks an item, but its feed claims to have delivered everything.\n{missing:?}",
+                    self.name
+                )
             });
         }
     }
@@ -82,7 +85,7 @@ impl Destination {
         let mut items = state.records.range(from.0..).flat_map(|(_, record)| {
             let stamp = record.stamp;
             let contents: Vec<Bytes> = match self.promise {
-                Promise::EachEventOnce => stamp.events().map(|event| encode(&event)).collect(),
+                Promise::EachEventOnce => stamp.events().map(|event| event.to_string().into()).collect(),
                 Promise::EachCommand => record.name.iter().map(|_| record.command.clone()).collect(),
             };
             (0..).zip(contents).map(move |(number, content)| Item {

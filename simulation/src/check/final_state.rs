@@ -33,13 +33,13 @@ impl State {
                 None => violations.push((
                     Invariant::AcknowledgedIsKept,
                     format!(
-                        "{name:?} was acknowledged with log index {index}, but the log has it at {actual:?}"
+                        "{name} was acknowledged with log index {index}, but the log has it at {actual:?}"
                     ),
                 )),
                 Some(record) if record.reply != *reply => violations.push((
                     Invariant::AcknowledgedIsKept,
                     format!(
-                        "the client got the reply {} for {name:?}, but the replicas replied {}",
+                        "the client got a wrong reply for {name}.\ngot: {}\nexpected: {}",
                         (self.formatters.reply)(reply),
                         (self.formatters.reply)(&record.reply)
                     ),
@@ -52,11 +52,11 @@ impl State {
                 Some(sent) if sent.acknowledged.is_some() || sent.is_unknown => {}
                 Some(sent) if sent.refused => violations.push((
                     Invariant::RefusedIsGone,
-                    format!("{name:?} was reported as not committed, but it is at log index {actual}"),
+                    format!("{name} was reported as not committed, but it is at log index {actual}"),
                 )),
                 _ => violations.push((
                     Invariant::RefusedIsGone,
-                    format!("{name:?} is at log index {actual}, but no client got a result that allows this"),
+                    format!("{name} is at log index {actual}, but no client got a result that allows this"),
                 )),
             }
         }
@@ -77,7 +77,7 @@ impl State {
             {
                 violations.push((
                     Invariant::SessionOrder,
-                    format!("{name:?} was sent before {before:?}, but comes after it, at log index {index}"),
+                    format!("{name} was sent before {before}, but comes after it, at log index {index}"),
                 ));
             }
         }
@@ -96,7 +96,7 @@ impl State {
                 violations.push((
                     Invariant::RefusedIsGone,
                     format!(
-                        "{name:?} was reported as expired, but it is at log index {index}, after log index {first:?}, \
+                        "{name} was reported as expired, but it is at log index {index}, after log index {first:?}, \
                          which was sent later"
                     ),
                 ));
@@ -125,11 +125,12 @@ impl Checker {
     /// Compares a command in a node's log with the command that the replicas applied at the same log index.
     pub(crate) fn check_log_record(&self, node: u64, index: u64, command: Option<Bytes>) {
         let mut state = self.state();
+        let command = command.map(state.formatters.from_log);
         let applied = state.records.get(&index).map(|applied| applied.command.clone());
         if command.is_none() || command != applied {
             let text = |bytes: Option<Bytes>| bytes.map(|bytes| (state.formatters.command)(&bytes));
             let message = format!(
-                "the log of node {node} holds {:?} at log index {index}, but the replicas applied {:?}",
+                "the log of node {node} holds a wrong record at log index {index}.\nheld: {:?}\napplied: {:?}",
                 text(command),
                 text(applied)
             );

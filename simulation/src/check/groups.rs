@@ -18,7 +18,7 @@ impl State {
         let has_neighbours = self.whole_run.is_some() || !self.further.is_empty();
         if has_neighbours && !self.commands.contains_key(&name) {
             let message = format!(
-                "node {node} applied {name:?} at log index {index}, but no client has sent it to this group"
+                "node {node} applied {name} at log index {index}, but no client has sent it to this group"
             );
             self.report(Invariant::OwnRecords, vec![node], message);
         }
@@ -69,7 +69,9 @@ impl Checker {
             return;
         };
         if *first != directory {
-            let message = format!("node {node} has {directory:?}, but another replica had {first:?}");
+            let message = format!(
+                "node {node} has another directory than an earlier replica.\nnode {node}: {directory:?}\nearlier: {first:?}"
+            );
             if state.diverged.insert(node) {
                 state.report(Invariant::EqualStates, vec![node], message);
             }

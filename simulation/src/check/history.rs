@@ -25,10 +25,12 @@ impl Checker {
         if !first.is_some_and(|first| first.is_same(applied)) && state.diverged.insert(node) {
             let first = state.records.get(&applied.stamp.index).map(|first| state.describe(first));
             let message = format!(
-                "a replay on node {node} applied {}, but the replicas applied {first:?}",
-                state.describe(applied)
+                "a replay on node {node} differs from the replicas at log index {}.\nthe replay applied {}\nthe replicas applied {}",
+                applied.stamp.index,
+                state.describe(applied),
+                first.as_deref().unwrap_or("nothing")
             );
-            state.report(Invariant::EqualStates, vec![node], message);
+            state.report_odd_state(node, applied.stamp.index, message);
         }
     }
 
@@ -63,7 +65,7 @@ impl Checker {
                 events: stamp.events().collect(),
             });
         state.require(expected.as_ref() == Some(received), Invariant::History, || {
-            format!("subscriber {subscriber} got {received:?}, but the replicas came to {expected:?}")
+            format!("subscriber {subscriber} got a wrong output for log index {next}.\ngot: {received:?}\nexpected: {expected:?}")
         });
     }
 
@@ -71,7 +73,11 @@ impl Checker {
     pub(crate) fn on_divergence(&self, found: &Divergence) {
         let mut state = self.state();
         if !state.is_broken(None) {
-            state.report(Invariant::NoFalseAlarm, vec![found.node], format!("the audit has found {found:?}"));
+            state.report(
+                Invariant::NoFalseAlarm,
+                vec![found.node],
+                format!("the audit reports a difference between equal replicas.\n{found:?}"),
+            );
         }
     }
 }

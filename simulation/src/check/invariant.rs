@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::layout::wrap;
+
 /// An invariant that every run checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -156,7 +158,7 @@ impl fmt::Display for Invariant {
 pub struct Violation {
     /// The invariant.
     pub invariant: Invariant,
-    /// Describes the violation, with the values that the checker found.
+    /// One sentence that says what is wrong. Further lines may show the values that the checker found, and a remedy.
     #[serde(rename = "sentence")]
     pub message: String,
     /// Time when the violation was found, in nanoseconds since the start of the run.
@@ -166,6 +168,6 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Violation { invariant, message, at_nanos } = self;
-        write!(f, "[{invariant}] at {:.3} s: {message}", *at_nanos as f64 / 1e9)
+        write!(f, "[{invariant}] at {:.3} s: {}", *at_nanos as f64 / 1e9, wrap(message))
     }
 }

@@ -63,7 +63,10 @@ impl Checker {
             let version = status.version;
             let lost = version < Some(done.version) || (version == Some(done.version) && !done.holds(status));
             state.require(!lost, Invariant::Members, || {
-                format!("{done:?} was reported as done, but the members at the end are {status:?}")
+                format!(
+                    "a change of the members was reported as done, but does not hold at the end.\n\
+                     change: {done:?}\nmembers: {status:?}"
+                )
             });
         }
     }

@@ -16,6 +16,8 @@ mod versions;
 mod final_state;
 pub(crate) mod logs;
 mod replay;
+mod diagnosis;
+pub(crate) mod layout;
 mod log_time;
 mod groups;
 mod history;
@@ -43,6 +45,7 @@ use crate::trace::{Event, EventKind, Transition};
 
 pub(crate) use commands::Result as ProposeResult;
 pub use commands::{ProposeMode, Session, Wait};
+pub(crate) use diagnosis::diagnose;
 pub(crate) use feeds::{Destination, Promise};
 pub(crate) use history::ReceivedOutput;
 pub use invariant::{Invariant, Violation};
@@ -154,6 +157,8 @@ struct State {
     /// Start of the run, measured in true time. The clocks of nodes may drift, so they cannot measure this time.
     start: Option<Duration>,
     trace: DefaultHasher,
+    /// The time of the last event in `trace`.
+    last_event_nanos: u64,
     /// All events, if the run keeps them.
     events: Option<Vec<Event>>,
     formatters: Formatters,
@@ -167,6 +172,7 @@ struct State {
     log_indexes: BTreeMap<ProposalId, u64>,
     /// Nodes whose state was different from the state of the first replica at the same log index.
     diverged: BTreeSet<u64>,
+    odd_state: Option<diagnosis::OddState>,
     /// The last log index that each node has applied in each of its runs. The key has the node's id and the number of the run.
     last_applied: BTreeMap<(u64, u64), u64>,
     /// The leader of each term.
@@ -181,6 +187,8 @@ struct State {
     /// The highest log index that any client or subscriber has seen.
     highest_observed: u64,
     answers: Vec<reads::ReadResult>,
+    /// The first read whose answer differs from that of the replay.
+    wrong_read: Option<reads::ReadResult>,
     /// The contexts of all queries that replicas have answered.
     query_contexts: Vec<Context>,
     versions: versions::KnownVersions,
@@ -228,6 +236,7 @@ impl State {
         let at_nanos = self.now_nanos();
         (at_nanos, &kind).hash(&mut self.trace);
         self.stats.events += 1;
+        self.last_event_nanos = at_nanos;
         if self.events.is_some() {
             let detail = detail(self);
             self.events.get_or_insert_default().push(Event { at_nanos, kind, detail });
@@ -256,6 +265,17 @@ impl State {
         }
     }
 
+    /// Reports a violation when the simulated clock no longer exists. So the violation gets the time of the last event.
+    fn report_after_run(&mut self, invariant: Invariant, message: String) {
+        let at_nanos = self.last_event_nanos;
+        self.stats.violations.push(Violation { invariant, message: message.clone(), at_nanos });
+        if let Some(events) = &mut self.events {
+            let at_nanos = events.last().map_or(at_nanos, |event| event.at_nanos);
+            let kind = EventKind::Violation { invariant: invariant.name().into(), nodes: Vec::new() };
+            events.push(Event { at_nanos, kind, detail: message });
+        }
+    }
+
     fn is_broken(&self, invariant: Option<Invariant>) -> bool {
         let mut violations = self.stats.violations.iter().map(|violation| violation.invariant);
         violations.any(|found| invariant.is_none_or(|invariant| found == invariant))
@@ -281,6 +301,7 @@ impl Checker {
             stats: Stats::default(),
             start: None,
             trace: DefaultHasher::new(),
+            last_event_nanos: 0,
             events: (keep == Retention::Events).then(Vec::new),
             formatters,
             initial_digest,
@@ -288,6 +309,7 @@ impl Checker {
             first_replicas: BTreeMap::new(),
             log_indexes: BTreeMap::new(),
             diverged: BTreeSet::new(),
+            odd_state: None,
             last_applied: BTreeMap::new(),
             leaders: BTreeMap::new(),
             commands: BTreeMap::new(),
@@ -296,6 +318,7 @@ impl Checker {
             operations: 0,
             highest_observed: 0,
             answers: Vec::new(),
+            wrong_read: None,
             query_contexts: Vec::new(),
             versions: versions::KnownVersions::default(),
             done: Vec::new(),
@@ -401,17 +424,9 @@ impl Checker {
         }
     }
 
-    /// Records that the run panicked. After a panic, the simulated clock stands still. So the violation gets the time of the last event.
+    /// Records that the run panicked.
     pub(crate) fn on_panic(&self, text: String) {
-        let mut state = self.state();
-        let at_nanos =
-            state.events.as_ref().and_then(|events| events.last()).map_or(0, |event| event.at_nanos);
-        let (invariant, message) = (Invariant::NoPanic, format!("the run panicked: {text}"));
-        state.stats.violations.push(Violation { invariant, message: message.clone(), at_nanos });
-        let kind = EventKind::Violation { invariant: invariant.name().into(), nodes: Vec::new() };
-        if let Some(events) = &mut state.events {
-            events.push(Event { at_nanos, kind, detail: message });
-        }
+        self.state().report_after_run(Invariant::NoPanic, format!("the run panicked: {text}"));
     }
 
     /// The time since the start of the run.

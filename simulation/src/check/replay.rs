@@ -2,13 +2,14 @@
 //! contains the order of the commands. So this check of linearizability takes only linear time.
 
 use bytes::Bytes;
-use lovebird_core::format::codec::{Bincode, Codec};
+use lovebird_core::service::context::Context;
+use lovebird_core::service::encoding::Values;
 use lovebird_core::service::state_machine::StateMachine;
 
 use super::reads::ReadResult;
 use super::{Checker, Invariant};
-use crate::service::{ApplyResult, TaggedCommand, encode};
-use crate::workload::{CommandOf, QueryOf, Workload};
+use crate::service::{ApplyResult, decode_command, encode};
+use crate::workload::{QueryOf, Workload};
 
 /// Maximum number of reported differences. After the first difference, most later states also differ.
 const REPORTED_MAX: usize = 3;
@@ -44,6 +45,26 @@ pub(crate) fn final_state<W: Workload>(checker: &Checker) -> W::Machine {
     replay.machine
 }
 
+/// Applies a record to another state machine. Returns the encoded reply, or `None` if the command cannot be decoded.
+pub(super) fn apply_again<W: Workload>(
+    machine: &mut W::Machine,
+    context: &Context,
+    record: &ApplyResult,
+) -> Option<Bytes> {
+    if record.name.is_none() {
+        machine.wake(context);
+        return Some(Bytes::new());
+    }
+    let command = decode_command::<W::Machine>(&record.command)?;
+    Some(encode::<W::Machine>(&machine.apply(context, command.content)))
+}
+
+/// Repeats a read on another state machine. Returns the encoded answer, or `None` if the query cannot be decoded.
+pub(super) fn ask_again<W: Workload>(machine: &W::Machine, read: &ReadResult) -> Option<Bytes> {
+    let query = Values::<W::Machine>::decode::<QueryOf<W>>(&read.request.query).ok()?;
+    Some(encode::<W::Machine>(&machine.query(&read.context, query)))
+}
+
 struct Replay<'a, W: Workload> {
     machine: W::Machine,
     checker: &'a Checker,
@@ -58,12 +79,7 @@ impl<W: Workload> Replay<'_, W> {
 
     fn apply(&mut self, record: &ApplyResult) {
         let index = record.stamp.index;
-        let reply = if record.name.is_none() {
-            self.machine.wake(&record.context);
-            Bytes::new()
-        } else if let Ok(command) = Bincode::decode::<TaggedCommand<CommandOf<W>>>(&record.command) {
-            encode(&self.machine.apply(&record.context, command.content))
-        } else {
+        let Some(reply) = apply_again::<W>(&mut self.machine, &record.context, record) else {
             let message = format!("the command at log index {index} cannot be decoded");
             return self.report(Invariant::LogsMatch, message);
         };
@@ -73,8 +89,8 @@ impl<W: Workload> Replay<'_, W> {
             self.report(
                 Invariant::EqualStates,
                 format!(
-                    "the replay of log index {index} gives another reply or state: {digest:016x}. The replicas applied \
-                     {known}. The state machine is not deterministic, or it keeps data outside its state"
+                    "the replay of log index {index} gives another reply or state than the replicas had.\nThey applied {known}\n\
+                     The state machine is not deterministic, or it keeps data outside its state."
                 ),
             );
         }
@@ -82,17 +98,18 @@ impl<W: Workload> Replay<'_, W> {
 
     fn answers(&mut self, index: u64, answers: &mut std::iter::Peekable<std::vec::IntoIter<ReadResult>>) {
         while let Some(read) = answers.next_if(|read| read.index <= index) {
-            let Ok(query) = Bincode::decode::<QueryOf<W>>(&read.request.query) else { continue };
-            let text = format!("{query:?}");
-            let answer = encode(&self.machine.query(&read.context, query));
+            let Some(answer) = ask_again::<W>(&self.machine, &read) else { continue };
             if answer != read.answer {
+                self.checker.state().wrong_read.get_or_insert_with(|| read.clone());
+                let text = (self.checker.state().formatters.query)(&read.request.query);
                 let (received, expected) =
                     (self.checker.show_answer(&read.answer), self.checker.show_answer(&answer));
                 let ReadResult { request, index, .. } = read;
                 self.report(
                     Invariant::Linearizable,
                     format!(
-                        "client {} asked {text} ({}) and got {received} from log index {index}, but the replay gives {expected}",
+                        "client {} got a wrong answer to a read ({}) at log index {index}.\n\
+                         query: {text}\ngot: {received}\nexpected: {expected}",
                         request.client, request.kind
                     ),
                 );

@@ -1,6 +1,7 @@
 //! Checks the commands that replicas apply, the requests that primaries execute, the snapshots that replicas restore, and the leader of
 //! each term.
 
+use super::layout::abridge;
 use super::{Checker, Invariant, State};
 use crate::service::{ApplyResult, PreState, ProposalId, Replica};
 use crate::trace::EventKind;
@@ -18,28 +19,28 @@ impl State {
         // reported.
         if !first.is_same(&applied) && !self.diverged.contains(&node) {
             let message = format!(
-                "the replicas diverge at log index {index}: node {node} applied {}; earlier node {} applied {}",
+                "the replicas diverge at log index {index}.\nnode {node} applied {}\nearlier, node {} applied {}",
                 self.describe(&applied),
                 self.first_replicas.get(&index).copied().unwrap_or_default(),
                 self.describe(first)
             );
             self.diverged.insert(node);
-            self.report(Invariant::EqualStates, vec![node], message);
+            self.report_odd_state(node, index, message);
         }
         false
     }
 
     pub(super) fn describe(&self, applied: &ApplyResult) -> String {
         let ApplyResult { name, stamp, command, reply, digest, timer_before, timer_after, .. } = applied;
-        let reply =
-            name.map_or(String::new(), |_| format!("replied {} and ", (self.formatters.reply)(reply)));
+        let reply = name
+            .map_or(String::new(), |_| format!("replied {} and ", abridge(&(self.formatters.reply)(reply))));
         let timers = match timer_before.or(*timer_after) {
             Some(_) => format!(" (next wake before: {timer_before:?}, after: {timer_after:?})"),
             None => String::new(),
         };
         format!(
             "{} at {stamp}, which {reply}left the state {digest:016x}{timers}",
-            (self.formatters.command)(command)
+            abridge(&(self.formatters.command)(command))
         )
     }
 
@@ -65,7 +66,7 @@ impl State {
             self.report(
                 Invariant::Once,
                 vec![node],
-                format!("{name:?} is in the log twice, at {before} and at {}", stamp.index),
+                format!("{name} is in the log twice, at {before} and at {}", stamp.index),
             );
         }
         self.records.insert(stamp.index, applied);
@@ -85,7 +86,9 @@ impl State {
                 (Some(first), None) => format!("the initial state is {first:016x}"),
                 (Some(first), Some(node)) => format!("node {node} had {first:016x}"),
             };
-            let message = format!("{owner} has the state {digest:016x} at log index {index}; {applied}");
+            let message = format!(
+                "{owner} has a wrong state at log index {index}.\nIts digest is {digest:016x}, but {applied}"
+            );
             self.report(Invariant::EqualStates, Vec::new(), message);
         }
     }
@@ -138,7 +141,7 @@ impl Checker {
     /// `holds` is `false`, reports a violation.
     pub(crate) fn check_model(&self, node: u64, holds: bool, name: ProposalId) {
         self.state().require(holds, Invariant::LogsMatch, || {
-            format!("node {node} got {name:?} in the form of the other model")
+            format!("node {node} got {name} in the form of the other model")
         });
     }
 
@@ -146,7 +149,10 @@ impl Checker {
     /// `pre_state`. The replica applies the resulting command to `found`. `pre_state` and `found` must be equal.
     pub(crate) fn check_fence(&self, node: u64, name: ProposalId, pre_state: PreState, found: PreState) {
         self.state().require(pre_state == found, Invariant::Fence, || {
-            format!("{name:?} was executed on {pre_state}, but node {node} applies it to {found}")
+            format!(
+                "node {node} applies {name} to another state or context than the primary had.\n\
+                 primary: {pre_state}\nnode {node}: {found}"
+            )
         });
     }
 
@@ -164,11 +170,11 @@ impl Checker {
         state.check_state(&format!("the snapshot that node {node} restored"), index, captured);
         if captured != digest {
             let message = format!(
-                "node {node} restored the snapshot of log index {index}, and its state is {digest:016x}, not \
-                 {captured:016x}. Either the snapshot misses a part of the state, or the restore keeps some old state, or \
-                 the digest depends on the order of a hash table"
+                "node {node} restored the snapshot of log index {index}, and got another state than the captured one.\n\
+                 Either the snapshot misses a part of the state, or `restore` keeps some old state, or the digest depends on the order of \
+                 a hash table."
             );
-            state.report(Invariant::EqualStates, vec![node], message);
+            state.report_odd_state(node, index, message);
         }
     }
 

@@ -34,7 +34,8 @@ impl Checker {
         if !same {
             let applied = state.records.get(&index).map(|applied| state.describe(applied));
             let message = format!(
-                "subscriber {subscriber} got {} of term {term} and time {time} at log index {index}, but the replicas applied {applied:?}",
+                "subscriber {subscriber} got a wrong record at log index {index}.\n\
+                 got: {} of term {term} and time {time}\napplied: {applied:?}",
                 (state.formatters.command)(command)
             );
             state.report(Invariant::Subscription, Vec::new(), message);

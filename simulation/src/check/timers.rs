@@ -15,7 +15,7 @@ impl State {
             (Some(name), Some(timer)) if !self.may_overtake(applied, timer) => {
                 let late_ms = (stamp.time - timer) / 1_000_000;
                 format!(
-                    "{name:?} at {stamp} overtakes a timer that the leader knew, and that was due for {late_ms} ms"
+                    "{name} at {stamp} overtakes a timer that the leader knew, and that was due for {late_ms} ms"
                 )
             }
             _ => return,

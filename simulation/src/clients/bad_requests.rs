@@ -3,7 +3,7 @@
 use lovebird_core::ports::transport::Read;
 use lovebird_core::service::{Model, Service};
 
-use super::{Caller, propose};
+use super::Caller;
 use crate::check::{Invariant, ProposeMode};
 use crate::plan::BadRequest;
 use crate::service::{Answer, ProposalKind, Query, Subject};
@@ -32,8 +32,7 @@ impl<S: Subject> Caller<S> {
         proposal.mark = mark;
         let shared = &self.shared;
         let client = shared.client.without_session();
-        let index =
-            propose::<S>(&client, &shared.checker, proposal, ProposeMode::NoSession, shared.timeout).await;
+        let index = shared.propose(&client, proposal, ProposeMode::NoSession).await;
         if let (ProposalKind::Panics | ProposalKind::Unreadable, Some(index)) = (mark, index) {
             let message = format!("an invalid command was acknowledged with log index {index}");
             shared.checker.violation(Invariant::RefusedIsGone, message);

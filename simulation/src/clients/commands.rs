@@ -7,16 +7,17 @@ use futures_util::future::{join, join_all};
 use lovebird_core::client::{Client, Committed, Key};
 use lovebird_core::error::{Cause, ProposeError};
 use lovebird_core::ports::runtime::{self, Instant};
-use serde::Serialize;
 
 use super::{Caller, ProposalOf, Shared, wait};
 use crate::check::{Checker, ProposeMode};
+use crate::lock;
 use crate::service::{Subject, encode};
+use crate::workload::ReplyOf;
 
 /// Maximum number of attempts for the same command.
 const TRIES: u32 = 5;
 
-/// Reports a command to the checker, proposes it, and then reports the result. Returns the log index of the command if it is known. The
+/// Reports a command to the checker, proposes it, and then reports the result. Returns its log index and reply if they are known. The
 /// checker must see the commands in the order in which they are sent. So there is no `await` between the first report and the proposal.
 pub(crate) async fn propose<S: Subject>(
     client: &Client<S::Service>,
@@ -24,24 +25,38 @@ pub(crate) async fn propose<S: Subject>(
     proposal: ProposalOf<S>,
     mode: ProposeMode,
     timeout: Duration,
-) -> Option<u64> {
+) -> Option<Committed<ReplyOf<S::Load>>> {
     let name = proposal.name;
     checker.on_send(name, mode, || format!("{:?}", proposal.content));
     let start = Instant::now();
     let result = client.propose(proposal).await;
-    checker.on_result(name, wait(start, timeout), &encode_result(&result));
-    result.ok().map(|committed| committed.index)
+    checker.on_result(name, wait(start, timeout), &encode_result::<S>(&result));
+    result.ok()
 }
 
 /// Converts a result to the type that the checker uses.
-fn encode_result<R: Serialize>(result: &Result<Committed<R>, ProposeError>) -> crate::check::ProposeResult {
+fn encode_result<S: Subject>(
+    result: &Result<Committed<ReplyOf<S::Load>>, ProposeError>,
+) -> crate::check::ProposeResult {
     match result {
-        Ok(committed) => Ok((committed.index, encode(&committed.reply))),
+        Ok(committed) => Ok((committed.index, encode::<S::Service>(&committed.reply))),
         Err(error) => Err(error.clone()),
     }
 }
 
 impl<S: Subject> Shared<S> {
+    /// Like [`propose`], but keeps the reply for the workload, and returns only the log index.
+    pub(super) async fn propose(
+        &self,
+        client: &Client<S::Service>,
+        proposal: ProposalOf<S>,
+        mode: ProposeMode,
+    ) -> Option<u64> {
+        let committed = propose::<S>(client, &self.checker, proposal.clone(), mode, self.timeout).await?;
+        lock(&self.earlier).add(proposal, committed.reply);
+        Some(committed.index)
+    }
+
     /// Proposes a command with a key. Makes only one attempt.
     async fn propose_as(
         &self,
@@ -50,15 +65,15 @@ impl<S: Subject> Shared<S> {
         proposal: ProposalOf<S>,
     ) -> Result<(), ProposeError> {
         let (name, start) = (proposal.name, Instant::now());
-        let result = client.propose_as(key, proposal).await;
-        self.checker.on_result(name, wait(start, self.timeout), &encode_result(&result));
-        result.map(|_| ())
+        let result = client.propose_as(key, proposal.clone()).await;
+        self.checker.on_result(name, wait(start, self.timeout), &encode_result::<S>(&result));
+        result.map(|committed| lock(&self.earlier).add(proposal, committed.reply))
     }
 
     /// Repeats a command until its outcome is known, at most `TRIES` times.
     async fn retry(&self, client: &Client<S::Service>, mode: ProposeMode, proposal: ProposalOf<S>) {
         let (name, text) = (proposal.name, format!("{:?}", proposal.content));
-        let mut attempt = match client.attempt(proposal) {
+        let mut attempt = match client.attempt(proposal.clone()) {
             Ok(attempt) => attempt,
             Err(error) => panic!("{text} cannot be proposed: {error}"),
         };
@@ -66,7 +81,7 @@ impl<S: Subject> Shared<S> {
         let mut start = Instant::now();
         for tries_left in (0..TRIES).rev() {
             let result = attempt.outcome().await;
-            self.checker.on_result(name, wait(start, self.timeout), &encode_result(&result));
+            self.checker.on_result(name, wait(start, self.timeout), &encode_result::<S>(&result));
             match result {
                 Err(ProposeError::NotCommitted { .. }) if tries_left > 0 => {
                     self.checker.on_send(name, mode, || format!("{text} again"));
@@ -75,7 +90,8 @@ impl<S: Subject> Shared<S> {
                 // The leader has refused a retry, but an earlier copy may still take effect. The attempt has nothing more to wait for.
                 Err(ProposeError::Unknown { cause: Cause::Refused, .. }) => return,
                 Err(ProposeError::Unknown { .. }) => {}
-                _ => return,
+                Ok(committed) => return lock(&self.earlier).add(proposal, committed.reply),
+                Err(_) => return,
             }
         }
     }
@@ -88,7 +104,7 @@ impl<S: Subject> Caller<S> {
         let shared = &self.shared;
         let client = if monotonic { &shared.monotonic } else { &shared.client };
         let mode = ProposeMode::Session(shared.session);
-        let index = propose::<S>(client, &shared.checker, proposal, mode, shared.timeout).await;
+        let index = shared.propose(client, proposal, mode).await;
         if let (true, Some(index)) = (monotonic, index) {
             shared.observe_index(index);
         }
@@ -109,7 +125,7 @@ impl<S: Subject> Caller<S> {
         let name = proposal.name;
         let shared = &self.shared;
         let mode = ProposeMode::Session(shared.session);
-        let proposed = propose::<S>(&shared.client, &shared.checker, proposal, mode, shared.timeout);
+        let proposed = shared.propose(&shared.client, proposal, mode);
         if runtime::timeout(after, proposed).await.is_err() {
             shared.checker.on_cancel(name);
         }
@@ -120,7 +136,7 @@ impl<S: Subject> Caller<S> {
         let proposal = self.next();
         let shared = &self.shared;
         let client = shared.client.without_session();
-        propose::<S>(&client, &shared.checker, proposal, ProposeMode::NoSession, shared.timeout).await;
+        shared.propose(&client, proposal, ProposeMode::NoSession).await;
     }
 
     /// Proposes a command with a key. Sends the command through one of the client's two handles, or through both at the same time.
@@ -156,8 +172,7 @@ impl<S: Subject> Caller<S> {
         let shared = &self.shared;
         let (client, session) = (shared.handles.handle(first), shared.checker.new_session(shared.may_expire));
         for proposal in proposals {
-            propose::<S>(&client, &shared.checker, proposal, ProposeMode::Session(session), shared.timeout)
-                .await;
+            shared.propose(&client, proposal, ProposeMode::Session(session)).await;
         }
     }
 
@@ -166,9 +181,7 @@ impl<S: Subject> Caller<S> {
         let proposals: Vec<_> = (0..commands).map(|_| self.next()).collect();
         let shared = &self.shared;
         let mode = ProposeMode::Session(shared.session);
-        let proposed = proposals
-            .into_iter()
-            .map(|proposal| propose::<S>(&shared.client, &shared.checker, proposal, mode, shared.timeout));
+        let proposed = proposals.into_iter().map(|proposal| shared.propose(&shared.client, proposal, mode));
         join_all(proposed).await;
     }
 }

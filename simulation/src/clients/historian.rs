@@ -81,8 +81,8 @@ impl<S: Subject> Historian<S> {
                 index: output.index,
                 term: output.term,
                 time: nanos(output.time),
-                command: output.command.as_ref().map_or_else(Bytes::new, encode),
-                reply: output.reply.as_ref().map_or_else(Bytes::new, encode),
+                command: output.command.as_ref().map_or_else(Bytes::new, encode::<S::Service>),
+                reply: output.reply.as_ref().map_or_else(Bytes::new, encode::<S::Service>),
                 events: output.events,
             };
             self.checker.on_output(self.id, next, &received);

@@ -2,13 +2,14 @@
 //! checker.
 
 mod commands;
+mod earlier;
 mod bad_requests;
 mod reads;
 mod subscribers;
 mod historian;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lovebird_core::client::{Client, ClientOptions, GroupClient};
@@ -21,9 +22,11 @@ use madsim::task::JoinHandle;
 
 use crate::check::{Checker, Invariant, Session, Wait};
 use crate::cluster::{address, groups};
+use crate::lock;
 use crate::plan::{Client as ClientPlan, Op, OpKind, Plan, Rng};
 use crate::service::{ProposalId, ProposalKind, Subject, TaggedCommand};
 use crate::workload::Workload;
+use earlier::Earlier;
 
 pub(crate) use commands::propose;
 pub(crate) use subscribers::Subscribers;
@@ -59,6 +62,7 @@ struct Shared<S: Subject> {
     other: Client<S::Service>,
     other_session: Session,
     checker: Checker,
+    earlier: Mutex<Earlier<S::Load>>,
     numbers: AtomicU64,
     keys: AtomicU64,
     keys_may_expire: bool,
@@ -158,6 +162,7 @@ impl<S: Subject> Shared<S> {
             other,
             other_session: checker.new_session(may_expire),
             checker,
+            earlier: Mutex::new(Earlier::new(id)),
             numbers: AtomicU64::new(0),
             keys: AtomicU64::new(1),
             keys_may_expire: plan.has_clock_jump(),
@@ -234,7 +239,7 @@ impl<S: Subject> Caller<S> {
     fn next(&mut self) -> ProposalOf<S> {
         let number = self.shared.numbers.fetch_add(1, Ordering::Relaxed);
         let client = self.shared.id;
-        let content = S::Load::next(client, &mut self.rng);
+        let content = lock(&self.shared.earlier).next(&mut self.rng);
         TaggedCommand {
             mark: ProposalKind::Plain,
             name: ProposalId { client, number },

@@ -10,9 +10,10 @@ use lovebird_core::ports::transport::Read;
 
 use super::{Caller, Shared};
 use crate::check::{Invariant, ReadRequest};
+use crate::lock;
 use crate::plan::ReadKind;
 use crate::service::{Answer, Query, Subject, encode};
-use crate::workload::{QueryOf, Workload};
+use crate::workload::QueryOf;
 
 impl<S: Subject> Shared<S> {
     /// Sends a query. Returns the log index of the answer.
@@ -27,7 +28,13 @@ impl<S: Subject> Shared<S> {
         match client.query(Query::User(query), read).await {
             Ok(answered) => match answered.answer {
                 Answer::User(answer, context) => {
-                    self.checker.on_answer(number, request, answered.index, encode(&answer), context);
+                    self.checker.on_answer(
+                        number,
+                        request,
+                        answered.index,
+                        encode::<S::Service>(&answer),
+                        context,
+                    );
                     return Some(answered.index);
                 }
                 Answer::Digest(..) | Answer::Large(_) => {
@@ -45,14 +52,19 @@ impl<S: Subject> Caller<S> {
     /// Sends several reads to one node, a millisecond apart. So a read may arrive while the node still asks the leader about an earlier
     /// read.
     pub(super) async fn read_burst(&mut self, reads: u64) {
-        let queries: Vec<_> = (0..reads).map(|_| S::Load::query(self.shared.id, &mut self.rng)).collect();
+        let queries: Vec<_> = (0..reads).map(|_| lock(&self.shared.earlier).query(&mut self.rng)).collect();
         let shared = &self.shared;
         let calls = (0..).zip(queries).map(|(position, query)| async move {
             runtime::sleep(Duration::from_millis(position)).await;
             let (kind, index_min) = (ReadKind::Linearizable.kind(), shared.checker.highest_observed());
             let invariant = Invariant::Linearizable;
-            let request =
-                ReadRequest { kind, client: shared.id, query: encode(&query), index_min, invariant };
+            let request = ReadRequest {
+                kind,
+                client: shared.id,
+                query: encode::<S::Service>(&query),
+                index_min,
+                invariant,
+            };
             shared.query(&shared.other, Read::Linearizable, request, query).await;
         });
         join_all(calls).await;
@@ -81,11 +93,11 @@ impl<S: Subject> Caller<S> {
             }
             _ => Invariant::ReadsNeverGoBack,
         };
-        let query = S::Load::query(shared.id, &mut self.rng);
+        let query = lock(&shared.earlier).query(&mut self.rng);
         let request = ReadRequest {
             kind: read_kind.kind(),
             client: shared.id,
-            query: encode(&query),
+            query: encode::<S::Service>(&query),
             index_min,
             invariant,
         };

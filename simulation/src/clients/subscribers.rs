@@ -165,9 +165,12 @@ impl<S: Subject> Subscriber<S> {
             left = left.saturating_sub(1);
             let Ok(event) = runtime::timeout(RECORD_TIMEOUT, subscription.next()).await else { continue };
             match event {
-                Ok(Event::Record(logged)) => {
-                    self.receive(logged.index, logged.term, logged.time, encode(&logged.command))
-                }
+                Ok(Event::Record(logged)) => self.receive(
+                    logged.index,
+                    logged.term,
+                    logged.time,
+                    encode::<S::Service>(&logged.command),
+                ),
                 Ok(Event::Wake { index, term, time }) => self.receive(index, term, time, Bytes::new()),
                 Ok(Event::State { index, version, snapshot }) => {
                     self.checker.check_snapshot_version(

@@ -185,7 +185,7 @@ impl<S: Subject> Cluster<S> {
         for (id, replica) in self.replicas() {
             let statuses = replica.node.groups_report().replicas;
             if let Some(awake) = statuses.iter().find(|status| status.activity != ReplicaActivity::Asleep) {
-                return Err((awake.group, format!("the replica on node {id} does not sleep: {awake:?}")));
+                return Err((awake.group, format!("the replica on node {id} does not sleep.\n{awake:?}")));
             }
         }
         Ok(())
@@ -226,7 +226,7 @@ impl<S: Subject> Cluster<S> {
                 || placement.voters.len() != wanted
                 || !placement.voters.iter().all(may_vote)
             {
-                return Err((group, format!("the placement is not final: {placement:?}")));
+                return Err((group, format!("the placement is not final.\n{placement:?}")));
             }
             self.has_members(group, placement).map_err(|text| (group, text))?;
         }

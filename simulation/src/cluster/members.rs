@@ -53,7 +53,7 @@ impl<S: Subject> Cluster<S> {
     pub(crate) fn stable_members(&self) -> Result<Vec<u64>, String> {
         let status = self.leader_status().ok_or("no node leads")?;
         if status.is_joint() {
-            return Err(format!("a change of the members is half done: {:?}", status.members));
+            return Err(format!("a change of the members is half done.\n{:?}", status.members));
         }
         for Member { id, incarnation, .. } in &status.members {
             let disk_incarnation =

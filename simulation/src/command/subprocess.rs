@@ -147,7 +147,7 @@ pub(crate) fn run_in_subprocess(plan: &Plan, run_options: &RunOptions) -> Result
         return Ok(serde_json::from_slice(&output.stdout)?);
     }
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    let message = format!("the process ended with {} and wrote {text:?}", output.status);
+    let message = format!("the process ended with {}.\n{text}", output.status);
     let outcome = failure_outcome(plan, Invariant::NoPanic, message);
     Ok(Report { outcome, took: Duration::ZERO, points: Vec::new() })
 }

@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lovebird_core::format::codec::{Bincode, Codec};
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::node::groups::GroupDefinition;
 use lovebird_core::service::Service;
@@ -19,7 +18,7 @@ use lovebird_feeds::{FIRST, Feed, runner};
 use crate::check::Checker;
 use crate::cluster::groups::NAME;
 use crate::plan::Plan;
-use crate::service::{self, IndexedSnapshot, Subject, TaggedCommand, encode};
+use crate::service::{self, IndexedSnapshot, Subject, decode_command, encode};
 use crate::workload::Workload;
 pub use outside::Outside;
 use standard::Standard;
@@ -53,7 +52,8 @@ impl<M: StateMachine> Feeds<M> {
         self.setup.source
     }
 
-    /// The unreliable world outside the nodes. Put your sinks there.
+    /// The unreliable world outside the nodes. Put your sinks there. They must keep their data in memory, and use no sockets or tokio
+    /// timers.
     pub fn outside(&self) -> Outside {
         self.setup.outside.clone()
     }
@@ -136,7 +136,5 @@ pub(crate) fn declare<S: Subject>(
 
 /// Takes the tag off an encoded command. A wake has no bytes.
 fn user_command<M: StateMachine>(tagged: &Bytes) -> Bytes {
-    Bincode::decode::<TaggedCommand<M::Command>>(tagged)
-        .map(|command| encode(&command.content))
-        .unwrap_or_default()
+    decode_command::<M>(tagged).map(|command| encode::<M>(&command.content)).unwrap_or_default()
 }

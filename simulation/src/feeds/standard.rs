@@ -58,7 +58,7 @@ impl Standard {
         let feeds = [
             events.clone().exactly_once("sink", outside.sink(store(sink))),
             commands.clone().at_least_once("function", move |id, command| {
-                let (function, command) = (function.clone(), encode(&command));
+                let (function, command) = (function.clone(), encode::<S::Service>(&command));
                 outside.call(async move {
                     function.on_item(id, command);
                     Ok(())
@@ -112,7 +112,7 @@ fn add_all(setup: &mut Setup, feeds: [Feed; 3], seed: u64) -> runner::Plan {
 fn store(destination: Destination) -> InMemory<(), u64> {
     InMemory::new(move |_: &mut (), id, item: u64| match id.term() {
         0 => destination.on_state(id, item),
-        _ => destination.on_item(id, encode(&item)),
+        _ => destination.on_item(id, item.to_string().into()),
     })
 }
 

@@ -119,7 +119,7 @@ impl Watch {
                 feeds.iter().filter(|feed| feed.kind != Kind::View && Some(&*feed.name) != self.doomed)
             {
                 if let Some(lost) = feed.groups.iter().find(|group| group.is_lost) {
-                    let message = format!("node {node} says that the feed {} is lost: {lost:?}", feed.name);
+                    let message = format!("node {node} says that the feed {} is lost.\n{lost:?}", feed.name);
                     self.checker.violation(Invariant::Subscription, message);
                 }
                 // Orders may fail.
@@ -175,7 +175,7 @@ impl Watch {
                     all.push(feed);
                     continue;
                 }
-                return Err(format!("node {node} shows a feed that is behind: {feed:?}"));
+                return Err(format!("node {node} shows a feed that is behind.\n{feed:?}"));
             }
         }
         Ok(all)

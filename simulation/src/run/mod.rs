@@ -16,7 +16,7 @@ use lovebird_core::format::directory::DIRECTORY_GROUP;
 use lovebird_core::planted::{self, Bug};
 use lovebird_core::ports::runtime::{self, Instant, Simulation};
 
-use crate::check::{Checker, Invariant, Retention};
+use crate::check::{Checker, Invariant, Retention, diagnose};
 use crate::clients::{Clients, Subscribers};
 use crate::cluster::Cluster;
 use crate::plan::{Fault, Groups, Plan, UnsyncedData};
@@ -118,13 +118,12 @@ impl Run {
         let simulated = match simulated {
             Ok(Ok(simulated)) => simulated,
             Ok(Err(panic)) => {
-                let text = panic.downcast_ref::<String>().cloned();
-                let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-                checker.on_panic(text.unwrap_or_default());
+                checker.on_panic(crate::panic_text(&*panic));
                 Duration::ZERO
             }
             Err(error) => panic!("cannot start a thread for the run: {error}"),
         };
+        diagnose::<S::Load>(&checker, seed);
         let (stats, events) = (checker.stats(), checker.take_events());
         Outcome { scenario: scenario.name().to_owned(), seed, simulated, stats, events }
     }

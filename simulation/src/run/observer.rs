@@ -42,7 +42,7 @@ fn check_status(checker: &Checker, status: &Status) {
     if status.applied > status.committed || status.snapshot > status.applied {
         checker.violation(
             Invariant::AppliedInOrder,
-            format!("node {node} reports an impossible status: {status:?}"),
+            format!("node {node} reports an impossible status.\n{status:?}"),
         );
     }
 }

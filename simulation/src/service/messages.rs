@@ -18,6 +18,12 @@ pub struct ProposalId {
     pub number: u64,
 }
 
+impl fmt::Display for ProposalId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "command {} of client {}", self.number, self.client)
+    }
+}
+
 /// The context of a command as numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stamp {

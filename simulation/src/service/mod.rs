@@ -13,11 +13,12 @@ use lovebird_core::service::{OfBuild, Service};
 
 use crate::workload::{AnswerOf, CommandOf, QueryOf, ReplyOf, Workload};
 
-pub(crate) use encoding::{Formatters, encode};
+pub(crate) use encoding::{Formatters, decode_command, encode};
 pub use faults::Build;
 pub(crate) use messages::nanos;
 pub use messages::{Answer, PreState, ProposalId, ProposalKind, Query, Stamp, TaggedCommand};
 pub use snapshot::IndexedSnapshot;
+pub(crate) use snapshot::restored_copy;
 pub use wrapper::{ApplyResult, Replica, Wrapper};
 
 /// A workload in one of the two models.

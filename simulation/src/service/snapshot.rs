@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use lovebird_core::service::encoding::Values;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
 use super::{faults, panic_silently};
@@ -25,26 +26,47 @@ impl<M: StateMachine> IndexedSnapshot<M> {
     pub(crate) fn user_part(version: u32, bytes: &Bytes) -> (u32, Bytes) {
         (version.min(M::VERSION), bytes.slice(2 * size_of::<u64>() + size_of::<u32>()..))
     }
-}
 
-impl<M: StateMachine> Snapshot for IndexedSnapshot<M> {
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_header(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.index.to_le_bytes())?;
         if faults::snapshot_panics() {
             panic_silently("injected panic in a snapshot");
         }
         out.write_all(&self.digest.to_le_bytes())?;
-        out.write_all(&self.version.to_le_bytes())?;
-        self.inner.write(out)
+        out.write_all(&self.version.to_le_bytes())
     }
 
-    fn read(version: u32, input: &mut dyn Read) -> io::Result<Self> {
+    fn read_with(
+        version: u32,
+        input: &mut dyn Read,
+        read: fn(u32, &mut dyn Read) -> io::Result<M::Snapshot>,
+    ) -> io::Result<Self> {
         Ok(IndexedSnapshot {
             index: u64::from_le_bytes(read_array(input)?),
             digest: u64::from_le_bytes(read_array(input)?),
             version: u32::from_le_bytes(read_array(input)?),
-            inner: M::Snapshot::read(version.min(M::VERSION), input)?,
+            inner: read(version.min(M::VERSION), input)?,
         })
+    }
+}
+
+impl<M: StateMachine> Snapshot for IndexedSnapshot<M> {
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.write_header(out)?;
+        self.inner.write(out)
+    }
+
+    fn write_described(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.write_header(out)?;
+        self.inner.write_described(out)
+    }
+
+    fn read(version: u32, input: &mut dyn Read) -> io::Result<Self> {
+        Self::read_with(version, input, M::Snapshot::read)
+    }
+
+    fn read_described(version: u32, input: &mut dyn Read) -> io::Result<Self> {
+        Self::read_with(version, input, M::Snapshot::read_described)
     }
 }
 
@@ -58,11 +80,19 @@ fn read_array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]> {
 /// error and keeps its log. So without this check, such a mistake would break no invariant.
 pub(super) fn check_readable<W: Workload>(machine: &W::Machine, version: u32) -> io::Result<()> {
     let mut bytes = Vec::new();
-    machine.snapshot(version).write(&mut bytes)?;
+    Values::<W::Machine>::write_state(version, &machine.snapshot(version), &mut bytes)?;
     let mut rest = &bytes[..];
     W::read_snapshot(version, &mut rest)?;
     match rest.len() {
         0 => Ok(()),
         left => Err(io::Error::other(format!("{left} bytes are left over"))),
     }
+}
+
+/// Writes a snapshot of `machine`, and restores a new state machine from these bytes.
+pub(crate) fn restored_copy<W: Workload>(machine: &W::Machine, version: u32) -> io::Result<W::Machine> {
+    let (mut bytes, mut copy) = (Vec::new(), W::machine());
+    Values::<W::Machine>::write_state(version, &machine.snapshot(version), &mut bytes)?;
+    copy.restore(version, Values::<W::Machine>::read_state(version, &mut &bytes[..])?);
+    Ok(copy)
 }

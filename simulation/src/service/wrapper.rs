@@ -8,6 +8,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use lovebird_core::format::codec::Encoding;
 use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
 use lovebird_core::service::primary_backup::PrimaryBackup;
@@ -130,7 +131,9 @@ impl<W: Workload> Wrapper<W> {
         if self.purpose == Purpose::Replay {
             self.checker.on_replay(self.replica.node, &applied);
         }
-        self.purpose == Purpose::Live && self.checker.on_apply(self.replica, applied)
+        let is_first = self.purpose == Purpose::Live && self.checker.on_apply(self.replica, applied);
+        self.checker.offer_state(|| W::describe(&self.machine));
+        is_first
     }
 
     /// Runs one of the workload's own checks.
@@ -185,6 +188,8 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     const VERSION: u32 = W::Machine::VERSION + 1;
 
     const TIMERS_SINCE: u32 = W::Machine::TIMERS_SINCE;
+    const ENCODING: Encoding = W::Machine::ENCODING;
+    const ENCODING_SINCE: u32 = W::Machine::ENCODING_SINCE;
 
     fn version_needed(command: &Self::Command) -> u32 {
         match command.mark {
@@ -196,10 +201,10 @@ impl<W: Workload> StateMachine for Wrapper<W> {
     fn apply(&mut self, context: &Context, command: Self::Command) -> Self::Reply {
         let mut applied = self.begin(context);
         self.check(applied.stamp, &command);
-        (applied.name, applied.command) = (Some(command.name), encode(&command));
+        (applied.name, applied.command) = (Some(command.name), encode::<W::Machine>(&command));
         let reply = self.machine.apply(&emitting_context::<W>(context), command.content);
         let context = &applied.context.clone();
-        applied.reply = encode(&reply);
+        applied.reply = encode::<W::Machine>(&reply);
         if self.finish(applied) {
             self.check_workload(context, Some(command.name), |notes, sent, now| {
                 W::check(&CheckInput { machine: &self.machine, context, reply: &reply, sent, now }, notes)
@@ -259,6 +264,7 @@ impl<W: Workload> StateMachine for Wrapper<W> {
         (self.index, self.digest) = (snapshot.index, W::digest(&self.machine));
         if self.purpose == Purpose::Live {
             self.checker.on_restore(self.replica, snapshot.index, snapshot.digest, self.digest);
+            self.checker.offer_state(|| W::describe(&self.machine));
         }
     }
 }

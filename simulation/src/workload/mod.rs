@@ -15,12 +15,13 @@ use std::time::Duration;
 use fnv::FnvHasher;
 use lovebird_core::format::codec::Data;
 use lovebird_core::service::context::Context;
+use lovebird_core::service::encoding::Values;
 use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 
 use crate::feeds::Feeds;
-use crate::plan::Rng;
 use crate::run::Scenario;
 
+pub use crate::plan::Rng;
 pub use arithmetic::Arithmetic;
 pub use bank::Bank;
 pub use leases::Leases;
@@ -46,7 +47,7 @@ pub type SnapshotOf<W> = <<W as Workload>::Machine as StateMachine>::Snapshot;
 /// The functions of this trait have no `self`, and take all random choices from their [`Rng`]. So the seed alone decides the clients'
 /// operations.
 pub trait Workload: Send + Sync + 'static {
-    /// The state machine under test.
+    /// The state machine under test. Reports print its commands, replies, queries and answers, so these need `Debug`.
     type Machine: StateMachine<Command: Debug, Reply: Debug, Query: Debug, Answer: Debug>;
 
     /// The type of the clients' proposals. In the state machine model, this is the machine's command. In the primary-backup model, this is
@@ -69,6 +70,34 @@ pub trait Workload: Send + Sync + 'static {
     /// Creates the next query of a client.
     fn query(client: u64, rng: &mut Rng) -> QueryOf<Self>;
 
+    /// Creates the next proposal of a client from its earlier replies, for example to confirm the reservation that a hold has returned. By
+    /// default, it calls [`Workload::next`].
+    ///
+    /// `earlier` has each acknowledged proposal of this client once, with its reply. The newest is last. A client uses only one group, so
+    /// with `--groups`, all replies are from the group that gets the new proposal.
+    fn next_after(client: u64, earlier: &[(Self::Proposal, ReplyOf<Self>)], rng: &mut Rng) -> Self::Proposal {
+        let _ = earlier;
+        Self::next(client, rng)
+    }
+
+    /// Like [`Workload::next_after`], for a query. By default, it calls [`Workload::query`].
+    fn query_after(client: u64, earlier: &[(Self::Proposal, ReplyOf<Self>)], rng: &mut Rng) -> QueryOf<Self> {
+        let _ = earlier;
+        Self::query(client, rng)
+    }
+
+    /// Returns the state as indented text, with one value on each line. Reports use it to name the fields in which two states differ. It
+    /// never decides whether they differ, so it may show caches and hash tables.
+    ///
+    /// The default shows the snapshot. Return `format!("{machine:#?}")`, and reports also name a field that the snapshot lacks.
+    fn describe(machine: &Self::Machine) -> String {
+        let mut text = Vec::new();
+        match machine.snapshot(Self::Machine::VERSION).describe(&mut text) {
+            Ok(()) => String::from_utf8_lossy(&text).into_owned(),
+            Err(error) => format!("(cannot be shown: {error})"),
+        }
+    }
+
     /// Returns a digest of the state. Equal states must have equal digests. The simulator compares the digests of all replicas after every
     /// command. So it finds the first command after which two replicas differ.
     ///
@@ -77,7 +106,8 @@ pub trait Workload: Send + Sync + 'static {
     /// large, store a digest in the state and return it here.
     fn digest(machine: &Self::Machine) -> u64 {
         let mut hash = HashWriter::default();
-        match machine.snapshot(Self::Machine::VERSION).write(&mut hash) {
+        let version = Self::Machine::VERSION;
+        match Values::<Self::Machine>::write_state(version, &machine.snapshot(version), &mut hash) {
             Ok(()) => hash.0.finish(),
             Err(error) => panic!("a snapshot could not be written to memory: {error}"),
         }
@@ -112,13 +142,14 @@ pub trait Workload: Send + Sync + 'static {
     /// Reads a snapshot of `version` as the build of that version did. The simulator calls this function for each snapshot. It reports an
     /// error, and also bytes that are left over.
     ///
-    /// The simulator has only your newest code, so the default uses your present [`Snapshot::read`]. For older versions, read a copy of
-    /// the old type here. Then the simulator finds snapshots that would stop a node after a rollback.
+    /// The simulator has only your newest code, so the default uses your present [`Snapshot::read`], or
+    /// [`Snapshot::read_described`] for a self-describing version. For older versions, read a copy of the old type here. Then the simulator
+    /// finds snapshots that would stop a node after a rollback.
     ///
     /// # Errors
     /// The reason why that build cannot read the snapshot.
     fn read_snapshot(version: u32, input: &mut dyn Read) -> io::Result<()> {
-        SnapshotOf::<Self>::read(version, input).map(drop)
+        Values::<Self::Machine>::read_state(version, input).map(drop)
     }
 }
 

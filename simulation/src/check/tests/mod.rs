@@ -13,13 +13,17 @@ use lovebird_core::service::Model;
 use lovebird_core::service::context::Context;
 
 use super::*;
-use crate::service::{PreState, ProposalKind, Replica, Stamp, TaggedCommand, encode};
-use crate::workload::{Access, Register};
+use crate::service::{PreState, ProposalKind, Replica, Stamp, TaggedCommand};
+use crate::workload::{Access, Register, Workload};
 
 const INITIAL_DIGEST: u64 = 77;
 
 const SESSION: Session = Session { number: 1, may_expire: false };
 const EXPIRING_SESSION: Session = Session { number: 2, may_expire: true };
+
+fn encode(value: &impl Serialize) -> Bytes {
+    crate::service::encode::<<Register as Workload>::Machine>(value)
+}
 
 fn checker() -> Checker {
     Checker::new(Formatters::of::<Register>(), INITIAL_DIGEST, Retention::Stats)
@@ -396,7 +400,6 @@ fn written(reply: u64, digest: u64) -> ApplyResult {
 
 #[test]
 fn replay_mismatch_is_reported() {
-    use crate::workload::Workload;
     use lovebird_core::service::state_machine::StateMachine;
 
     let mut machine = Register::machine();
