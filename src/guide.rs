@@ -15,6 +15,7 @@ macro_rules! page {
     ($file:literal) => {
         concat!(
             "[first-service]: crate::guide::first_service\n",
+            "[server]: crate::guide::server\n",
             "[testing]: crate::guide::testing\n",
             "[simulator]: crate::guide::simulator\n",
             "[reads]: crate::guide::reads\n",
@@ -51,6 +52,8 @@ macro_rules! page {
 
 #[doc = page!("first-service.md")]
 pub mod first_service {}
+#[doc = page!("server.md")]
+pub mod server {}
 #[doc = page!("testing.md")]
 pub mod testing {}
 #[doc = page!("simulator.md")]

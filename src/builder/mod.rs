@@ -5,6 +5,8 @@ mod feeds;
 mod groups;
 mod history;
 mod repair;
+#[cfg(feature = "serve")]
+mod server;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,6 +111,7 @@ struct Settings {
     clock_jump_max: Duration,
     log_bytes: Option<u64>,
     expects_keys: bool,
+    admits_nodes: bool,
     /// Names a type that cannot work with the encoding of its service.
     unfit: Option<String>,
     /// The repairs after a failed attempt to start, and the members' addresses that the damaged directory has shown.
@@ -305,13 +308,6 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
-    /// The certificates, and the rules for callers. Fails if a type of a service cannot work.
-    #[cfg(feature = "serve")]
-    pub(crate) fn checked_access(&self) -> Result<(Option<Tls>, Authorizer), String> {
-        let rules = self.settings.rules.clone().unwrap_or_else(|| Arc::new(security::default_rules));
-        self.settings.unfit.clone().map_or(Ok((self.settings.tls.clone(), rules)), Err)
-    }
-
     /// Limits the number of connections from other machines, and the memory that the node uses for their requests. [`crate::limits`] has
     /// the details.
     pub fn limits(mut self, limits: Limits) -> Self {
@@ -357,14 +353,20 @@ impl<S: Service> NodeBuilder<S> {
         if options.build == 0 {
             options.build = runtime::blocking(history::build_of_executable).await;
         }
-        let security = self.settings.security();
+        let (security, admits_nodes) = (self.settings.security(), self.settings.admits_nodes);
         let (parts, hosting, feeds, repairs, listener) = self.settings.open(S::MODEL).await?;
         let names =
             hosting.iter().flat_map(|hosting| &hosting.definitions).filter(|name| name.name != FEEDS_NAME);
         let groups = names.map(|name| u64::from(name.count.max(1)));
         options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
-        let extras =
-            Extras { repairs: Some(repairs), clock_jump_max, log_bytes, expects_keys, ..feeds.extras() };
+        let extras = Extras {
+            repairs: Some(repairs),
+            clock_jump_max,
+            log_bytes,
+            expects_keys,
+            admits_nodes,
+            ..feeds.extras()
+        };
         let node = Node::open_with_extras((self.make)(), parts, options, hosting, extras).await?;
         node.replay_with(move || (self.make)());
         feeds.start(&node.access());

@@ -91,9 +91,10 @@ impl Place {
         if self.is_discovered {
             tracing::info!(members = ?self.members, contacts = ?self.contacts, "by its host name, this is node {}", self.id);
         }
-        self.members.iter().fold(builder.id(self.id).join(&self.contacts), |builder, (id, address)| {
-            builder.member(*id, address)
-        })
+        self.members.iter().fold(
+            builder.admit_nodes(self.is_discovered).id(self.id).join(&self.contacts),
+            |builder, (id, address)| builder.member(*id, address),
+        )
     }
 
     /// Asks the cluster to add this node, until it is a voter.

@@ -417,7 +417,7 @@ async fn common_state<S: Service>(
             biased;
             first = runtime::timeout(TIMEOUT, subscription.next()) => first,
             reason = cluster.until("the node gives its state", || cluster.node(id).unfit_state()) => {
-                panic!("{prefix}node {id} cannot take a snapshot: {}", Values::<S>::check_types().err().unwrap_or(reason))
+                panic!("{prefix}node {id} cannot take a snapshot: {reason}")
             }
         };
         let Ok(Ok(Event::State { index, version, snapshot })) = first else {

@@ -130,7 +130,7 @@ impl<S: Service> Client<S> {
                 failure @ (Outcome::NotCommitted { reason, .. } | Outcome::Unknown { reason }),
             ) => {
                 let cause = self.cause(failure, &pending);
-                return Err(ProposeError::Unknown { reason: reason.clone(), cause, has_key: true });
+                return Err(ProposeError::Unknown { reason: refusal::text(reason), cause, has_key: true });
             }
             Delivery::UnknownForGood(reason) => {
                 return Err(ProposeError::Unknown {

@@ -40,6 +40,8 @@ pub struct Extras {
     pub log_bytes: Option<u64>,
     /// Whether all groups switch to the version for plain keys at once. The first such key then needs only a majority.
     pub expects_keys: bool,
+    /// Whether a node's certificate is enough to add that node to the members.
+    pub admits_nodes: bool,
 }
 
 /// A running replica on this node.

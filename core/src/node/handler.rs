@@ -152,8 +152,12 @@ impl Handler {
     /// Checks whether the caller may make this change now.
     pub(super) fn admit_change(&self, request: &ChangeRequest) -> TransportResult<()> {
         let caller = self.permissions.caller.node();
-        let replaces_own_disk = matches!(request.change, Change::Replace { old, node, .. } if old == node && Some(node) == caller);
-        if !replaces_own_disk {
+        let is_own_business = match request.change {
+            Change::Replace { old, node, .. } => old == node && Some(node) == caller,
+            Change::Add { node, .. } => self.permissions.admits_nodes && Some(node) == caller,
+            _ => false,
+        };
+        if !is_own_business {
             self.permissions.check_origin(Action::ChangeMembers, Origin::forwarded_if(request.forwarded))?;
         }
         self.running()?;

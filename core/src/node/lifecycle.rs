@@ -252,7 +252,7 @@ async fn open(
     parts: Parts,
     options: Options,
     hosting: Option<Hosting>,
-    Extras { extension, spare, repairs, clock_jump_max, log_bytes, expects_keys }: Extras,
+    Extras { extension, spare, repairs, clock_jump_max, log_bytes, expects_keys, admits_nodes }: Extras,
 ) -> Result<UntypedNode, StartError> {
     let model = service.0.model();
     let Parts { identity, group, members, contacts, if_empty, log, snapshots, metadata, transport, guard } =
@@ -302,8 +302,9 @@ async fn open(
     let life = Lifecycle::open(foundation, service, storage).await?;
     // Add the monitor and the node's own clients.
     let (publisher, states) = tokio::sync::watch::channel(NodeState::at_start());
-    let (first, handler) =
+    let (first, mut handler) =
         (life.instance.clone(), Handler::new(life.servers.clone(), options.limits, states.clone()));
+    handler.permissions.admits_nodes = admits_nodes;
     let budgets = [handler.budget.clone(), handler.operator_budget.clone()];
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
     let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);

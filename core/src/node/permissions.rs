@@ -16,6 +16,8 @@ pub(crate) struct Permissions {
     pub(super) telemetry: Arc<Telemetry>,
     /// Whether other nodes may act as clients. Their own clients need that for the groups that they do not hold.
     pub(super) serves_nodes: bool,
+    /// Whether a node may add itself to the members.
+    pub(super) admits_nodes: bool,
 }
 
 impl Permissions {
@@ -25,6 +27,7 @@ impl Permissions {
             rules: Arc::new(default_rules),
             telemetry,
             serves_nodes: false,
+            admits_nodes: false,
         }
     }
 

@@ -19,7 +19,7 @@ use super::panics::contain;
 use super::state_machine::Snapshot;
 use super::text::describe_decoded;
 use crate::format::codec::probe::unfit_part;
-use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, cbor, unfit};
+use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, REMEDY, cbor, unfit};
 use crate::format::reply::Reply;
 
 /// Encodes and decodes the values of the service `S`.
@@ -79,11 +79,27 @@ impl<S: Service> Values<S> {
     ) -> Result<(), CodecError> {
         if Self::DESCRIBES {
             let version = S::version_of_proposal(proposal);
-            if [encoding, Self::at(version)].contains(&Encoding::SelfDescribing) {
+            if Self::at(version) == Encoding::SelfDescribing
+                || Self::fitting(encoding, proposal) == Encoding::SelfDescribing
+            {
                 return cbor::write(version, proposal, out).map_err(|error| CodecError(error.to_string()));
             }
         }
         Bincode::encode_to(proposal, out)
+    }
+
+    /// A value that bincode cannot hold is new in the version of the switch, whether or not its client has seen that version.
+    pub(crate) fn fitting<T: Data>(encoding: Encoding, value: &T) -> Encoding {
+        let is_unfit = || {
+            Bincode::encode(value)
+                .and_then(|bytes| Bincode::decode::<T>(&bytes))
+                .is_err_and(|error| error.0.ends_with(REMEDY))
+        };
+        if Self::SWITCHES && encoding == Encoding::Bincode && is_unfit() {
+            Encoding::SelfDescribing
+        } else {
+            encoding
+        }
     }
 
     fn either<T: DeserializeOwned>(
@@ -154,7 +170,10 @@ impl<S: Service> Values<S> {
         let state = if Self::DESCRIBES && Self::at(version) == Encoding::SelfDescribing {
             S::Snapshot::read_described(version, input)?
         } else {
-            S::Snapshot::read(version, input)?
+            S::Snapshot::read(version, input).map_err(|error| {
+                let part = error.to_string().ends_with(REMEDY).then(S::Snapshot::unfit_part).flatten();
+                part.map_or(error, |name| io::Error::other(unfit(name)))
+            })?
         };
         match io::copy(&mut input.take(1), &mut io::sink())? {
             0 => Ok(state),

@@ -354,7 +354,9 @@ impl<S: PrimaryBackup> WorkingCopy for TypedCopy<S> {
         // the bytes.
         let command = match library {
             0 => decode_command::<S>(&payload, library, context.version()).map(|(command, _)| command),
-            _ => Values::<S>::decode_new(&payload).map(|command| command.value),
+            _ => Values::<S>::decode_new(&payload).and_then(|command| {
+                check_version(command.version, context.version()).map(|()| command.value)
+            }),
         };
         let command =
             command.map_err(|error| CodecError(format!("its outcome cannot be decoded again: {error}")))?;

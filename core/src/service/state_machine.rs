@@ -300,6 +300,43 @@ pub trait StateMachine: Send + 'static {
 /// A captured state that can be written and read. Every [`Data`] type already implements this trait.
 ///
 /// Implement it yourself only if the state should have its own format on disk.
+///
+/// # Another layout in a later version
+///
+/// Each snapshot file records the version that was in force, so you can choose the layout by it. Implement `Snapshot` yourself, for a type that does
+/// not derive `Serialize`:
+///
+/// ```rust
+/// use std::io;
+///
+/// # use lovebird_core::service::state_machine::Snapshot;
+///
+/// #[derive(Debug, PartialEq)]
+/// enum Saved {
+///     V1(u64),
+///     V2((u64, u64)),
+/// }
+///
+/// impl Snapshot for Saved {
+///     fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
+///         match self {
+///             Saved::V1(balance) => balance.write(out),
+///             Saved::V2(account) => account.write(out),
+///         }
+///     }
+///
+///     fn read(version: u32, input: &mut dyn io::Read) -> io::Result<Saved> {
+///         match version {
+///             1 => Snapshot::read(version, input).map(Saved::V1),
+///             _ => Snapshot::read(version, input).map(Saved::V2),
+///         }
+///     }
+/// }
+///
+/// let mut old_file = Vec::new();
+/// 42_u64.write(&mut old_file).unwrap();
+/// assert_eq!(Saved::read(1, &mut &old_file[..]).unwrap(), Saved::V1(42));
+/// ```
 pub trait Snapshot: Sized + Send + 'static {
     /// Writes the state.
     ///

@@ -380,15 +380,18 @@ impl LeaderState {
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         Err(Decision::Refused(match self.sessions.once.admit(key, self.time) {
-            Admission::New | Admission::Full if self.sessions.once.is_used(key) => {
-                final_refusal(&Code::KeyReused.mark("the key was used for another request: choose a new key"))
-            }
+            Admission::New | Admission::Full if self.sessions.once.is_used(key) => Outcome::NotCommitted {
+                reason: Code::KeyReused.mark("the key was used for another request: choose a new key"),
+                retry: false,
+            },
             Admission::New => return Ok(()),
             Admission::Duplicate => return Err(Decision::Duplicate(number)),
             // `Outcome::Expired` is the answer of an older release, which takes the key for a session.
             Admission::Expired | Admission::Settled => Outcome::ReplyGone { index: 0 },
             Admission::Early => final_refusal("a key can be remembered for at most 366 days"),
-            Admission::Full => final_refusal(&Code::SessionsFull.mark(KEYS_FULL)),
+            Admission::Full => {
+                Outcome::NotCommitted { reason: Code::SessionsFull.mark(KEYS_FULL), retry: false }
+            }
         }))
     }
 

@@ -42,7 +42,8 @@ impl<S: Service> Client<S> {
         let disagree = |reason: String| QueryError::Codec { reason };
         let deadline = Instant::now() + self.timeout;
         let encoding = self.encoding_of::<S>().await;
-        let query = Values::<S>::encode(encoding, &query).map_err(|e| disagree(e.to_string()))?;
+        let query = Values::<S>::encode(Values::<S>::fitting(encoding, &query), &query)
+            .map_err(|e| disagree(e.to_string()))?;
         if query.len() > QUERY_BYTES_MAX {
             let bytes = query.len();
             return Err(disagree(format!(

@@ -1,0 +1,22 @@
+//! What only [`serve`](crate::serve) needs of a builder.
+
+use std::sync::Arc;
+
+use lovebird_core::ports::access::{Authorizer, default_rules};
+
+use super::NodeBuilder;
+use crate::Tls;
+
+impl<S> NodeBuilder<S> {
+    /// Sets whether a node's certificate is enough to add that node to the members.
+    pub(crate) fn admit_nodes(mut self, admits: bool) -> Self {
+        self.settings.admits_nodes = admits;
+        self
+    }
+
+    /// The certificates, and the rules for callers. Fails if a type of a service cannot work.
+    pub(crate) fn checked_access(&self) -> Result<(Option<Tls>, Authorizer), String> {
+        let rules = self.settings.rules.clone().unwrap_or_else(|| Arc::new(default_rules));
+        self.settings.unfit.clone().map_or(Ok((self.settings.tls.clone(), rules)), Err)
+    }
+}
