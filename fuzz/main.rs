@@ -4,6 +4,7 @@
 
 mod clusters;
 mod handlers;
+mod values;
 
 use std::alloc::System;
 use std::sync::OnceLock;
@@ -26,7 +27,7 @@ static CHOSEN: OnceLock<Target> = OnceLock::new();
 
 fn choose() -> Target {
     let name = std::env::var("LOVEBIRD_FUZZ_TARGET").expect("LOVEBIRD_FUZZ_TARGET names a target");
-    let others: [Target; 2] = [("handlers", clusters::run), ("guided", guided)];
+    let others: [Target; 3] = [("values", values::run), ("handlers", clusters::run), ("guided", guided)];
     *ALL.iter()
         .chain(&others)
         .find(|(target, _)| *target == name)

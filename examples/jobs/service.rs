@@ -1,14 +1,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use lovebird::{Context, StateMachine};
+use lovebird::{Context, Encoding, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// A worker may keep a job for this time. After that, another worker can get the job.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state: all open jobs, sorted by id.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Jobs(BTreeMap<u64, Job>);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,6 +40,8 @@ pub enum Saved {
 }
 
 impl StateMachine for Jobs {
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+
     type Command = Command;
     type Reply = Reply;
     type Query = ();

@@ -2,14 +2,12 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use lovebird_simulation::plan::Rng;
-use lovebird_simulation::run::Scenario;
-use lovebird_simulation::workload::{CheckInput, Workload};
+use lovebird_simulation::workload::{CheckInput, Rng, Workload};
 
 use super::{Command, Jobs, Reply, TIMEOUT};
 
 pub fn main() -> ExitCode {
-    lovebird_simulation::command::main(&[Scenario::replicated::<Workers>("jobs")])
+    lovebird_simulation::simulate::<Workers>()
 }
 
 pub struct Workers;
@@ -22,6 +20,10 @@ impl Workload for Workers {
 
     fn machine() -> Jobs {
         Jobs::default()
+    }
+
+    fn describe(jobs: &Jobs) -> String {
+        format!("{jobs:#?}")
     }
 
     fn next(client: u64, rng: &mut Rng) -> Command {

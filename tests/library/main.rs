@@ -5,6 +5,7 @@
 
 mod clients;
 mod clocks;
+mod encodings;
 mod feeds;
 mod history;
 mod members;

@@ -245,11 +245,11 @@ fn the_rules_find_what_they_look_for() {
     let finds = |code: &str| banned_lines(&bare(code), ban);
     assert_eq!(finds("use std::time::Instant;\nlet t = Instant::now();"), [2]);
     assert_eq!(finds("let t = std::time::Instant::now();"), [1]);
-    assert_eq!(finds("use crate::ports::runtime::{self, Instant};\nlet t = Instant::now();"), []);
-    assert_eq!(finds("let t = lovebird_core::ports::runtime::Instant::now();"), []);
-    assert_eq!(finds("struct Instant(u64);\nlet t = Instant::now();"), []);
+    assert_eq!(finds("use crate::ports::runtime::{self, Instant};\nlet t = Instant::now();"), [0_usize; 0]);
+    assert_eq!(finds("let t = lovebird_core::ports::runtime::Instant::now();"), [0_usize; 0]);
+    assert_eq!(finds("struct Instant(u64);\nlet t = Instant::now();"), [0_usize; 0]);
     assert_eq!(finds("use crate::ports::runtime::Instant;\nlet t = std::time::Instant::now();"), [2]);
-    assert_eq!(finds("// Instant::now()\nlet t = \"Instant::now()\"; /* Instant::now() */"), []);
+    assert_eq!(finds("// Instant::now()\nlet t = \"Instant::now()\"; /* Instant::now() */"), [0_usize; 0]);
     assert_eq!(finds("let q = '\"'; let t = Instant::now(); let r = '\\'';"), [1]);
     assert_eq!(finds("let r = r#\"a \" b\"#;\nfn f<'a>() { Instant::now() }"), [2]);
 

@@ -71,10 +71,9 @@ impl PrimaryBackup for Journal {
     }
 }
 
-/// A client cannot tell which version a request to a primary needs. So in that model, only `execute` creates JSON.
-struct Writers<const SEND_JSON: bool>;
+struct Writers;
 
-impl<const SEND_JSON: bool> Workload for Writers<SEND_JSON> {
+impl Workload for Writers {
     type Machine = Journal;
     type Proposal = Entry;
     type Notes = ();
@@ -86,11 +85,7 @@ impl<const SEND_JSON: bool> Workload for Writers<SEND_JSON> {
     }
 
     fn next(_: u64, rng: &mut Rng) -> Entry {
-        if SEND_JSON && rng.once_in(5) {
-            Entry::Json(json!({ "number": rng.any() }))
-        } else {
-            Entry::Number(rng.any())
-        }
+        if rng.once_in(5) { Entry::Json(json!({ "number": rng.any() })) } else { Entry::Number(rng.any()) }
     }
 
     fn query(_: u64, _: &mut Rng) {}
@@ -114,10 +109,10 @@ fn survives_upgrades(scenario: &Scenario) {
 
 #[test]
 fn a_state_machine_switches_its_encoding() {
-    survives_upgrades(&Scenario::replicated::<Writers<true>>("journal"));
+    survives_upgrades(&Scenario::replicated::<Writers>("journal"));
 }
 
 #[test]
 fn a_primary_that_reads_the_clock_switches_its_encoding() {
-    survives_upgrades(&Scenario::primary_backup::<Writers<false>>("journal"));
+    survives_upgrades(&Scenario::primary_backup::<Writers>("journal"));
 }

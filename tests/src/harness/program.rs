@@ -12,7 +12,8 @@ pub fn points() -> PathBuf {
     example("points")
 }
 
-fn example(name: &str) -> PathBuf {
+/// The path of an example. Panics if it is not built.
+pub fn example(name: &str) -> PathBuf {
     // Tests are in target/<profile>/deps/<test>-<hash>, examples in target/<profile>/examples/<example>.
     let test = std::env::current_exe().unwrap();
     let profile = test.parent().and_then(|deps| deps.parent()).unwrap();

@@ -1,6 +1,6 @@
 //! Tests of the operator's command line with real nodes.
 //!
-//! The nodes run the examples `arithmetic` and `points` of other packages. `cargo test --workspace` builds them. To test only this
+//! The nodes run the examples `arithmetic`, `points`, `seats` and `guide` of other packages. `cargo test --workspace` builds them. To test only this
 //! package, run `cargo build --workspace --examples` with the same profile first.
 
 #![allow(clippy::unwrap_used)]
@@ -24,3 +24,4 @@ mod feeds_restored;
 mod groups;
 mod history;
 mod repairs;
+mod serve;
