@@ -118,6 +118,9 @@ async fn run(options: &Options) -> Outcome<()> {
     if options.wants(PartName::Memory) {
         report.add(parts::log::memory(&dir.path().join("memory"), &scale).await?)?;
     }
+    if options.wants(PartName::Encoding) {
+        report.add(parts::encoding::measure(&dir.path().join("encoding"), &scale).await?)?;
+    }
     if options.wants(PartName::Scrub) {
         report.add(parts::scrub::measure(&dir.path().join("scrub"), &scale).await?)?;
     }

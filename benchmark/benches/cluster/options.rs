@@ -45,6 +45,8 @@ pub(crate) enum PartName {
     History,
     /// Writes with and without the scrub.
     Scrub,
+    /// Writes with bincode and with the self-describing encoding.
+    Encoding,
     /// Many groups on one cluster.
     Groups,
     /// Feeds, links, and readers that never read.

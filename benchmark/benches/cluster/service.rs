@@ -1,7 +1,7 @@
 //! The measured service. Like the other systems, the service stores values by key.
 
 use bytes::Bytes;
-use lovebird::{Context, Keyed, StateMachine};
+use lovebird::{Context, Encoding, Keyed, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// Stores a value under a key.
@@ -23,20 +23,22 @@ const KEY_MAX: u32 = 1 << 20;
 
 /// The values by key, and some extra data that makes snapshots large.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Values {
+pub(crate) struct Values<const DESCRIBES: bool = false> {
     /// A vector, because the benchmark must not measure the cost of a search tree.
     values: Vec<Option<Bytes>>,
     ballast: Vec<Bytes>,
 }
 
-impl Values {
+impl<const DESCRIBES: bool> Values<DESCRIBES> {
     /// A state without values. It contains only the extra data `ballast`.
     pub(crate) fn new(ballast: Vec<Bytes>) -> Self {
         Values { values: Vec::new(), ballast }
     }
 }
 
-impl StateMachine for Values {
+impl<const DESCRIBES: bool> StateMachine for Values<DESCRIBES> {
+    const ENCODING: Encoding = if DESCRIBES { Encoding::SelfDescribing } else { Encoding::Bincode };
+
     type Command = Put;
     type Reply = ();
     type Query = u32;

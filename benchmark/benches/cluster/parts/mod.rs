@@ -8,6 +8,7 @@ pub(crate) mod feeds;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod scrub;
+pub(crate) mod encoding;
 pub(crate) mod limits;
 pub(crate) mod log;
 pub(crate) mod overload;

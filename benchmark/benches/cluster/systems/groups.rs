@@ -240,8 +240,8 @@ impl Client for GroupHandle {
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
     let founders = &options.addresses[..FOUNDERS as usize];
-    let mut builder = NodeBuilder::new(Values::default)
-        .groups(VALUES, options.groups, |_| Values::default())
+    let mut builder = NodeBuilder::new(<Values>::default)
+        .groups(VALUES, options.groups, |_| <Values>::default())
         .replicas(3)
         .cluster(CLUSTER)
         .id(options.id)

@@ -26,6 +26,7 @@ pub(crate) struct Lovebird {
     addresses: Vec<String>,
     /// The security of the clients.
     security: Security,
+    describes: bool,
     /// The name in the tables.
     pub(crate) name: &'static str,
 }
@@ -51,6 +52,9 @@ pub(crate) struct NodeOptions {
     /// Scrubs the files in the background.
     #[arg(long)]
     scrub: bool,
+    /// Uses the self-describing encoding.
+    #[arg(long)]
+    describe: bool,
     /// Applies small batches on the async runtime.
     #[arg(long)]
     apply_in_place: bool,
@@ -75,6 +79,8 @@ pub(crate) struct Settings {
     pub(crate) without_audit: bool,
     /// Whether nodes call `NodeBuilder::repair_automatically`.
     pub(crate) scrubs: bool,
+    /// Whether the service is self-describing.
+    pub(crate) describes: bool,
     /// Whether nodes call `NodeBuilder::apply_in_place`.
     pub(crate) applies_in_place: bool,
     /// Whether nodes record a trace.
@@ -100,6 +106,7 @@ impl Lovebird {
             if settings.without_audit {
                 command.arg("--without-audit");
             }
+            command.args(settings.describes.then_some("--describe"));
             if settings.scrubs {
                 command.arg("--scrub");
             }
@@ -119,7 +126,7 @@ impl Lovebird {
             nodes.push(Process::start(&format!("node {id}"), command, &log)?);
         }
         let name = if settings.uses_tls { "lovebird-tls" } else { "lovebird" };
-        let mut started = Lovebird { nodes, addresses, security, name };
+        let mut started = Lovebird { nodes, addresses, security, describes: settings.describes, name };
         let begun = Instant::now();
         while started.leader().await.is_none() {
             for node in &mut started.nodes {
@@ -143,7 +150,10 @@ impl Lovebird {
 
     /// Creates a client with its own connection to the leader.
     pub(crate) async fn client(&self) -> Outcome<lovebird::Client<Values>> {
-        Ok(self.connect(Target::Leader).await?.0)
+        match self.connect(Target::Leader).await? {
+            Handle::Bincode(client) => Ok(client),
+            Handle::Described(_) => Err("this part needs bincode".into()),
+        }
     }
 
     fn transport(&self) -> GrpcTransport {
@@ -204,32 +214,48 @@ impl System for Lovebird {
         // The client also gets the addresses of the other nodes, in case the first node dies.
         let mut addresses = self.addresses.clone();
         addresses.rotate_left(first);
-        Ok(Handle(lovebird::Client::over(&self.transport(), addresses).monotonic()))
+        Ok(match self.describes {
+            false => Handle::Bincode(lovebird::Client::over(&self.transport(), addresses).monotonic()),
+            true => Handle::Described(lovebird::Client::over(&self.transport(), addresses).monotonic()),
+        })
     }
 }
 
 /// Lovebird's client.
 #[derive(Clone, Debug)]
-pub(crate) struct Handle(lovebird::Client<Values>);
+pub(crate) enum Handle {
+    Bincode(lovebird::Client<Values>),
+    Described(lovebird::Client<Values<true>>),
+}
 
 impl Client for Handle {
     async fn write(&self, key: u32, value: Bytes) -> Outcome<()> {
-        self.0.propose(Put { key, value }).await?;
+        match self {
+            Handle::Bincode(client) => client.propose(Put { key, value }).await?,
+            Handle::Described(client) => client.propose(Put { key, value }).await?,
+        };
         Ok(())
     }
 
     async fn read(&self, key: u32, fresh: Freshness) -> Outcome<Option<Bytes>> {
-        let read = match fresh {
+        let read = |seen| match fresh {
             Freshness::Linearizable => Read::Linearizable,
             Freshness::Lease => Read::Lease,
-            Freshness::OwnWrites => Read::AtLeast(self.0.seen()),
+            Freshness::OwnWrites => Read::AtLeast(seen),
         };
-        Ok(self.0.query(key, read).await?.answer)
+        Ok(match self {
+            Handle::Bincode(client) => client.query(key, read(client.seen())).await?.answer,
+            Handle::Described(client) => client.query(key, read(client.seen())).await?.answer,
+        })
     }
 }
 
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
+    if options.describe { run_with::<true>(options).await } else { run_with::<false>(options).await }
+}
+
+async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     let ballast = (0..options.ballast_mib).map(|piece| {
         let mut bytes = vec![0; 1 << 20];
         lovebird_benchmark::Rng::new(piece as u64).fill(&mut bytes);
@@ -237,7 +263,7 @@ pub(crate) async fn run(options: NodeOptions) -> Outcome<()> {
     });
     let ballast: Vec<Bytes> = ballast.collect();
     let own = usize::try_from(options.id - 1)?;
-    let mut builder = NodeBuilder::new(move || Values::new(ballast.clone()))
+    let mut builder = NodeBuilder::new(move || Values::<DESCRIBES>::new(ballast.clone()))
         .cluster("benchmark")
         .id(options.id)
         .listen(options.members[own].clone())
