@@ -52,7 +52,6 @@ const DRIVERS: &[Driver] = &[
         names: &["thread_rng"],
         reason: "passes that name on",
     },
-    Driver { file: "src/serve/listener.rs", names: &["Instant::now"], reason: "the simulator has no HTTP" },
     Driver {
         file: "transport/src/tls/credentials.rs",
         names: &["std::fs"],
