@@ -124,6 +124,7 @@ impl Handler {
     }
 
     async fn disk_delay(&self, _: Route) -> TransportResult<u32> {
+        lock(&self.instance.peers.pace.answers_since_probed).clear();
         Ok(lock(&self.instance.replica.telemetry().load.disk_delay)
             .as_millis()
             .try_into()

@@ -309,7 +309,8 @@ async fn open(
     let are_ready = Arc::new(AtomicBool::new(hosting.is_none()));
     let monitor = Monitor::new(first.clone(), budgets, are_ready.clone(), publisher, options.election);
     life.tasks.add(runtime::spawn(monitor.run()));
-    life.tasks.add(runtime::spawn(Pacer::new(first.clone(), &options).run()));
+    let open_groups = Arc::new(std::sync::OnceLock::new());
+    life.tasks.add(runtime::spawn(Pacer::new(first.clone(), &options).run(open_groups.clone())));
     let clients = Arc::new(OwnClients::new(handler.clone(), transport.clone(), options.client));
     let closing = clients.clone();
     life.watch(move |reason| closing.close(&reason));
@@ -327,8 +328,9 @@ async fn open(
             }
         }
     }
+    let groups =
+        open_groups.get_or_init(|| node.groups.as_ref().map(Arc::downgrade).unwrap_or_default()).clone();
     if !clock_jump_max.is_zero() {
-        let groups = node.groups.as_ref().map(Arc::downgrade).unwrap_or_default();
         node.life.tasks.add(runtime::spawn(clock_jumps::follow(node.first.clone(), groups, clock_jump_max)));
     }
     node.watch_history(metadata, &options);

@@ -16,6 +16,8 @@ pub(crate) struct Pace {
     pub(crate) links: Mutex<BTreeMap<NodeId, Arc<LinkPace>>>,
     /// A sentence about the slowest part, if it deserves a warning.
     pub(crate) warning: Mutex<Option<String>>,
+    /// The number of probes that each node has answered since any node has probed this one.
+    pub(crate) answers_since_probed: Mutex<BTreeMap<NodeId, u32>>,
 }
 
 /// For the calls to one other node.

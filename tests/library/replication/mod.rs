@@ -1,5 +1,6 @@
 //! Tests of replicas: logs, snapshots, followers that are behind, and disks that fail.
 
+mod closed_port;
 mod crash_during_install;
 mod damaged_snapshot;
 mod durability;

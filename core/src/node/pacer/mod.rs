@@ -15,10 +15,11 @@
 //!
 //! No promise depends on the factor, and nodes need not agree on it.
 
+mod closed_port;
 mod delay;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -26,7 +27,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 
 use crate::format::identity::NodeId;
+use crate::groups::Groups;
 use crate::instance::{Instance, Options};
+use crate::peers::Peers;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::refusal::Code;
 use crate::ports::transport::{Endpoint, Role, Route, TransportError, calls};
@@ -86,8 +89,8 @@ impl Pacer {
         Pacer { first, heartbeat, election, disk: none, processor: none, peers, probes }
     }
 
-    /// Runs until the node stops.
-    pub(super) async fn run(mut self) {
+    /// Runs until the node stops. `groups` is set once they are open.
+    pub(super) async fn run(mut self, groups: Arc<OnceLock<Weak<Groups>>>) {
         let mut next_probes = Instant::now();
         while self.first.stop.get().is_none() {
             let due = Instant::now() + self.heartbeat;
@@ -97,6 +100,12 @@ impl Pacer {
             if now >= next_probes {
                 next_probes = now + self.election;
                 self.probe_all(now);
+                if closed_port::is_closed(&self.first) {
+                    runtime::spawn(closed_port::hand_over_all(
+                        self.first.clone(),
+                        groups.get().cloned().unwrap_or_default(),
+                    ));
+                }
             }
             self.set_factors(now);
             self.keep_heartbeats().await;
@@ -147,7 +156,10 @@ impl Pacer {
             let peer = *known.get(&node).unwrap_or(&new);
             let peer = Peer { is_voter: false, asked: peer.asked.or(Some(now)), ..peer };
             self.peers.entry(node).or_insert(peer).is_voter |= is_voter;
-            let probing = runtime::timeout(self.election * PROBE_ELECTIONS, probe(endpoint, route));
+            let probing = runtime::timeout(
+                self.election * PROBE_ELECTIONS,
+                probe(peers.clone(), node, endpoint, route),
+            );
             self.probes.push(Box::pin(async move { (node, now, probing.await.ok().flatten()) }));
         }
     }
@@ -221,10 +233,18 @@ impl Pacer {
 }
 
 /// Returns the delay of the node's disk, or zero if it does not tell.
-async fn probe(node: Arc<dyn Endpoint>, route: Option<Route>) -> Option<Duration> {
+async fn probe(
+    peers: Arc<Peers>,
+    id: NodeId,
+    node: Arc<dyn Endpoint>,
+    route: Option<Route>,
+) -> Option<Duration> {
     let Some(route) = route else { return node.status(0).await.ok().map(|_| Duration::ZERO) };
     match calls::disk_delay(&*node, route).await {
-        Ok(ms) => Some(Duration::from_millis(ms.into())),
+        Ok(ms) => {
+            *lock(&peers.pace.answers_since_probed).entry(id).or_default() += 1;
+            Some(Duration::from_millis(ms.into()))
+        }
         Err(TransportError::Refused(reason)) if Code::of(&reason) == Code::UnknownCall => {
             // A program's own transport may have refused without asking the node.
             node.status(0).await.ok().map(|_| Duration::ZERO)
