@@ -57,8 +57,10 @@ impl OnceKey {
         OnceKey { text: text.into(), life: Life::Until(deadline), fingerprint: None }
     }
 
-    /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, or without
-    /// one, it refuses the command with [`Cause::KeyReused`]. All nodes need a release that has this method.
+    /// Binds the key to one request, such as the body of an HTTP call. If the group remembers the key for another request, it refuses
+    /// the command with [`Cause::KeyReused`]. The same key without a request counts as a repeat.
+    ///
+    /// Begin to use this only when all nodes run a release that has it. An older leader takes each request for another key.
     #[must_use]
     pub fn for_request(self, request: impl AsRef<[u8]>) -> OnceKey {
         OnceKey { fingerprint: Some(Sha256::digest(request).into()), ..self }

@@ -6,15 +6,15 @@
 //! | | 1 | whether the key is timed |
 //! | | 60 | the hash of the key |
 //! | sequence | 1 | set, so that subscribers of older releases accept the number |
-//! | | 31 | more of the hash, mixed with the hash of the key's request, if it has one |
+//! | | 31 | more of the hash |
 //! | | 16 | the seconds: bits 16 to 31 |
 //! | window | 16 | the same: bits 0 to 15 |
 //!
 //! The seconds say how long a plain key is remembered, or give the deadline of a timed key, since the Unix epoch. The hash is the beginning
 //! of SHA-256. With a million keys in a group, a new key meets the hash of another one with a chance of less than 1 in 10^21.
 //!
-//! If only the first 60 bits of two keys are equal, the leader takes them for one key with two requests, and refuses the second. That hits a
-//! new key with a chance of 1 in 10^12.
+//! If a key is *bound* to a request, the first two bits of the sequence are `01`, and the hash of the request is mixed into the next 30. A
+//! leader compares such a key with others by its first 60 bits. A new key meets another one there with a chance of 1 in 10^12.
 
 use sha2::{Digest, Sha256};
 
@@ -50,10 +50,17 @@ impl Once {
 
     /// The number of the same key, bound to a request with this hash.
     pub(crate) fn bound(number: Number, [a, b, c, d, ..]: &[u8; 32]) -> Number {
-        Number {
-            sequence: number.sequence ^ u64::from(u32::from_le_bytes([*a, *b, *c, *d]) >> 1) << 16,
-            ..number
-        }
+        let mixed = number.sequence ^ u64::from(u32::from_le_bytes([*a, *b, *c, *d])) << 16;
+        Number { sequence: mixed & !(1 << 47) | 1 << 46, ..number }
+    }
+
+    pub(crate) fn is_bound(id: KeyId) -> bool {
+        id[2] >> 31 == 0
+    }
+
+    /// The number under which the group remembers another form of the same key.
+    pub(crate) fn as_stored(number: Number, id: KeyId) -> Number {
+        Number { sequence: u64::from(id[2]) << 16 | number.sequence & 0xffff, ..number }
     }
 
     /// The key of a record, if it has one.

@@ -36,6 +36,10 @@ impl Handler {
         Ok(self.instance.backlog(after))
     }
 
+    async fn binds_keys(&self, _: GroupId) -> TransportResult<()> {
+        Ok(())
+    }
+
     async fn has_majority(&self, _: GroupId) -> TransportResult<bool> {
         Ok(matches!(self.health(), Health::Ready | Health::CatchingUp))
     }

@@ -41,7 +41,9 @@ use crate::ports::log_store::LogStore;
 use crate::ports::metadata_store::MetadataStore;
 use crate::ports::runtime::{Task, lock};
 use crate::ports::snapshot_store::SnapshotStore;
-use crate::ports::transport::{Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport};
+use crate::ports::transport::{
+    Divergence, Endpoint, GroupsReport, GroupsRequest, Health, Status, Transport, calls::binds_keys,
+};
 use crate::service::Service;
 pub use crate::{formation, groups};
 use access::{Extras, NodeAccess};
@@ -264,6 +266,16 @@ impl<S: Service> Node<S> {
     pub fn next_wakes_ns(&self) -> Vec<(GroupId, u64, Option<u64>)> {
         let instances = self.inner.instances().into_iter();
         instances.map(|of| (of.group, of.replica.applied_index(), of.replica.next_wake())).collect()
+    }
+
+    /// Whether all members answer, and run a release that knows [bound keys](crate::client::OnceKey::for_request).
+    #[doc(hidden)]
+    pub async fn all_members_bind_keys(&self) -> bool {
+        let (consensus, peers) = (&self.inner.first.consensus, &self.inner.first.peers);
+        let membership = &consensus.membership();
+        let others = membership.members.keys().filter(|id| id.node != peers.local().node);
+        let asked = others.map(|id| async { binds_keys(&*peers.endpoint_of(*id, membership), 0).await });
+        !membership.members.is_empty() && futures_util::future::try_join_all(asked).await.is_ok()
     }
 
     /// Says why a state of this node does not fit its encoding, if its last snapshot has shown that. For tests.

@@ -49,9 +49,10 @@ impl OnceKeys {
         }
     }
 
-    /// Whether this key is remembered for any request. Only the leader asks.
-    pub(crate) fn is_used(&self, Once { id: [high, low, _], .. }: Once) -> bool {
-        self.ids.range([high, low, 0]..=[high, low, u32::MAX]).next().is_some()
+    /// The same key with another request, or where only one of the two has a request. Only the leader asks.
+    pub(crate) fn other_form(&self, id @ [high, low, _]: KeyId) -> Option<KeyId> {
+        let mut others = self.ids.range([high, low, 0]..=[high, low, u32::MAX]).copied();
+        others.find(|other| Once::is_bound(id) || Once::is_bound(*other)).filter(|_| !self.ids.contains(&id))
     }
 
     pub(crate) fn enter(&mut self, key: Once, time: u64) {

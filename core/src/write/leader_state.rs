@@ -379,11 +379,14 @@ impl LeaderState {
             self.needs_keys.store(true, Ordering::Relaxed);
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
+        if let Some(stored) = self.sessions.once.other_form(key.id) {
+            let reason = Code::KeyReused.mark("the key was used for another request: choose a new key");
+            return Err(match Once::is_bound(key.id) && Once::is_bound(stored) {
+                true => Decision::Refused(Outcome::NotCommitted { reason, retry: false }),
+                false => Decision::Duplicate(Once::as_stored(number, stored)),
+            });
+        }
         Err(Decision::Refused(match self.sessions.once.admit(key, self.time) {
-            Admission::New | Admission::Full if self.sessions.once.is_used(key) => Outcome::NotCommitted {
-                reason: Code::KeyReused.mark("the key was used for another request: choose a new key"),
-                retry: false,
-            },
             Admission::New => return Ok(()),
             Admission::Duplicate => return Err(Decision::Duplicate(number)),
             // `Outcome::Expired` is the answer of an older release, which takes the key for a session.

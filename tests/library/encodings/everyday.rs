@@ -94,5 +94,11 @@ async fn a_lazy_client_outlasts_a_late_start_and_takes_keys() {
             "{other:?}"
         );
     }
-    assert_eq!(seats.query(QUERY, Read::Linearizable).await.unwrap().index, 2);
+    // A program may begin to bind its keys while they are in use.
+    for (key, index) in
+        [(OnceKey::plain("k"), 2), (OnceKey::plain("old"), 3), (OnceKey::plain("old").for_request("any"), 3)]
+    {
+        assert_eq!(seats.propose_once(&key, hold(4)).await.unwrap().index, index);
+    }
+    assert_eq!(seats.query(QUERY, Read::Linearizable).await.unwrap().index, 3);
 }

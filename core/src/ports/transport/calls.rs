@@ -127,6 +127,9 @@ macro_rules! table_of_calls {
                 /// Whether the replica runs, and has lately heard from a leader or, as the leader, from a majority. Wakes no group.
                 has_majority(group: GroupId) -> Reply<bool>,
                     Status, REPEATABLE, "has majority";
+                /// Succeeds on each release that knows keys which are bound to a request.
+                binds_keys(group: GroupId) -> Reply<()>,
+                    Status, REPEATABLE, "binds keys";
                 /// The number of groups and of replicas, and the model, with which a member's program defines a name.
                 definition(route: Route, name: String) -> Reply<Option<(u32, Option<u32>, Model)>>,
                     Replicate, REPEATABLE, "definition";
