@@ -13,7 +13,7 @@ use crate::{Action, Denied};
 /// Adds the caller to the request, or refuses it.
 pub(super) fn check(
     rules: &Authorizer,
-    Visitor(caller): Visitor,
+    Visitor { caller, .. }: Visitor,
     request: &mut Request,
 ) -> Result<(), Failure> {
     let action = match request.uri().path() {

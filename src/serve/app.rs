@@ -1,9 +1,12 @@
 //! Brings a request to the group that it belongs to.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use metrics_exporter_prometheus::PrometheusHandle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call::AnyKey;
 use super::{Call, Failure};
@@ -13,11 +16,14 @@ use crate::{
     group_of,
 };
 
+const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// How the service is split.
 pub(super) struct Routing<S: Service> {
     pub(super) name: String,
     /// 0 if the first state machine holds everything.
     pub(super) count: u32,
+    pub(super) is_keyed: bool,
     pub(super) command_key: fn(&S::Proposal) -> Option<&[u8]>,
     pub(super) query_key: fn(&S::Query) -> Option<&[u8]>,
     pub(super) no_effect: Option<fn() -> S::Proposal>,
@@ -25,7 +31,14 @@ pub(super) struct Routing<S: Service> {
 
 impl<S: Service> Default for Routing<S> {
     fn default() -> Self {
-        Routing { name: String::new(), count: 0, command_key: |_| None, query_key: |_| None, no_effect: None }
+        Routing {
+            name: String::new(),
+            count: 0,
+            is_keyed: false,
+            command_key: |_| None,
+            query_key: |_| None,
+            no_effect: None,
+        }
     }
 }
 
@@ -49,6 +62,8 @@ struct Shared<S: Service> {
     groups: LazyGroups<S>,
     keys: LazyGroups<NoService>,
     metrics: PrometheusHandle,
+    streams: Arc<Semaphore>,
+    binds_keys: AtomicBool,
 }
 
 impl<S: Service> Clone for App<S> {
@@ -58,9 +73,45 @@ impl<S: Service> Clone for App<S> {
 }
 
 impl<S: Service> App<S> {
-    pub(super) fn new(node: Node<S>, routing: Routing<S>, metrics: PrometheusHandle) -> Self {
+    pub(super) fn new(
+        node: Node<S>,
+        routing: Routing<S>,
+        metrics: PrometheusHandle,
+        connections: usize,
+    ) -> Self {
+        let (streams, binds_keys) =
+            (Arc::new(Semaphore::new(connections.div_ceil(2))), routing.no_effect.is_none().into());
         let (groups, keys) = (node.lazy_groups(&routing.name), node.lazy_groups(&routing.name_of_keys()));
-        App(Arc::new(Shared { node, routing, groups, keys, metrics }))
+        let app = App(Arc::new(Shared { node, routing, groups, keys, metrics, streams, binds_keys }));
+        let asking = app.clone();
+        tokio::spawn(async move {
+            while !asking.binds_keys().await {
+                tokio::time::sleep(MEMBERS_TIMEOUT).await;
+            }
+        });
+        app
+    }
+
+    /// Whether plain keys are bound to their requests. A program that is older than this module waits until it has seen all members
+    /// upgraded. Otherwise an old leader could take a repeat for a new command.
+    async fn binds_keys(&self) -> bool {
+        let Shared { binds_keys, node, .. } = &*self.0;
+        if !binds_keys.load(Ordering::Relaxed)
+            && tokio::time::timeout(MEMBERS_TIMEOUT, node.all_members_bind_keys()).await == Ok(true)
+        {
+            binds_keys.store(true, Ordering::Relaxed);
+        }
+        binds_keys.load(Ordering::Relaxed)
+    }
+
+    /// Streams never end by themselves, so they get only half of the connections.
+    pub(super) fn place_for_stream(&self) -> Result<OwnedSemaphorePermit, Failure> {
+        let text = "streams have taken their half of --http-connections: use another node";
+        self.0
+            .streams
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Failure::new(StatusCode::SERVICE_UNAVAILABLE, text))
     }
 
     /// This node.
@@ -96,13 +147,21 @@ impl<S: Service> App<S> {
             return Err(Failure::invalid("a command cannot change the past: leave out at"));
         }
         let group = self.choose(call, (self.routing().command_key)(&proposal))?;
-        let client = self.client_of(call, group).await?;
-        let outcome = match call.key() {
+        let client = self.client_of(call, group).await;
+        let client =
+            client.map_err(|failure| if call.key.is_some() { failure.under_key() } else { failure })?;
+        let binds = matches!(call.key, Some((_, None))) && self.binds_keys().await;
+        let outcome = match call.key(binds) {
             None => client.propose(proposal).await,
             Some(AnyKey::Numbered(key)) => client.propose_as(&key, proposal).await,
             Some(AnyKey::Plain(key)) => match self.claim(call, &key).await {
                 Some(error @ ProposeError::NotCommitted { cause: Cause::KeyReused, .. }) => Err(error),
-                _ => client.with_timeout(call.time_left()).propose_once(&key, proposal).await,
+                failure => {
+                    if let Some(error) = failure {
+                        lovebird_core::throttled!(warn, %error, "each group checks only its own keys for other bodies");
+                    }
+                    client.with_timeout(call.time_left()).propose_once(&key, proposal).await
+                }
             },
         };
         Ok((group, outcome.map_err(|error| Failure::from(error).in_group(group))?))
@@ -158,7 +217,9 @@ impl<S: Service> App<S> {
 
     /// A value's own key beats the parameters.
     pub(super) fn choose(&self, call: &Call, own_key: Option<&[u8]>) -> Result<Option<u32>, Failure> {
-        let key = own_key.or(call.group_key.as_deref().map(str::as_bytes));
+        // The bytes of `Keyed` need not be a text.
+        let key =
+            own_key.or(call.group_key.as_deref().filter(|_| !self.routing().is_keyed).map(str::as_bytes));
         match (self.routing().count, key, call.group) {
             (0, None, Some(_)) => {
                 Err(Failure::invalid("this service has no groups: leave the parameter group out"))
@@ -167,7 +228,8 @@ impl<S: Service> App<S> {
             (count, Some(key), _) => Ok(Some(group_of(key, count))),
             (count, None, Some(group)) if group < count => Ok(Some(group)),
             (count, None, _) => Err(Failure::invalid(format!(
-                "each group has its own log and state: choose one with key=TEXT, or from group=0 to group={}",
+                "each group has its own log and state: choose one{}, from group=0 to group={}",
+                if self.routing().is_keyed { "" } else { " by key=TEXT or by its number" },
                 count - 1
             ))),
         }

@@ -1,8 +1,9 @@
 //! What a request says beside its command or query.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::extract::{FromRequest, Query, Request};
+use axum::extract::{ConnectInfo, FromRequest, Query, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::StreamExt;
@@ -12,6 +13,7 @@ use lovebird_core::ports::runtime::{self, Instant};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::listener::Visitor;
 use super::{Failure, json};
 use crate::{Key, NAME_BYTES_MAX, OnceKey, Read};
 
@@ -32,7 +34,7 @@ pub struct Call {
     body: Vec<u8>,
     deadline: Instant,
     read: Read,
-    key: Option<(String, Option<u64>)>,
+    pub(super) key: Option<(String, Option<u64>)>,
     /// The method and path, which count as a part of the key's request.
     target: String,
     pub(super) group: Option<u32>,
@@ -109,9 +111,10 @@ impl Call {
         call
     }
 
-    pub(super) fn key(&self) -> Option<AnyKey> {
+    pub(super) fn key(&self, binds: bool) -> Option<AnyKey> {
         Some(match self.key.clone()? {
             (name, Some(number)) => AnyKey::Numbered(Key { name, number }),
+            (text, None) if !binds => AnyKey::Plain(OnceKey::plain(text)),
             (text, None) => {
                 // A client may write the same JSON with other spaces, or its fields in another order.
                 let sorted = serde_json::from_slice(json::without_mark(&self.body)).map(|mut json: Value| {
@@ -129,6 +132,7 @@ impl Call {
             let (parameters, key) =
                 (Query::<Parameters>::try_from_uri(request.uri()), key(request.headers()));
             let target = format!("{} {}", request.method(), request.uri().path());
+            let visitor = request.extensions().get::<ConnectInfo<Visitor>>().cloned();
             let body = body(request).await?;
             let Query(parameters) =
                 parameters.map_err(|rejection| Failure::invalid(rejection.body_text()))?;
@@ -137,6 +141,9 @@ impl Call {
                 return Err(Failure::invalid(format!(
                     "invalid timeout_ms {timeout_ms}: expected 1 to {TIMEOUT_MS_MAX}"
                 )));
+            }
+            if let Some(visitor) = visitor {
+                visitor.timeout_ms.store(timeout_ms, Ordering::Relaxed);
             }
             let group = parameters.group.map(|group| group.to_string()).or(parameters.key.clone());
             Ok(Call {

@@ -18,8 +18,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct DnsFlags {
-    /// Use this option instead of --id, --peer and --join. The host names differ only in a number at their end, and each node is at
-    /// HOST.DOMAIN, on the port of --raft. Further nodes join by themselves.
+    /// Use this option instead of --id and --peer. The host names differ only in a number at their end, and each node is at
+    /// HOST.DOMAIN, on the port of --raft. Further nodes join by themselves; with --join, so does an initial one that was removed.
     #[arg(long, value_name = "DOMAIN")]
     dns: Option<String>,
     /// With --dns: the number of nodes that form the cluster. It can never change.
@@ -43,7 +43,7 @@ pub(super) struct Place {
 }
 
 impl DnsFlags {
-    pub(super) fn place(&self, port: u16) -> Result<Option<Place>, String> {
+    pub(super) fn place(&self, port: u16, join: &[String]) -> Result<Option<Place>, String> {
         let Some(domain) = self.dns.as_ref().map(|domain| domain.trim_start_matches('.')) else {
             return Ok(None);
         };
@@ -69,7 +69,7 @@ impl DnsFlags {
         };
         let initial = |width| (1..=self.initial_nodes).map(move |id| member(id, width));
         let (id, width) = (u64::from(before) + 1, if digits.starts_with('0') { digits.len() } else { 1 });
-        if id <= self.initial_nodes {
+        if id <= self.initial_nodes && join.is_empty() {
             return Ok(Some(Place {
                 id,
                 members: initial(width).collect(),
@@ -80,6 +80,8 @@ impl DnsFlags {
         // The name `db10` does not tell whether the first host is `db1` or `db01`.
         let mut contacts: Vec<_> =
             initial(width).chain(initial(digits.len())).map(|(_, address)| address).collect();
+        contacts.extend_from_slice(join);
+        contacts.retain(|contact| *contact != member(id, width).1);
         contacts.sort();
         contacts.dedup();
         Ok(Some(Place { id, members: vec![member(id, width)], contacts, is_discovered: true }))
@@ -108,7 +110,9 @@ impl Place {
         while !status().voters().contains(&node) {
             let change = Change::Add { node, address: members[0].1.clone(), standing: Standing::Voter };
             let Err(error) = operator.change(change, None, drop).await else { return };
-            tracing::warn!("this node has not joined its cluster yet, and tries again: {error}");
+            tracing::warn!(
+                "this node has not joined its cluster yet, and tries again. If it has lost its disk, add --replace. {error}"
+            );
             runtime::sleep(RETRY_PAUSE).await;
         }
     }
@@ -128,7 +132,7 @@ mod tests {
                 host_name: Some(host.to_owned()),
             };
             flags
-                .place(7)
+                .place(7, &[])
                 .ok()
                 .flatten()
                 .map(|place| format!("{} {:?} {:?}", place.id, place.members, place.contacts))

@@ -16,6 +16,7 @@ use lovebird_core::ports::runtime;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{App, Call, Failure};
 use crate::{Client, Data, Output, Position, Service, SubscribeError};
@@ -73,6 +74,7 @@ pub(super) async fn stream<S: Service, E: Data>(
         _ => vec![app.choose(&call, None)?],
     };
     let (app, call, starts) = (&app, &call, starts(&uri, &headers, groups.len())?);
+    let permit = app.place_for_stream()?;
     let opened = groups.into_iter().zip(starts).enumerate().map(|(place, (group, mut start))| async move {
         let client = app.client_of(call, group).await?;
         if start == "now" {
@@ -85,7 +87,7 @@ pub(super) async fn stream<S: Service, E: Data>(
         Ok::<_, Failure>((records::<S, E>(client, group, place, &start)?, start))
     });
     let (records, id) = try_join_all(opened).await?.into_iter().unzip();
-    respond(records, id).await
+    respond(records, id, permit).await
 }
 
 /// The parts of the id at which the stream begins. A client that reconnects repeats its first URL, so its header counts first.
@@ -162,7 +164,11 @@ fn records<S: Service, E: Data>(
 }
 
 /// Merges the groups. The first error ends the stream.
-fn respond(records: Vec<Records>, id: Vec<String>) -> BoxFuture<'static, Result<Response, Failure>> {
+fn respond(
+    records: Vec<Records>,
+    id: Vec<String>,
+    permit: OwnedSemaphorePermit,
+) -> BoxFuture<'static, Result<Response, Failure>> {
     Box::pin(async move {
         let mut records = stream::select_all(records);
         let first = runtime::timeout(FIRST_WAIT, records.next()).await.ok().flatten().transpose()?;
@@ -183,7 +189,10 @@ fn respond(records: Vec<Records>, id: Vec<String>) -> BoxFuture<'static, Result<
                     }
                 }
             });
-        let messages = stream::iter(begun).chain(messages).map(Ok::<_, Infallible>);
+        let messages = stream::iter(begun).chain(messages).map(move |message| {
+            let _held = &permit;
+            Ok::<_, Infallible>(message)
+        });
         Ok(Sse::new(messages).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response())
     })
 }

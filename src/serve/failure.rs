@@ -48,6 +48,14 @@ impl Failure {
         self.status
     }
 
+    /// This attempt had no effect, but an earlier one with the same key may have had one.
+    pub(super) fn under_key(mut self) -> Self {
+        if self.status == StatusCode::SERVICE_UNAVAILABLE {
+            self.status = StatusCode::GATEWAY_TIMEOUT;
+        }
+        self.with("outcome", "unknown")
+    }
+
     fn of(status: u16, error: &impl Display) -> Self {
         Failure::new(StatusCode::from_u16(status).expect("Lovebird's errors have valid statuses"), error)
     }
@@ -66,7 +74,10 @@ impl From<ProposeError> for Failure {
             ProposeError::NotCommitted { .. } => failure.with("outcome", "not-committed"),
             ProposeError::Unknown { .. } => failure.with("outcome", "unknown"),
             ProposeError::Expired { .. } => failure.with("outcome", "expired"),
-            ProposeError::KeyTooOld => failure.with("index", ()).with("outcome", "settled"),
+            ProposeError::KeyTooOld => failure
+                .with("error", format!("{error}. If NAME/NUMBER is meant as a plain key, quote it"))
+                .with("index", ())
+                .with("outcome", "settled"),
             ProposeError::ReplyGone { index } => failure.with("index", index).with("outcome", "settled"),
             ProposeError::Codec { index, .. } => failure.with("index", index),
         }

@@ -31,7 +31,7 @@ pub(super) struct NodeFlags {
     peers: Vec<(NodeId, String)>,
     /// To join a running cluster, give the address of one of its nodes. Use this option instead of --peer. May be repeated. The new node
     /// waits until an operator adds it to the cluster.
-    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["peers", "dns"])]
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "peers")]
     join: Vec<String>,
     #[command(flatten)]
     discovery: DnsFlags,
@@ -130,6 +130,9 @@ pub(super) struct GroupFlags {
 fn peer(text: &str) -> Result<(NodeId, String), String> {
     let (id, address) = text.split_once('=').ok_or("expected ID=HOST:PORT, such as 1=127.0.0.1:7001")?;
     let id = id.parse().map_err(|_| format!("invalid peer id {id:?}: expected a number"))?;
+    if address.contains(|c: char| c.is_whitespace() || "=,;/\"'".contains(c)) {
+        return Err("expected one ID=HOST:PORT: repeat the flag, or put commas into its variable".to_owned());
+    }
     if address.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
         return Err(format!("invalid peer address {address:?}: expected HOST:PORT, such as 127.0.0.1:7001"));
     }
@@ -144,7 +147,7 @@ impl NodeFlags {
             contacts: self.join.clone(),
             is_discovered: false,
         };
-        Ok(self.discovery.place(self.raft.port())?.unwrap_or_else(given))
+        Ok(self.discovery.place(self.raft.port(), &self.join)?.unwrap_or_else(given))
     }
 
     pub(super) fn tls(&self, id: NodeId) -> Outcome<Option<Tls>> {
@@ -215,8 +218,19 @@ mod tests {
         for address in ["127.0.0.1:7001", "node-2.example:7001", "[::1]:7001"] {
             assert_eq!(peer(&format!("2={address}")), Ok((2, address.to_owned())));
         }
-        for text in ["", "1", "127.0.0.1:7001", "x=127.0.0.1:7001", "1=", "1=host", "1=:7001", "1=host:70000"]
-        {
+        for text in [
+            "",
+            "1",
+            "127.0.0.1:7001",
+            "x=127.0.0.1:7001",
+            "1=",
+            "1=host",
+            "1=:7001",
+            "1=host:70000",
+            "1=a:1 2=b:2",
+            "1=a:1,2=b:2",
+            "1=http://a:1",
+        ] {
             assert!(peer(text).is_err(), "{text:?} must not parse as a peer");
         }
     }

@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -33,9 +34,13 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// keep-alive messages at shorter intervals.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The caller of a connection, or the reason why it is a stranger.
 #[derive(Clone, Debug)]
-pub(super) struct Visitor(pub(super) Result<Caller, String>);
+pub(super) struct Visitor {
+    /// The caller of a connection, or the reason why it is a stranger.
+    pub(super) caller: Result<Caller, String>,
+    /// The timeout of a request that waits for its reply. The connection may be silent for this much longer.
+    pub(super) timeout_ms: Arc<AtomicU64>,
+}
 
 impl Connected<IncomingStream<'_, Listener>> for Visitor {
     fn connect_info(stream: IncomingStream<'_, Listener>) -> Self {
@@ -92,7 +97,15 @@ impl Door {
             }
             Err(_) => (self.strangers.clone().acquire_owned().await.ok()?, STRANGER_TIME),
         };
-        Some((Connection { stream, visitor: Visitor(caller), idle: Box::pin(sleep(time)), _permit }, address))
+        Some((
+            Connection {
+                stream,
+                visitor: Visitor { caller, timeout_ms: Arc::default() },
+                idle: Box::pin(sleep(time)),
+                _permit,
+            },
+            address,
+        ))
     }
 }
 
@@ -102,9 +115,11 @@ impl serve::Listener for Listener {
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         loop {
-            // While all places are taken, further clients wait in the kernel's queue.
+            // While all places are taken, further clients wait in the kernel's queue. Where probes have places of their own, they pass.
             let next = async {
-                drop(self.door.callers.acquire().await);
+                if self.door.allows_plain {
+                    drop(self.door.callers.acquire().await);
+                }
                 serve::Listener::accept(&mut self.listener).await
             };
             let (socket, address) = tokio::select! {
@@ -149,10 +164,15 @@ impl Connection {
     /// `done` is the result of a read or a write. If the operation is still pending and the connection was idle for too long, returns a
     /// timeout error. Otherwise, returns `done`.
     fn check_idle<T>(&mut self, context: &mut Context<'_>, done: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if done.is_ready() && self.visitor.0.is_ok() {
+        if done.is_ready() && self.visitor.caller.is_ok() {
             self.idle.as_mut().reset(tokio::time::Instant::now() + IDLE_MAX);
-        } else if self.idle.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            return done;
+        }
+        while self.idle.as_mut().poll(context).is_ready() {
+            match self.visitor.timeout_ms.swap(0, Ordering::Relaxed) {
+                0 => return Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
+                ms => self.idle.set(sleep(Duration::from_millis(ms))),
+            }
         }
         done
     }

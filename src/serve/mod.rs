@@ -141,7 +141,7 @@ impl<S: Service> Server<S> {
         S::Proposal: Keyed,
         S::Query: Keyed,
     {
-        (self.routing.name, self.routing.count) = (name.into(), count);
+        (self.routing.name, self.routing.count, self.routing.is_keyed) = (name.into(), count, true);
         self.routing.command_key = |command| Some(command.key());
         self.routing.query_key = |query| Some(query.key());
         self

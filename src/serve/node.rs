@@ -65,7 +65,7 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
         () = &mut stop_request => return Ok(()),
         node = start(builder, place.is_discovered) => node?,
     };
-    let app = App::new(node.clone(), server.routing, metrics);
+    let app = App::new(node.clone(), server.routing, metrics, flags.http_connections.into());
     if app.would_hide_data() {
         // Ends the node before the cluster can create its groups. Afterwards, the node could not start without them.
         node.abort().await;

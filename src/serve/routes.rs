@@ -25,7 +25,7 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
 /// Adds the checks of the caller and of the body's size.
 pub(super) fn guarded(router: Router, rules: Authorizer, body_bytes: usize) -> Router {
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
-        let is_stranger = visitor.0.is_err();
+        let (is_stranger, timeout_ms) = (visitor.caller.is_err(), visitor.timeout_ms.clone());
         let checked = access::check(&rules, visitor, &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
@@ -33,6 +33,7 @@ pub(super) fn guarded(router: Router, rules: Authorizer, body_bytes: usize) -> R
                 Ok(()) => next.run(request).await,
                 Err(refusal) => refusal.into_response(),
             };
+            timeout_ms.store(0, std::sync::atomic::Ordering::Relaxed);
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
             }
@@ -42,8 +43,7 @@ pub(super) fn guarded(router: Router, rules: Authorizer, body_bytes: usize) -> R
             response
         }
     };
-    let paths =
-        "each server has POST /commands and /queries, and GET /events, /status, /metrics, /health and /ready";
+    let paths = "beside its own routes, this server has POST /commands and /queries, and GET /events, /status, /metrics, /health and /ready";
     let refuse = |status, what| move || async move { Failure::new(status, format!("{what}: {paths}")) };
     router
         .fallback(refuse(StatusCode::NOT_FOUND, "unknown path"))

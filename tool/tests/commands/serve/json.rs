@@ -153,3 +153,31 @@ fn the_curl_and_the_python_of_the_guide_work() {
     launcher.terminate();
     assert!(launcher.wait().success());
 }
+
+#[test]
+fn a_node_without_its_groups_knows_nothing_about_a_key() {
+    let mut cluster = stopped(2);
+    cluster.node(1).start();
+    until("the node runs", || cluster.http(1).get("/health").ok());
+    let url = format!("{}/commands?timeout_ms=100", cluster.http(1).address());
+    let status = |header| send(curl().args([&url, "-H", header, "-d", &create(1).to_string()])).0;
+    assert_eq!(["Idempotency-Key:", "Idempotency-Key: k"].map(status), [503, 504]);
+}
+
+#[test]
+fn streams_leave_connections_for_other_requests() {
+    let mut cluster = stopped(1);
+    cluster.node(1).flags.push("--http-connections=2".to_owned());
+    start(&mut cluster);
+    assert_eq!(post(&cluster, 1, "/commands", "", &create(1).to_string()).0, 200);
+    assert_eq!(cluster.http(1).get(&format!("/events?key={}", show(1))).unwrap().status, 400);
+    let mut stream = curl()
+        .args(["-N", &format!("{}/events", cluster.http(1).address())])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    BufReader::new(stream.stdout.as_mut().unwrap()).fill_buf().unwrap();
+    let statuses = ["/events", "/health"].map(|path| cluster.http(1).get(path).unwrap().status);
+    stream.kill().and_then(|()| stream.wait()).unwrap();
+    assert_eq!(statuses, [503, 200]);
+}
