@@ -137,8 +137,8 @@ mod tests {
                 .flatten()
                 .map(|place| format!("{} {:?} {:?}", place.id, place.members, place.contacts))
         };
-        assert_eq!(place("s3-1.other", 0).unwrap(), r#"2 [(1, "s3-0.x:7"), (2, "s3-1.x:7")] []"#);
-        assert_eq!(place("db03", 1).unwrap(), r#"3 [(3, "db03.x:7")] ["db01.x:7", "db02.x:7"]"#);
+        assert_eq!(place("s3-1.other", 0).unwrap_or_default(), r#"2 [(1, "s3-0.x:7"), (2, "s3-1.x:7")] []"#);
+        assert_eq!(place("db03", 1).unwrap_or_default(), r#"3 [(3, "db03.x:7")] ["db01.x:7", "db02.x:7"]"#);
         assert_eq!([place("db", 0), place("db0", 1)], [None, None]);
     }
 }

@@ -15,7 +15,7 @@ use super::seats::{Event, First, Reply, Show};
 enum Deep<T> {
     Again(Vec<Deep<T>>),
     Pair(u8, String),
-    OtherPair(Uuid, Box<BTreeMap<DateTime<Utc>, (Uuid, Option<T>)>>),
+    OtherPair(Uuid, BTreeMap<DateTime<Utc>, (Uuid, Option<T>)>),
     Named { time: SystemTime, address: std::net::SocketAddr, result: Result<(), [u8; 32]> },
 }
 
