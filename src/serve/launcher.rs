@@ -130,7 +130,7 @@ async fn run(options: Launcher, groups: Option<&str>, suggestions: &[&str]) -> O
     if let Some(ended) = early {
         let text = describe(ended?);
         nodes.end().await?;
-        return Err(format!("{text} before the cluster was ready; see its error above").into());
+        return Err(format!("{text} before the cluster was ready; see its error above. For another service's data, choose another --data").into());
     }
     welcome(&program, &options, &nodes.process_ids, suggestions);
     loop {

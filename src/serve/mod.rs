@@ -1,4 +1,5 @@
-//! A whole server for a service, with JSON over HTTP. It needs the feature `serve`. [The guide](crate::guide::server) has its routes.
+//! A whole server for a service, with JSON over HTTP. It needs the feature `serve`. [The guide](crate::guide::server) has its routes,
+//! and shows how to add your own.
 //!
 //! ```no_run
 //! # use lovebird::NoService as Seats;
@@ -15,30 +16,6 @@
 //!
 //! SIGTERM and Ctrl-C stop a node cleanly, and SIGHUP reloads its certificates. `RUST_LOG` chooses what it logs. It repairs itself, and
 //! follows jumps of the clocks of up to a day. It refuses to start with a type that its [encoding](crate::Encoding) cannot hold.
-//!
-//! # Your own groups, routes and flags
-//!
-//! ```no_run
-//! # use lovebird::{Keyed, Service, feeds::Feed};
-//! use lovebird::serve::axum::{Router, routing::get};
-//! use lovebird::serve::{CommandLine, Server, clap};
-//!
-//! #[derive(clap::Args)]
-//! struct Flags {
-//!     /// The text of `GET /hello`.
-//!     #[arg(long, default_value = "hello")]
-//!     greeting: String,
-//! }
-//!
-//! # fn example<S: Service<Proposal: Keyed, Query: Keyed>>(seats: fn() -> S, reports: Feed) -> std::process::ExitCode {
-//! let (command_line, flags) = CommandLine::parse::<Flags>("seats");
-//! Server::new(seats)
-//!     .groups("seats", 8)
-//!     .feed(reports)
-//!     .routes(Router::new().route("/hello", get(flags.greeting)))
-//!     .run(command_line)
-//! # }
-//! ```
 
 mod command_line;
 mod flags;
@@ -250,7 +227,9 @@ fn block_on(name: &str, level: tracing::Level, work: LocalBoxFuture<'_, Outcome>
     }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{name}: {error}");
+            // One write, because three local nodes share their terminal.
+            let line = format!("{name}: {error}\n");
+            eprint!("{line}");
             ExitCode::FAILURE
         }
     }

@@ -229,7 +229,7 @@ impl Auditor {
         .await;
         // A decoded `HashSet` may come out in the same order for both.
         let outcomes = outcomes.map(|[own, other]: [String; 2]| match own == other {
-            true => [own, other + " (in other bytes, such as another order)"],
+            true => [own, other + " (in other bytes, such as another order, or a new field without `skip_serializing_if`)"],
             false => [own, other],
         });
         Divergence { first: index, last: index, command, outcomes, ..rough }

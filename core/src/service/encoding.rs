@@ -108,7 +108,9 @@ impl<S: Service> Values<S> {
         bincode: impl Fn(&[u8]) -> Result<T, CodecError>,
     ) -> Result<Decoded<T>, CodecError> {
         let plain = || bincode(bytes).map(|value| Decoded { value, encoding: Encoding::Bincode, version: 1 });
-        let differs = || CodecError("it was written with another `ENCODING` than this build has".to_owned());
+        let differs = || {
+            CodecError("it was written with another `ENCODING` than this build has: only `ENCODING_SINCE` switches a running service".to_owned())
+        };
         if Self::DESCRIBES {
             match bytes.strip_prefix(&cbor::MARK).map(|marked| cbor::decode(marked, is_new)) {
                 Some(Ok((version, value))) => {
@@ -134,6 +136,9 @@ impl<S: Service> Values<S> {
     }
 
     pub(crate) fn decode_logged<T: DeserializeOwned>(bytes: &[u8]) -> Result<Decoded<T>, CodecError> {
+        if const { Self::DESCRIBES && !Self::SWITCHES } && !bytes.starts_with(&cbor::MARK) {
+            warn_of_bincode();
+        }
         Self::either(bytes, false, Bincode::decode)
     }
 
@@ -172,6 +177,12 @@ impl<S: Service> Values<S> {
         } else {
             S::Snapshot::read(version, input).map_err(|error| {
                 let part = error.to_string().ends_with(REMEDY).then(S::Snapshot::unfit_part).flatten();
+                let hint = "it is still in bincode, so its type must not change yet";
+                let error = if Self::SWITCHES {
+                    io::Error::new(error.kind(), format!("{error} ({hint})"))
+                } else {
+                    error
+                };
                 part.map_or(error, |name| io::Error::other(unfit(name)))
             })?
         };
@@ -210,4 +221,12 @@ impl<S: Service> Values<S> {
             None => Ok(()),
         }
     }
+}
+
+#[cold]
+fn warn_of_bincode() {
+    crate::throttled!(
+        warn,
+        "the log has commands in bincode, but the service lacks `ENCODING_SINCE`: its older builds cannot work with this one, or read its snapshots"
+    );
 }

@@ -52,7 +52,7 @@ pub enum Encoding {
 }
 
 /// Ends each error about a type that bincode cannot hold.
-pub(crate) const REMEDY: &str = "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service";
+pub(crate) const REMEDY: &str = "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to the service, and `ENCODING_SINCE` if it already runs";
 
 /// Says that bincode cannot read this type.
 pub(crate) fn unfit(name: &str) -> String {
