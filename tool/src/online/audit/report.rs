@@ -163,7 +163,8 @@ impl Report {
                  Look for a `HashMap`, a clock, random numbers, and state that `snapshot` leaves out."
             }
             None if self.stopped.is_empty() && are_states_equal => {
-                "Replays agree, and so do the states now. A restart or a later command may have repaired the state.\n\
+                "Replays agree, and so do the states of these two nodes now; no other state was compared.\n\
+                 A restart or a later command may have repaired the state.\n\
                  Or a new build has changed a rule, or `apply` is not always deterministic."
             }
             None if self.outvoted.is_empty() => {
