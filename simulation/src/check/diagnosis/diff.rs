@@ -32,10 +32,10 @@ pub(super) fn diff(old: &str, new: &str) -> Vec<String> {
         old.difference(&new).map(|it| ('-', it)).chain(new.difference(&old).map(|it| ('+', it))).collect();
     changes.sort_by_key(|(_, (path, _))| path);
     let mut counts = BTreeMap::new();
-    let shown = changes.iter().filter(|(_, (path, _))| {
-        let count = counts.entry(path.first()).or_insert(0);
+    let shown = changes.iter().filter(|(sign, (path, _))| {
+        let count = counts.entry((sign, path.first())).or_insert(0);
         *count += 1;
-        *count <= SHOWN_PER_FIELD_MAX
+        *count <= SHOWN_PER_FIELD_MAX / 2
     });
     let mut lines: Vec<String> = shown
         .take(SHOWN_MAX)

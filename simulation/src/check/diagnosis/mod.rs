@@ -77,8 +77,7 @@ fn explain(trials: &Trials, records: &[ApplyResult], condition: Condition, forma
     };
     let (usual, usual_state) = trials.end(records, Condition::Usual);
     let (changed, changed_state) = trials.end(records, condition);
-    let answers_differ =
-        matches!((&usual, &changed), (Ok(usual), Ok(changed)) if usual.answer != changed.answer);
+    let answers_differ = matches!((&usual, &changed), (Ok(usual), Ok(changed)) if usual.answer != changed.answer && usual.reply == changed.reply && usual.digest == changed.digest);
     let code = if answers_differ { "`query`, or a field that only `query` reads," } else { code };
     let mut lines =
         vec![condition.finding(code), format!("A replay (-) and {} (+) differ {place}:", condition.trial())];

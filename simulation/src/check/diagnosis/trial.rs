@@ -27,7 +27,7 @@ const CLOCK_JUMP: Duration = Duration::new(86_400 + 3600 + 60 + 1, 1_001_001);
 /// All results of a record on which replicas must agree.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Effects {
-    digest: u64,
+    pub(super) digest: u64,
     pub(super) reply: Bytes,
     pub(super) events: Vec<String>,
     pub(super) next_wake: Option<SystemTime>,
