@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 FILE, PROGRAM, TOOL = sys.argv[1:]
-VARIABLES = dict(re.findall(r'(LOVEBIRD_\w+)(?:=|, value: ")([^"\s]+)', Path(FILE).read_text()))
+VARIABLES = dict(re.findall(r'(LOVEBIRD_\w+)(?:=|, value: ")([^"\s]+)', re.sub("#.*", "", Path(FILE).read_text())))
 DOMAIN = VARIABLES["LOVEBIRD_DNS"]
 
 records: dict[str, str] = {}
