@@ -5,7 +5,7 @@
 //!
 //! Release 0.2.0 and older ones have no codes. Their clients recognize three sentences, so nodes must keep sending exactly these, even over
 //! a program's own transport. A reason therefore gets no tag if its sentence already implies the right code. `implied` knows the
-//! sentences, and is the only function that reads English.
+//! sentences. One refusal has no code: that of a type which bincode cannot hold. Its text ends with `codec::REMEDY`.
 //!
 //! | from the wire | the reason in this process | code |
 //! |---|---|---|
