@@ -44,6 +44,7 @@ pub mod certificates;
 // Output.
 mod render;
 mod output;
+mod partial_file;
 mod failure;
 
 use std::process::ExitCode;

@@ -128,6 +128,18 @@ pub(crate) enum Offline {
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
     },
+    /// Takes the database out of the backup of a state on disk. For SQLite, `sqlite3` opens the result.
+    Unpack {
+        /// A file that `export` has written.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// The new file.
+        #[arg(value_name = "DATABASE")]
+        database: PathBuf,
+        /// Replace an existing file.
+        #[arg(long)]
+        force: bool,
+    },
     /// Creates the data directory for a new one-node cluster from a backup that `export` has written.
     Import {
         /// The exported file. For a cluster with many groups, the folder of the backup.

@@ -4,6 +4,7 @@ mod rescue;
 mod rescue_groups;
 mod join;
 mod import;
+mod unpack;
 
 use std::path::Path;
 
@@ -20,6 +21,7 @@ pub(crate) fn run(command: Offline, mut output: Output) -> Result<(), Failure> {
         Offline::Rescue { data, dry_run, cut_at_damage, confirm } => {
             rescue::run(&data, dry_run, cut_at_damage, confirm.as_deref(), &mut output)?
         }
+        Offline::Unpack { file, database, force } => unpack::run(&file, &database, force)?,
         Offline::Import { file, lose_missing_groups, data, cluster, id, address, model } => {
             let missing =
                 if lose_missing_groups { import::IfMissing::Lose } else { import::IfMissing::Refuse };

@@ -24,11 +24,11 @@ use time::OffsetDateTime;
 use super::export::{self, SnapshotTimeout, TASK};
 use super::groups::{self, GroupBackup, GroupMap};
 use super::live::Poller;
-use super::partial_file::{IfExists, PartialFile};
 use super::{Cluster, until_interrupted};
 use crate::backup_folder::{self, BackupFolder, Manifest};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::partial_file::{IfExists, PartialFile};
 use crate::render;
 
 /// Pause after a failed backup. It doubles with each failure, up to the interval of the backups.

@@ -9,11 +9,11 @@ use lovebird_core::ports::runtime;
 use serde_json::json;
 
 use super::groups::check_only_group;
-use super::partial_file::{IfExists, PartialFile};
 use super::snapshot::{all_failed, reason};
 use super::{Cluster, until_interrupted};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::partial_file::{IfExists, PartialFile};
 use crate::render;
 
 /// Result of the export.

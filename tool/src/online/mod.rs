@@ -8,7 +8,6 @@ mod versions;
 mod snapshot;
 mod export;
 mod backups;
-mod partial_file;
 mod groups;
 mod feeds;
 mod history;

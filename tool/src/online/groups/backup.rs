@@ -21,8 +21,8 @@ use crate::backup_folder::{BackupFolder, failed};
 use crate::failure::Failure;
 use crate::online::Cluster;
 use crate::online::export::{self, SnapshotTimeout, TASK};
-use crate::online::partial_file::{IfExists, PartialFile};
 use crate::output::{Answer, Output};
+use crate::partial_file::{IfExists, PartialFile};
 use crate::render;
 
 /// Number of groups that the tool exports at the same time. Each export costs its node a snapshot.

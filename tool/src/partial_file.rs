@@ -13,7 +13,7 @@ use crate::failure::Failure;
 
 /// Behavior if a file with this name exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IfExists {
+pub(crate) enum IfExists {
     /// The command fails.
     Refuse,
     /// The new file replaces the existing one when the new file is complete.
@@ -22,7 +22,7 @@ pub(super) enum IfExists {
 
 /// An unfinished file, called FILE.partial until it is complete and on disk. If this value is dropped earlier, the file is deleted.
 #[derive(Debug)]
-pub(super) struct PartialFile {
+pub(crate) struct PartialFile {
     file: File,
     partial: PathBuf,
     path: PathBuf,
@@ -31,7 +31,7 @@ pub(super) struct PartialFile {
 }
 
 impl PartialFile {
-    pub(super) fn new(path: &Path, if_exists: IfExists) -> Result<PartialFile, Failure> {
+    pub(crate) fn new(path: &Path, if_exists: IfExists) -> Result<PartialFile, Failure> {
         check(path, if_exists)?;
         let partial = partial(path);
         // Never opens an existing file, because another export may be writing it.
@@ -46,13 +46,13 @@ impl PartialFile {
         Ok(PartialFile { file, partial, path: path.to_owned(), if_exists, is_complete: false })
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let written = self.file.write_all(bytes);
         written.map_err(|error| Failure::File(format!("cannot write {}: {error}", self.partial.display())))
     }
 
     /// Syncs the file and reads all of it back, with the same checks as an import.
-    pub(super) fn verify(&self) -> Result<(), Failure> {
+    pub(crate) fn verify(&self) -> Result<(), Failure> {
         let verified =
             self.file.sync_all().and_then(|()| inspect_file(&ReadOnlyDisk, &self.partial, Depth::Everything));
         verified.map(drop).map_err(|error| {
@@ -63,13 +63,13 @@ impl PartialFile {
     }
 
     /// Like [`PartialFile::finish`], but with another name in the same directory.
-    pub(super) fn finish_as(mut self, path: &Path) -> Result<(), Failure> {
+    pub(crate) fn finish_as(mut self, path: &Path) -> Result<(), Failure> {
         path.clone_into(&mut self.path);
         self.finish()
     }
 
     /// Syncs the file, gives it its final name, and syncs the directory.
-    pub(super) fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> Result<(), Failure> {
         // Another program may have created a file with this name in the meantime.
         check(&self.path, self.if_exists)?;
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
