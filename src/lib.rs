@@ -69,6 +69,7 @@
 //! | to do this | see |
 //! |---|---|
 //! | write a service | [`StateMachine`], [`Context`]; [`PrimaryBackup`] if a command needs a clock, random numbers or other services |
+//! | keep a large state in SQLite or redb | [`DiskStateMachine`], [`OnDisk`], [`store`] |
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | run it as a server with JSON over HTTP | the module `serve`, with the feature of that name |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
@@ -108,6 +109,7 @@ pub mod testing;
 
 pub mod feeds;
 pub mod limits;
+pub mod store;
 
 #[cfg(not(madsim))]
 pub use builder::{NodeBuilder, remove_data};
@@ -141,6 +143,7 @@ pub use lovebird_core::ports::transport::{
     SnapshotProgress, Standing, Status, Timings, TransportError,
 };
 pub use lovebird_core::service::context::{Context, Random};
+pub use lovebird_core::service::on_disk::{DiskStateMachine, OnDisk};
 pub use lovebird_core::service::primary_backup::{Primary, PrimaryBackup};
 pub use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 pub use lovebird_core::service::{Model, NoService, Service};

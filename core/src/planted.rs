@@ -252,6 +252,12 @@ bugs! {
     CursorOfAnotherLog = "cursor-of-another-log",
     /// All streams to a node share one connection. Those that nobody reads fill its window, and stop all other calls.
     ShareOneWindow = "share-one-window",
+    /// A store commits the effects of its records first, and its position in a second transaction. After a crash, it applies them again.
+    PositionOutsideTransaction = "position-outside-transaction",
+    /// A checkpoint does not sync the store. So the log is purged beyond what the store keeps in a power failure.
+    PurgeBeyondSyncedStore = "purge-beyond-synced-store",
+    /// A new store gets its final name before it is durable. A power failure leaves half of it.
+    HalfAnImport = "half-an-import",
 }
 
 #[cfg(not(feature = "planted"))]

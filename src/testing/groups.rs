@@ -131,6 +131,11 @@ impl<S: Service> Cluster<S> {
             let holders = holders.unwrap_or_else(|_| {
                 self.time_out(&format!("the replicas of {name}/{number} have applied their whole log"))
             });
+            if G::IS_ON_DISK {
+                let replicas = holders.iter().map(|(id, replica)| (*id, replica.group)).collect();
+                self.compare_stores(&format!("{name}/{number}: "), replicas).await;
+                continue;
+            }
             let mut clients = Vec::new();
             for (id, _) in holders {
                 let own = self.node(id).groups::<G>(name).await;

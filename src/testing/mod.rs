@@ -71,6 +71,7 @@ mod groups;
 mod hosts;
 mod network;
 mod node_parts;
+mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -337,11 +338,15 @@ impl<S: Service> Cluster<S> {
             (indexes.len() == 1).then_some(())
         })
         .await;
-        let clients = self.nodes.iter().map(|(id, node)| (*id, node.client())).collect();
-        let (id, index, version, bytes) = common_state(self, "", clients).await;
-        let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
-        let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
-        assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
+        if S::IS_ON_DISK {
+            self.compare_stores("", self.nodes.keys().map(|id| (*id, 0)).collect()).await;
+        } else {
+            let clients = self.nodes.iter().map(|(id, node)| (*id, node.client())).collect();
+            let (id, index, version, bytes) = common_state(self, "", clients).await;
+            let restored = (self.make)(id).erase().restore_and_write(version, &bytes);
+            let restored = restored.unwrap_or_else(|error| panic!("the state of node {id}: {error}"));
+            assert!(restored == bytes, "`restore` does not restore the whole state of log index {index}");
+        }
         for (name, compare) in &self.names {
             compare(self, name).await;
         }

@@ -62,6 +62,8 @@ pub mod log;
 
 pub mod snapshot;
 
+mod stores;
+
 mod group_files;
 
 mod directory;

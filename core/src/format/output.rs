@@ -1,5 +1,5 @@
-//! Outputs: a record together with its reply and its events. Nodes send them to subscribers. They are never stored, because a replay can
-//! compute them again.
+//! Outputs: a record together with its reply and its events. Nodes send them to subscribers. Only a state on disk stores them, because
+//! no replay can compute them again.
 //!
 //! A batch is several outputs, one after the other. An output is little-endian:
 //!
@@ -56,8 +56,13 @@ impl RawOutput<&[u8]> {
             push_reply(&mut replacement, Err("the reply is too large for a message"));
         }
         let reply = if replacement.is_empty() { self.reply } else { &replacement };
+        RawOutput { reply, ..*self }.push_whole(batch);
+    }
+
+    /// Appends this output as it is.
+    pub(crate) fn push_whole(&self, batch: &mut BytesMut) {
         [self.index, self.term, self.time].into_iter().for_each(|number| batch.put_u64_le(number));
-        for field in [self.command, reply, self.events] {
+        for field in [self.command, self.reply, self.events] {
             batch.put_u32_le(field.len() as u32);
             batch.put_slice(field);
         }

@@ -202,7 +202,10 @@ impl SharedParts {
         };
         // The stores stay open until the node erases the group, or ends.
         let (life, parts) = (Lifecycle::open(foundation, service, ()).await?, self.clone());
-        life.watch(move |reason| parts.on_stop(group, &label, reason, true));
+        let store = life.instance.replica.store().cloned();
+        life.watch(move |reason| {
+            parts.on_stop(group, &label, reason, store.is_none_or(|store| !store.has_disk_failed()))
+        });
         let (instance, (is_settling, is_measuring, returns)) = (life.instance.clone(), Default::default());
         Ok(Arc::new(Hosted { instance, life, door, is_settling, is_measuring, returns }))
     }

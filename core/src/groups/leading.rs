@@ -243,8 +243,10 @@ impl Groups {
 pub(super) fn keep_state_limit(hosted: &Arc<Hosted>, name: &Name) {
     let Instance { replica, .. } = &*hosted.instance;
     let limit = name.limits.state_bytes.map_or(u64::MAX, |bytes| bytes / u64::from(name.count));
-    let (measured, added) =
-        (replica.telemetry().snapshot_bytes.load(Ordering::Relaxed), replica.bytes_since_snapshot());
+    let (measured, added) = match replica.store() {
+        Some(_) => (replica.telemetry().store_bytes.load(Ordering::Relaxed), 0),
+        None => (replica.telemetry().snapshot_bytes.load(Ordering::Relaxed), replica.bytes_since_snapshot()),
+    };
     if let Some(door) = &hosted.door {
         door.set_full(measured > limit);
     }

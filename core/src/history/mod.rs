@@ -49,12 +49,13 @@ use crate::ports::budget::Account;
 use crate::ports::extension::Extension;
 use crate::ports::log_store::LogStore;
 use crate::ports::past::{Base, Past};
-use crate::ports::runtime::lock;
+use crate::ports::runtime::{WorkerPool, lock};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
 use crate::ports::transport::{HistoryReply, HistoryStatus, Question};
 use crate::replica::Replica;
 use crate::replica::tap::Taps;
 use crate::service::Erased;
+use crate::service::on_disk::NO_PAST;
 use crate::service::panics::UserValue;
 use bookmarks::Bookmarks;
 use explorer::Explorer;
@@ -79,6 +80,8 @@ pub(crate) struct NodeHistory {
     pub(crate) replays: Arc<ReplayPool>,
     pub(crate) bookmarks: Bookmarks,
     pub(crate) taps: Arc<Taps>,
+    /// The threads for the queries of states on disk.
+    pub(crate) readers: WorkerPool,
     /// Whether the named groups use most of their budget for the log.
     pub(crate) is_log_crowded: AtomicBool,
     /// The node's feeds.
@@ -110,6 +113,8 @@ impl History {
     /// Allows replays. Only the first call counts.
     pub(crate) fn replay_with(&self, make: MakeService) {
         let (past, origin) = (self.past.clone(), self.past.replica.origin());
+        let (store, version) = (past.replica.store().cloned(), past.replica.supported().service);
+        let make = store.map_or(make, |store| Arc::new(move || store.replay(version)));
         lock(&self.source)
             .get_or_insert_with(|| Arc::new(Source { past, origin, make: UserValue::new(make) }));
     }
@@ -151,13 +156,24 @@ impl History {
 
     /// Waits for a replay that can run the jobs of the connection `account`. The first job begins near the log index `near`.
     pub(crate) async fn replay(&self, account: &Account, near: u64) -> Result<Seat, ReplayError> {
+        match self.past.replica.store() {
+            Some(_) => Err(ReplayError::failed(NO_PAST)),
+            None => self.replay_outputs(account, near).await,
+        }
+    }
+
+    /// Like [`History::replay`], for jobs that do not look at the state.
+    pub(crate) async fn replay_outputs(&self, account: &Account, near: u64) -> Result<Seat, ReplayError> {
         let no_service =
             || ReplayError::failed("this node cannot create a second service: call `Node::replay_with`");
         let source = lock(&self.source).clone();
         let source = source.ok_or_else(|| {
             if self.past.replica.has_stopped() { ReplayError::Interrupted } else { no_service() }
         })?;
-        if self.shares_state.get().is_none() && self.node.replays.limits.count > 0 {
+        if self.shares_state.get().is_none()
+            && self.past.replica.store().is_none()
+            && self.node.replays.limits.count > 0
+        {
             let source = source.clone();
             let check = self
                 .past
@@ -205,7 +221,11 @@ impl LivePast {
 
 impl Past for LivePast {
     fn bases(&self) -> Vec<Base> {
-        Base::continued(self.snapshots.list(), self.log.state().purged)
+        let mut bases = Base::continued(self.snapshots.list(), self.log.state().purged);
+        // A borrowed store may have fewer outputs than this log has records.
+        let first = self.replica.store().map_or(0, |store| store.head().outputs_after);
+        bases.retain(|base| base.index >= first);
+        bases
     }
 
     fn last_index(&self) -> u64 {

@@ -20,6 +20,7 @@ use crate::replica::interpreter::{Fault, Interpreter, check_versions};
 use crate::service::context::Context;
 use crate::service::events::Events;
 use crate::service::machine::Machine;
+use crate::service::on_disk::NO_PAST;
 use crate::service::panics::{UserValue, contain};
 
 /// A replay reads this many bytes of entries at a time.
@@ -128,6 +129,9 @@ impl Replay {
         let made = contain(|| (source.make)().0);
         let machine =
             made.map_err(|panic| ReplayError::caused("the service panicked while it was created", panic))?;
+        if machine.store().is_some() {
+            return Err(ReplayError::failed(NO_PAST));
+        }
         Ok(Replay { machine, events: Arc::default(), place: Place::default(), reply: BytesMut::new() })
     }
 
@@ -190,7 +194,11 @@ impl Replay {
         let Replay { machine, place: Place { interpreter, current, .. }, reply, events } = self;
         let entry = current.as_ref().expect("an entry was begun");
         reply.clear();
-        let record = interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ())?;
+        let record = interpreter.apply_next(entry, machine.as_mut(), &mut context, reply, |_, _| ());
+        // A store drops the outputs of purged records.
+        let is_gone = || source.past.bases().first().is_none_or(|base| base.index >= interpreter.index);
+        let record =
+            record.map_err(|fault| if is_gone() { ReplayError::Interrupted } else { fault.into() })?;
         let FenceState { term, time, .. } = interpreter.numbering;
         let events = events.take().filter(|_| !planted::is(Bug::ReplayDropsEvents)).unwrap_or_default();
         Ok(look(RawOutput {

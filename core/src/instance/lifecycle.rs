@@ -22,6 +22,7 @@ use super::{Foundation, Instance, Servers, Tasks};
 use crate::error::{StartError, Stopped};
 use crate::ports::runtime::{self, lock};
 use crate::service::Erased;
+use crate::service::on_disk::live::LiveStore;
 
 /// Timeout of each step of the end that may have to wait for a busy state machine.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -46,7 +47,8 @@ impl Lifecycle {
         service: Erased,
         storage: impl Send + 'static,
     ) -> Result<Self, StartError> {
-        let tasks = Arc::new(Tasks::default());
+        let (tasks, storage) =
+            (Arc::new(Tasks::default()), (service.0.store().cloned().map(CloseStore), storage));
         let servers = Arc::new(foundation.start(service, &tasks).await?);
         let instance = servers.instance.clone();
         let ((alive, dropped), consensus) = (oneshot::channel(), instance.consensus.clone());
@@ -117,6 +119,15 @@ impl Lifecycle {
 impl Drop for Lifecycle {
     fn drop(&mut self) {
         self.halt();
+    }
+}
+
+/// Closes a state on disk when it is dropped, which is before the node releases its directory.
+struct CloseStore(Arc<LiveStore>);
+
+impl Drop for CloseStore {
+    fn drop(&mut self) {
+        self.0.close();
     }
 }
 

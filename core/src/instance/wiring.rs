@@ -34,11 +34,12 @@ use crate::read::read_index::{ReadRounds, ask_for_prompt_commits};
 use crate::read::round::RoundRunner;
 use crate::read::subscription_server::Source;
 use crate::repair::files::ClosedReplica;
-use crate::repair::{Mend, Upkeep};
+use crate::repair::{self, Mend, Upkeep};
 use crate::replica::digests::Digests;
 use crate::replica::stop::Stop;
 use crate::replica::{Replica, SnapshotPolicy, Surroundings};
 use crate::service::Erased;
+use crate::service::on_disk::live::Setting;
 use crate::write::door::Door;
 use crate::write::planner::Planner;
 use crate::write::proposer::{Proposer, Tokens};
@@ -116,7 +117,22 @@ impl Foundation {
         replica.offers_links = shared_history.extension.as_ref().is_some_and(|feeds| feeds.uses_links());
         replica.needs_keys = Arc::new(shared_history.expects_keys.into());
         let replica = Arc::new(replica);
-        if options.applies_in_place {
+        if let Some(store) = replica.store() {
+            let no_folders = || {
+                StartError::Config(
+                    "a state on disk needs the snapshot store of `lovebird-storage`".to_owned(),
+                )
+            };
+            let stop = stop.clone();
+            store.attach(Setting {
+                origin: replica.origin(),
+                folders: snapshots.store_folders().ok_or_else(no_folders)?,
+                log: log.clone(),
+                snapshots: snapshots.clone(),
+                readers: shared_history.readers.clone(),
+                stop: Box::new(move |reason| stop.set(reason)),
+            });
+        } else if options.applies_in_place {
             replica.allow_in_place();
         }
         let (peers, if_empty, door) = match kind {
@@ -138,17 +154,22 @@ impl Foundation {
         let incarnation = identity.id.incarnation;
         let provenance =
             Provenance { group, incarnation, replica: replica.clone(), metadata: metadata.clone() };
+        let closed = upkeep.as_deref().map(|upkeep| ClosedReplica {
+            upkeep,
+            first: peers.first(),
+            log: &log,
+            snapshots: &snapshots,
+            provenance: &provenance,
+        });
+        if let Some(closed) = closed.as_ref().filter(|_| mend != Mend::Nothing) {
+            closed.mend(mend).await.map_err(StartError::Storage)?;
+        }
+        if let Some(store) = replica.store() {
+            repair::store::open(store, closed.as_ref(), replica.telemetry())
+                .await
+                .map_err(StartError::Storage)?;
+        }
         if let Some(upkeep) = &upkeep {
-            if mend != Mend::Nothing {
-                let closed = ClosedReplica {
-                    upkeep,
-                    first: peers.first(),
-                    log: &log,
-                    snapshots: &snapshots,
-                    provenance: &provenance,
-                };
-                closed.mend(mend).await.map_err(StartError::Storage)?;
-            }
             let receipt = upkeep
                 .receipts
                 .get(&group)
@@ -219,15 +240,17 @@ impl Foundation {
             election,
             current_change: Mutex::new(None),
         });
-        let fetcher = options.snapshot_fetch_timeout.map(|timeout| SnapshotFetcher {
-            consensus: consensus.clone(),
-            replica: replica.clone(),
-            log: log.clone(),
-            snapshots: snapshots.clone(),
-            peers: peers.clone(),
-            provenance: provenance.clone(),
-            timeout,
-            failed: BTreeSet::new(),
+        let fetcher = options.snapshot_fetch_timeout.filter(|_| replica.store().is_none()).map(|timeout| {
+            SnapshotFetcher {
+                consensus: consensus.clone(),
+                replica: replica.clone(),
+                log: log.clone(),
+                snapshots: snapshots.clone(),
+                peers: peers.clone(),
+                provenance: provenance.clone(),
+                timeout,
+                failed: BTreeSet::new(),
+            }
         });
         let receiving = SnapshotInstaller { snapshots, provenance, transfers: AtomicU64::new(0) };
         let (snapshot_manager, snapshots) =
@@ -251,6 +274,9 @@ impl Foundation {
         });
         start_writes(&instance, door, election, tasks);
         tasks.add(spawn_critical(&instance.stop, snapshot_manager.run()));
+        if let Some(store) = instance.replica.store() {
+            tasks.add(spawn_critical(&instance.stop, instance.replica.clone().keep_syncing(store.clone())));
+        }
         let servers = start_servers(instance, receiving, &options, tasks);
         if let Some(index) = suspension {
             let command = format!("lovebird repair {} --group {label}", servers.instance.identity.id.node);

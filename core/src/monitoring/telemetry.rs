@@ -40,6 +40,8 @@ pub(crate) struct Telemetry {
     pub(crate) labels: Labels,
     pub(crate) load: Arc<Load>,
     pub(crate) snapshot_bytes: AtomicU64,
+    /// The size of a state on disk.
+    pub(crate) store_bytes: AtomicU64,
     /// Whether the latest attempt to write a snapshot has failed.
     pub(crate) snapshot_fails: AtomicBool,
     /// The reason for the last failure.
@@ -97,6 +99,7 @@ impl Telemetry {
             group: None,
             load: Arc::new(Load::new(&labels)),
             labels,
+            store_bytes: AtomicU64::new(0),
             snapshot_bytes: AtomicU64::new(0),
             snapshot_fails: AtomicBool::new(false),
             snapshot_failure: Mutex::default(),

@@ -409,8 +409,6 @@ impl Endpoint for Handler {
         self.check_group(group)?;
         let held = self.account.hold(snapshots::EXPORT_BYTES);
         let held = held.ok_or_else(|| TransportError::Refused(self.account.refuse()))?;
-        // An idle node takes no new snapshot, so it would send the same damaged file every time.
-        self.instance.consensus.replace_damaged_snapshot().await;
-        Ok(snapshots::export(self.instance.snapshots.snapshot_with(0).await?, held))
+        Ok(snapshots::export(self.instance.snapshots.backup().await?, held))
     }
 }

@@ -281,6 +281,7 @@ async fn open(
     let shared_history = Arc::new(NodeHistory {
         replays,
         bookmarks,
+        readers: runtime::WorkerPool::new("lovebird-query"),
         taps: Arc::default(),
         is_log_crowded: false.into(),
         extension,

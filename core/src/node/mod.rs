@@ -11,6 +11,7 @@ mod pacer;
 mod clock_jumps;
 mod mender;
 mod scrub;
+mod stores;
 mod receipts;
 mod router;
 mod handler;

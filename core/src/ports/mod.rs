@@ -6,6 +6,8 @@
 pub mod runtime;
 pub mod log_store;
 pub mod snapshot_store;
+#[doc(hidden)]
+pub mod store_folders;
 pub mod past;
 pub mod group_stores;
 pub mod metadata_store;

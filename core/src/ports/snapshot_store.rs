@@ -20,6 +20,7 @@ use crate::format::identity::{ClusterId, GroupId, Membership};
 use crate::format::versions::VersionEntry;
 use crate::planted::{self, Bug};
 use crate::ports::past::Base;
+use crate::ports::store_folders::StoreFolders;
 use crate::session::SessionTable;
 
 /// Everything that a replica needs to continue from a snapshot, except the user's state.
@@ -190,6 +191,12 @@ pub trait SnapshotStore: Send + Sync + 'static {
         Err(io::Error::new(io::ErrorKind::Unsupported, "this store cannot set snapshots aside"))
     }
 
+    /// The folders for the group's state on disk. Without them, the node refuses such a service.
+    #[doc(hidden)]
+    fn store_folders(&self) -> Option<Arc<dyn StoreFolders>> {
+        None
+    }
+
     /// Closes the store. After this call nothing changes on the disk. If a snapshot is being written or received, its next step fails, and
     /// the store removes the unfinished file. This call waits for a step in progress, but never for the user's code. Open files stay
     /// readable.
@@ -206,6 +213,12 @@ pub trait SnapshotWriter: Write + Send {
 
     /// Makes the snapshot durable and visible. Then deletes all snapshots except the newest two, and those of [`SnapshotStore::keep_from`].
     fn finish(self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>>;
+
+    /// Ends the file without making it visible. It is removed when the result is dropped.
+    #[doc(hidden)]
+    fn finish_unlisted(self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// Receives the raw bytes of a file from another node.

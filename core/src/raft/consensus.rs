@@ -178,6 +178,7 @@ impl Consensus {
         let mut machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
         let mut log = LogAdapter::new(log, group, replica.telemetry().clone());
         log.failed_reads = Arc::new(FailedReads::new(scrub));
+        log.unsynced = machine.unsynced.clone();
         machine.failed_reads = log.failed_reads.clone();
         let (followers, lease, patience) = (Followers::default(), config.election, peers.patience().clone());
         let network =

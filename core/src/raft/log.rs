@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 
 use super::failed_reads::FailedReads;
 use super::types::{LogEntry, Types, from_log_id, from_raft_vote, to_log_id, to_raft_vote};
+use super::unsynced::Unsynced;
 use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::GroupId;
 use crate::monitoring::Telemetry;
@@ -62,11 +63,20 @@ pub(crate) struct LogAdapter {
     durable: LastDurable,
     telemetry: Arc<Telemetry>,
     pub(super) failed_reads: Arc<FailedReads>,
+    /// `None` if the state is in memory.
+    pub(super) unsynced: Option<Arc<Unsynced>>,
 }
 
 impl LogAdapter {
     pub(crate) fn new(log: Arc<dyn LogStore>, group: GroupId, telemetry: Arc<Telemetry>) -> Self {
-        LogAdapter { log, group, durable: LastDurable::default(), telemetry, failed_reads: Arc::default() }
+        LogAdapter {
+            log,
+            group,
+            durable: LastDurable::default(),
+            telemetry,
+            failed_reads: Arc::default(),
+            unsynced: None,
+        }
     }
 
     pub(super) fn durable(&self) -> LastDurable {
@@ -265,12 +275,17 @@ impl RaftLogStorage<Types> for LogAdapter {
         let unsynced = self.telemetry.load.begin_sync();
         let raft_index = last.map_or(0, |last| last.raft_index);
         trace::mark(Point::Appended, raft_index);
+        let appends = self
+            .unsynced
+            .clone()
+            .inspect(|appends| appends.begin(entries.first().map(|first| first.header.raft_index)));
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 trace::mark(Point::Durable, raft_index);
                 *lock(&durable.0) = last;
                 unsynced.end();
             }
+            appends.inspect(|appends| appends.end());
             callback.io_completed(result);
         };
         self.log.append(entries, Box::new(done))

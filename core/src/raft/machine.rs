@@ -10,7 +10,9 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 
 use super::failed_reads::FailedReads;
 use super::snapshots::closed;
+use super::snapshots::images::Images;
 use super::types::{Types, to_log_id, to_raft_meta, to_stored_membership};
+use super::unsynced::Unsynced;
 use crate::format::entry::EntryId;
 use crate::history::History;
 use crate::planted::{self, Bug};
@@ -44,6 +46,9 @@ pub(crate) struct MachineAdapter {
     /// A held snapshot that has turned out to be damaged.
     damaged: Arc<Mutex<Option<EntryId>>>,
     pub(super) failed_reads: Arc<FailedReads>,
+    /// `None` if the state is in memory.
+    pub(super) unsynced: Option<Arc<Unsynced>>,
+    pub(super) images: Arc<Images>,
 }
 
 impl MachineAdapter {
@@ -52,8 +57,20 @@ impl MachineAdapter {
         snapshots: Arc<dyn SnapshotStore>,
         log: Arc<dyn LogStore>,
     ) -> Self {
-        let (checking, written, history, damaged, failed_reads) = Default::default();
-        MachineAdapter { replica, snapshots, log, checking, written, history, damaged, failed_reads }
+        let (checking, written, history, damaged, failed_reads, images) = Default::default();
+        let unsynced = replica.store().map(|_| Arc::default());
+        MachineAdapter {
+            replica,
+            snapshots,
+            log,
+            checking,
+            written,
+            history,
+            damaged,
+            failed_reads,
+            unsynced,
+            images,
+        }
     }
 
     /// The last entry of the oldest snapshot that feeds need. A follower gets this one and the log after it. Otherwise the feeds would be
@@ -64,6 +81,9 @@ impl MachineAdapter {
 
     /// Opens a snapshot that openraft has chosen for a follower.
     pub(super) async fn reopen(&self, id: SnapshotId) -> io::Result<SnapshotHandle> {
+        if let Some(kept) = self.images.checkpoint().filter(|kept| kept.id() == id) {
+            return Ok(kept);
+        }
         let snapshots = self.snapshots.clone();
         runtime::blocking(move || closed::reopen(&*snapshots, id)).await
     }
@@ -166,6 +186,10 @@ impl RaftStateMachine<Types> for MachineAdapter {
                 entries.push(CommittedEntry { entry: entry.into_entry(), is_awaited: responder.is_some() });
                 responders.push(responder);
             }
+            if let Some((unsynced, last)) = self.unsynced.as_ref().zip(entries.last()) {
+                unsynced.wait_for(last.entry.header.raft_index).await;
+                self.log.failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))?;
+            }
             let mut responders = responders.into_iter();
             let tell = |applied| {
                 if let Some(Some(responder)) = responders.next() {
@@ -210,6 +234,11 @@ impl RaftStateMachine<Types> for MachineAdapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotHandle>>, io::Error> {
+        if let Some(kept) =
+            self.images.checkpoint().filter(|kept| Some(kept.id().last) >= self.log.state().purged)
+        {
+            return Ok(Some(to_raft_snapshot(kept)));
+        }
         let (snapshots, held, is_for_sending) =
             (self.snapshots.clone(), self.held(), self.history.get().is_some());
         let open = move || {

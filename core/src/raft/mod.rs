@@ -63,6 +63,7 @@ mod types;
 mod patient_runtime;
 mod leadership;
 mod reconcile;
+mod unsynced;
 mod failed_reads;
 mod consensus;
 mod on_demand;

@@ -76,10 +76,13 @@ impl ClosedReplica<'_> {
         let deadline = Instant::now() + PATIENCE;
         while let Err(reason) = self.attempt(mend).await? {
             if Instant::now() >= deadline {
-                let text = format!(
-                    "a snapshot or an entry of group {} is damaged or missing, and {reason}. {WAYS_OUT}",
-                    self.provenance.group
-                );
+                let group = self.provenance.group;
+                let text = match mend {
+                    Mend::Store => format!("Group {group} needs a copy of it, but {reason}. {WAYS_OUT}"),
+                    _ => format!(
+                        "a snapshot or an entry of group {group} is damaged or missing, and {reason}. {WAYS_OUT}"
+                    ),
+                };
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
             runtime::sleep(PAUSE).await;
@@ -99,7 +102,7 @@ impl ClosedReplica<'_> {
         // The snapshot must cover all that the log cannot give.
         let own = snapshots.list().last().and_then(|newest| newest.last).map(|last| last.raft_index);
         let needed = lacking.max(log.state().purged.map(|last| last.raft_index));
-        if own < needed || mend == Mend::State {
+        if own < needed || mend >= Mend::Store {
             let lenders =
                 nodes.of_group(group, RaftId::new(first.local().node, provenance.incarnation)).await;
             let borrowed = match lenders.snapshot(snapshots, needed.max(own).unwrap_or(0)).await {
@@ -109,6 +112,9 @@ impl ClosedReplica<'_> {
             crate::sometimes!("a starting replica borrows a snapshot");
             let (lender, index) = (borrowed.lender, borrowed.file.meta().numbering.last_index);
             provenance.note_received(index).await?;
+            if let Some(store) = provenance.replica.store().cloned() {
+                runtime::blocking(move || store.doubt()).await;
+            }
             borrowed.keep(snapshots.clone(), mend == Mend::State).await?;
             if mend == Mend::State {
                 provenance.metadata.change(move |metadata| metadata.diverged.remove(&group)).await?;

@@ -8,6 +8,7 @@
 //! | in the log of a running node | borrow the damaged entries, and leave the damaged segments | a copy, or the node's own state | `files`, `node::scrub` |
 //! | a snapshot or the metadata of a running node | write it again from memory | nothing | `node::scrub` |
 //! | a snapshot, at the start | use an older one, or borrow one | one running replica | `files` |
+//! | the store of a state on disk, at the start | apply the whole log, or borrow an image | one running replica | `store` |
 //! | the state in memory | borrow a snapshot, and apply the log after it | a majority | `instance::rebuild` |
 //! | entries of a log that does not open | borrow them; the checksum of their write must match again | a copy | `refused` |
 //! | anything else that prevents the start | move all data aside, and replace the disk | a majority of each group | `refused` |
@@ -20,6 +21,7 @@
 
 pub(crate) mod lenders;
 pub(crate) mod files;
+pub(crate) mod store;
 mod refused;
 
 use std::fmt;
@@ -79,6 +81,8 @@ pub(crate) enum Mend {
     Nothing,
     /// Damaged entries, and a damaged or missing snapshot.
     Files,
+    /// The files, and the store of a state on disk.
+    Store,
     /// The files, and the state in any case.
     State,
 }

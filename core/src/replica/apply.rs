@@ -170,6 +170,7 @@ impl Step {
                 &mut replies.batch,
             ),
             Effect::Version => {
+                or_halt(interpreter.commit(machine));
                 announce_versions(applying, version_entry);
                 lock(&applying.sessions).apply_versions(before, version_entry);
             }
@@ -231,6 +232,7 @@ impl Step {
                 store(replies, digest, applying, index + 1, time);
             }
         }
+        or_halt(interpreter.commit(machine));
         if has_replies {
             store(replies, digest, applying, interpreter.index + 1, time);
         }

@@ -190,6 +190,12 @@ impl Interpreter {
         }
     }
 
+    /// Commits what was applied to a state on disk.
+    pub(crate) fn commit(&self, machine: &mut dyn Machine) -> Result<(), Fault> {
+        contain(|| machine.commit(self.version_entry.versions.service))
+            .map_err(|panic| Fault::Panic { index: self.index, panic })
+    }
+
     /// Asks the service for the log time of its next wake.
     pub(crate) fn next_wake(&self, machine: &dyn Machine) -> Result<Option<u64>, Fault> {
         let index = self.numbering.last_index;

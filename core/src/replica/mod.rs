@@ -28,6 +28,7 @@ mod jobs;
 mod snapshot_policy;
 pub(crate) mod progress;
 mod pace;
+mod on_disk;
 mod recent;
 mod replies;
 mod state;
@@ -60,6 +61,7 @@ use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::events::Events;
 use crate::service::machine::{Describer, Machine, StateCheck, Validator};
+use crate::service::on_disk::live::LiveStore;
 use crate::session::{Kept, SessionTable};
 pub(crate) use apply::AppliedEntry;
 use apply::Backlog;
@@ -68,6 +70,7 @@ use digests::Digests;
 use interpreter::Fault;
 pub(crate) use jobs::JobSize;
 use jobs::Placement;
+pub(crate) use on_disk::Ask;
 use snapshot_policy::{Amount, Growth};
 use tap::Tap;
 use timer::NextWake;
@@ -189,6 +192,7 @@ pub(crate) struct Replica {
     model: Model,
     validator: Validator,
     state_check: StateCheck,
+    store: Option<Arc<LiveStore>>,
     pub(crate) describer: Describer,
     /// Whether the node's program uses links.
     pub(crate) offers_links: bool,
@@ -227,6 +231,7 @@ impl Replica {
             model,
             validator,
             state_check: machine.state_check(),
+            store: machine.store().cloned(),
             describer: machine.describer(),
             offers_links: false,
             needs_keys: Arc::default(),

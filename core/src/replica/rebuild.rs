@@ -38,6 +38,7 @@ impl Replica {
             if log.state().purged > Some(file.meta().last_entry()) {
                 return;
             }
+            machine.store().inspect(|store| store.doubt());
             let position = lock(&live.position).clone();
             let scratch = AppliedState::new(live.origin, live.telemetry.clone(), live.supported);
             let end = position.last.map_or(0, |last| last.raft_index + 1);

@@ -16,6 +16,7 @@ use crate::ports::snapshot_store::{
     SnapshotFile, SnapshotMeta, SnapshotStore, encode_sessions, read_sessions,
 };
 use crate::service::machine::{Capture, Machine, StateCheck};
+use crate::service::on_disk::{Contents, contents_of};
 use crate::service::panics::contain;
 use crate::session::SessionTable;
 
@@ -23,7 +24,7 @@ use crate::session::SessionTable;
 pub(crate) struct CapturedState {
     pub(crate) meta: SnapshotMeta,
     pub(crate) sessions: SessionTable,
-    state: Capture,
+    pub(super) state: Capture,
     check: StateCheck,
     /// The number of records and bytes that were applied when the state was captured.
     pub(crate) applied: Amount,
@@ -78,6 +79,11 @@ impl Replica {
     /// # Errors
     /// Fails if nothing was applied yet, if the user's code panics, or if the replica has ended.
     pub(crate) async fn capture(&self) -> io::Result<CapturedState> {
+        self.capture_with(false).await
+    }
+
+    /// `image` says that a state on disk is copied, and not only synced.
+    pub(super) async fn capture_with(&self, image: bool) -> io::Result<CapturedState> {
         let (cluster, group) = (self.cluster, self.group);
         let _whole = self.whole_entries.lock().await;
         let applied = self.growth.applied();
@@ -90,9 +96,17 @@ impl Replica {
                 return Err(io::Error::other("the node stopped in the middle of an entry"));
             }
             let began = Instant::now();
-            let state = machine.capture(position.version_entry.versions.service).map_err(|panic| {
-                io::Error::other(format!("the state machine panicked in `snapshot`: {panic}"))
-            })?;
+            let (index, version) = (position.numbering.last_index, position.version_entry.versions.service);
+            let state: Capture = match machine.store() {
+                Some(store) if image => {
+                    let view = store.view_at(index, version)?;
+                    Box::new(move |out| view.write_image(index, out).map(|()| 0))
+                }
+                Some(store) => store.checkpoint(index),
+                None => machine.capture(version).map_err(|panic| {
+                    io::Error::other(format!("the state machine panicked in `snapshot`: {panic}"))
+                })?,
+            };
             let mut meta = SnapshotMeta {
                 cluster,
                 group,
@@ -152,12 +166,18 @@ impl AppliedState {
         let mut input = file.open()?;
         let sessions = read_sessions(&meta, &mut *input)?;
         match contain(|| machine.restore(meta.service_version(), &mut *input)) {
+            Ok(Err(_)) if machine.store().is_none() && !matches!(contents_of(file)?, Contents::State) => {
+                return Err(io::Error::other(
+                    "it belongs to a service with its state on disk: start the right program",
+                ));
+            }
             Ok(restored) => restored?,
             Err(panic) => {
                 let panic = format!("while it restored the snapshot up to this index: {panic}");
                 halt(Stopped::StateMachine { index: meta.numbering.last_index, panic })
             }
         }
+        machine.store().map(|store| store.drop_image(file)).transpose()?;
         self.update_next_wake(&Interpreter::after(meta.numbering, meta.version_entry), machine);
         let last = meta.last_entry();
         *lock(&self.sessions) = sessions;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use bytes::BytesMut;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use serde::Serialize;
@@ -61,6 +62,14 @@ impl Context {
     pub(super) fn encode_events_as(&self, encoding: Encoding) {
         if let Some(events) = &self.events {
             events.set_encoding(encoding);
+        }
+    }
+
+    /// Lets `change` see and change the encoded events of the current record.
+    pub(super) fn with_events(&self, change: impl FnOnce(&mut BytesMut)) {
+        match &self.events {
+            Some(events) => events.change(change),
+            None => change(&mut BytesMut::new()),
         }
     }
 

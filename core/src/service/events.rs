@@ -90,6 +90,13 @@ impl Events {
         self.has_any.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn change(&self, change: impl FnOnce(&mut BytesMut)) {
+        let Batch { bytes, is_full } = &mut *lock(&self.batch);
+        change(bytes);
+        *is_full &= !bytes.is_empty();
+        self.has_any.store(!bytes.is_empty(), Ordering::Relaxed);
+    }
+
     /// Takes the events since the last call, as a batch of replies.
     #[inline]
     pub(crate) fn take(&self) -> Option<Bytes> {

@@ -1,9 +1,10 @@
-//! Connects the user's state machine to the replica, which knows only bytes. No other module knows the users' types.
+//! Connects the user's state machine to the replica, which knows only bytes.
 //!
 //! Each replica decodes each command once, in this module.
 
 use std::any::Any;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::{BufMut, BytesMut};
@@ -13,12 +14,13 @@ use crate::format::query_batch::QUERY_BYTES_MAX;
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{push_answer_with, push_reply, push_reply_with};
 use crate::planted::{self, Bug};
-use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::encoding::{Decoded, Values};
+use crate::service::on_disk::live::LiveStore;
 use crate::service::panics::{UserValue, contain};
 use crate::service::primary_backup::PrimaryBackup;
 use crate::service::state_machine::{Snapshot, StateMachine};
+use crate::service::{Model, Service};
 
 /// Writes a captured state, and returns its fingerprint. This function does not run on the state machine's thread.
 pub(crate) type Capture = Box<dyn FnOnce(&mut dyn Write) -> io::Result<u64> + Send>;
@@ -34,6 +36,12 @@ pub(crate) type Validator = fn(&[u8]) -> Result<u32, CodecError>;
 pub(crate) struct Describer {
     pub(crate) command: fn(&[u8]) -> String,
     pub(crate) reply: fn(&[u8]) -> String,
+}
+
+impl Describer {
+    pub(super) fn of<S: Service>() -> Self {
+        Describer { command: Values::<S>::describe::<S::Command>, reply: Values::<S>::describe::<S::Reply> }
+    }
 }
 
 /// A [`StateMachine`] whose types are hidden.
@@ -115,6 +123,17 @@ pub(crate) trait Machine: Send {
 
     /// Clones the state for a primary. Returns `None` in the state machine model.
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>>;
+
+    /// The store of a state on disk.
+    fn store(&self) -> Option<&Arc<LiveStore>> {
+        None
+    }
+
+    /// Lets the views of a store see the applied records, and the version in force.
+    ///
+    /// # Panics
+    /// Panics if the user's code or the store fails.
+    fn commit(&mut self, _version: u32) {}
 }
 
 /// A primary's copy of the state. This copy already includes commands that are not committed yet.
@@ -161,11 +180,12 @@ const fn check_constants<S: StateMachine>() {
     assert!(S::ENCODING_SINCE <= S::VERSION, "`StateMachine::ENCODING_SINCE` must not exceed `VERSION`");
 }
 
-fn validate<S: StateMachine>(command: &[u8]) -> Result<u32, CodecError> {
+pub(super) fn validate<S: Service>(command: &[u8]) -> Result<u32, CodecError> {
     if planted::is(Bug::SkipUnreadable) || planted::is(Bug::LogUnread) {
         return Ok(1);
     }
-    Values::<S>::decode_new(command).map(|command| S::version_needed(&command.value).max(command.version))
+    Values::<S>::decode_new(command)
+        .map(|command| S::version_of_proposal(&command.value).max(command.version))
 }
 
 /// Accepts every request without a check. The primary makes the check when it executes the request, because the resulting command is not
@@ -209,14 +229,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         let (command, encoding) = decode_command::<S>(payload, library, context.version())?;
         choose_encoding::<S>(context);
         let reply = self.machine.apply(context, command);
-        if let Err(error) = push_reply_with(replies, |out| Values::<S>::write(encoding, &reply, out.writer()))
-        {
-            crate::throttled!(error, index = context.index(), %error, "the reply to a command cannot be encoded");
-            push_reply(
-                replies,
-                Err(&format!("the command was carried out, but its reply cannot be encoded: {error}")),
-            );
-        }
+        push_reply_of::<S>(context, encoding, &reply, replies);
         Ok(())
     }
 
@@ -224,9 +237,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         if version < S::TIMERS_SINCE {
             return None;
         }
-        let since_epoch =
-            self.machine.next_wake()?.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Some(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
+        self.machine.next_wake().map(nanos_of)
     }
 
     fn wake(&mut self, context: &Context) {
@@ -238,10 +249,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         let start = answers.len();
         let answered = contain(|| match Values::<S>::decode_new(query) {
             Ok(Decoded { value: query, encoding, .. }) => {
-                let answer = self.machine.query(context, query);
-                push_answer_with(answers, QUERY_BYTES_MAX, |out| {
-                    Values::<S>::write(encoding, &answer, out.writer())
-                });
+                push_answer_of::<S>(encoding, &self.machine.query(context, query), answers);
             }
             Err(error) => push_reply(answers, Err(&error.to_string())),
         });
@@ -279,7 +287,7 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     }
 
     fn describer(&self) -> Describer {
-        Describer { command: Values::<S>::describe::<S::Command>, reply: Values::<S>::describe::<S::Reply> }
+        Describer::of::<S>()
     }
 
     fn copy(&self, version: u32) -> Box<dyn Any> {
@@ -293,6 +301,33 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>> {
         (self.copy)(&self.machine)
     }
+}
+
+/// Nanoseconds since the Unix epoch.
+pub(super) fn nanos_of(time: SystemTime) -> u64 {
+    u64::try_from(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos())
+        .unwrap_or(u64::MAX)
+}
+
+/// Appends a reply, or the reason why it cannot be encoded.
+#[inline]
+pub(super) fn push_reply_of<S: Service>(
+    context: &Context,
+    encoding: Encoding,
+    reply: &S::Reply,
+    replies: &mut BytesMut,
+) {
+    if let Err(error) = push_reply_with(replies, |out| Values::<S>::write(encoding, reply, out.writer())) {
+        crate::throttled!(error, index = context.index(), %error, "the reply to a command cannot be encoded");
+        push_reply(
+            replies,
+            Err(&format!("the command was carried out, but its reply cannot be encoded: {error}")),
+        );
+    }
+}
+
+pub(super) fn push_answer_of<S: Service>(encoding: Encoding, answer: &S::Answer, answers: &mut BytesMut) {
+    push_answer_with(answers, QUERY_BYTES_MAX, |out| Values::<S>::write(encoding, answer, out.writer()));
 }
 
 /// Decodes a command by the rules of the given versions, so that all replicas get the same result.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | a service whose commands run on every replica | [`StateMachine`] | the service |
 //! | a service whose requests run on one node, for example to call other services | [`StateMachine`] and [`PrimaryBackup`] | [`Primary`] around the service |
+//! | a service whose state does not fit into memory | [`DiskStateMachine`](on_disk::DiskStateMachine) | [`OnDisk`](on_disk::OnDisk) around the service |
 //!
 //! Both models give each command a log index and a reply. [`state_machine`] says which threads call the service, and what happens after a
 //! panic.
@@ -14,6 +15,7 @@
 
 pub mod state_machine;
 pub mod primary_backup;
+pub mod on_disk;
 pub mod context;
 pub mod text;
 #[doc(hidden)]
@@ -52,6 +54,10 @@ pub trait Service: Send + 'static {
     /// The model.
     const MODEL: Model;
 
+    /// Whether the state is in a store.
+    #[doc(hidden)]
+    const IS_ON_DISK: bool = false;
+
     /// The first version that is self-describing.
     #[doc(hidden)]
     const DESCRIBED_SINCE: Option<u32> = None;
@@ -86,6 +92,7 @@ impl<S: Service> Service for OfBuild<S> {
     type Snapshot = S::Snapshot;
 
     const MODEL: Model = S::MODEL;
+    const IS_ON_DISK: bool = S::IS_ON_DISK;
     const DESCRIBED_SINCE: Option<u32> = S::DESCRIBED_SINCE;
 
     fn version_of_proposal(proposal: &S::Proposal) -> u32 {

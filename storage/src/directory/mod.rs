@@ -12,6 +12,7 @@
 //! | `aside/` | what repairs have taken out of use; see `aside.rs`. Missing if there never was a repair |
 //! | `log/` | the log ([`crate::log`]) |
 //! | `snapshots/` | the snapshots ([`crate::snapshot`]) |
+//! | `stores/` | the states on disk; see `stores.rs`. Missing if all states are in memory |
 //!
 //! In a new directory, the node first writes the identity, with `starts 0`. The node then creates the log. After that, it changes the
 //! number of starts to 1. So if the node crashes before the log exists, the next start creates the log. If the number of starts is not 0
@@ -52,9 +53,11 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) const LOG: &str = "log";
 /// Subdirectory for the snapshots.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
+/// Subdirectory for the states on disk.
+pub(crate) const STORES: &str = "stores";
 
 /// Names of all files and directories that may be in a data directory.
-const KNOWN_NAMES: [&str; 15] = [
+const KNOWN_NAMES: [&str; 16] = [
     aside::REQUESTED,
     aside::ASIDE,
     receipts::RECEIPTS,
@@ -66,6 +69,7 @@ const KNOWN_NAMES: [&str; 15] = [
     METADATA,
     METADATA_NEW,
     SNAPSHOTS,
+    STORES,
     SUBSCRIBERS,
     SUBSCRIBERS_NEW,
     AUDIT,
@@ -275,9 +279,9 @@ pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<DiskLock, StartError>
     })
 }
 
-/// Deletes the log and the snapshots, and syncs the data directory.
+/// Deletes the log, the snapshots and the stores, and syncs the data directory.
 pub(crate) fn remove_stores(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    for dir in [LOG, SNAPSHOTS].map(|name| path.join(name)) {
+    for dir in [LOG, SNAPSHOTS, STORES].map(|name| path.join(name)) {
         if disk.exists(&dir)? {
             disk.remove_dir(&dir)?;
         }

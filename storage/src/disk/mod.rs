@@ -19,6 +19,7 @@ mod memory;
 mod real;
 mod read_only;
 mod descriptors;
+mod scratch;
 pub(crate) mod stable_read;
 
 use std::any::Any;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 pub use memory::{Call, Fault, LostSector, MemoryDisk, Space};
 pub use read_only::ReadOnlyDisk;
 pub use real::RealDisk;
+pub(crate) use scratch::ScratchFolder;
 
 /// Size of a sector. A disk writes a sector completely or not at all.
 pub const SECTOR_BYTES: usize = 512;
@@ -93,7 +95,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Moves a file or a directory into another directory of the same disk. The change is atomic, and durable when this method returns.
     ///
     /// # Errors
-    /// `Unsupported` by default. Only repairs need this method.
+    /// `Unsupported` by default. Only repairs and states on disk need this method.
     fn relocate(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "this disk cannot move files between directories"))
     }
@@ -116,6 +118,11 @@ pub trait Disk: Send + Sync + 'static {
     /// # Errors
     /// Returns `WouldBlock` if the file is already locked.
     fn lock(&self, path: &Path) -> io::Result<DiskLock>;
+
+    /// Whether the operating system does not know these files, so that a database cannot open them.
+    fn is_simulated(&self) -> bool {
+        false
+    }
 }
 
 /// One open file. The module's documentation describes the contract.

@@ -30,6 +30,7 @@ pub fn request(disk: &dyn Disk, path: &Path) -> Result<(), StartError> {
         return Err(foreign(path, "does not exist or is not the data directory of a node"));
     }
     let _lock = directory::lock(disk, path)?;
+    crate::stores::doubt_all(disk, path).map_err(StartError::Storage)?;
     if is_requested(disk, path) {
         return Ok(());
     }

@@ -24,6 +24,7 @@ use lovebird_core::format::versions::VersionEntry;
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
 use lovebird_core::ports::snapshot_store::{SnapshotFile, SnapshotMeta};
 use lovebird_core::service::Model;
+use lovebird_core::service::on_disk::{Contents, contents_of};
 
 use super::error::{RescueError, unusable};
 use super::group_survey::SnapshotPoint;
@@ -152,6 +153,13 @@ fn verify(from: &dyn Disk, paths: &[impl AsRef<Path>]) -> Result<BTreeMap<GroupI
     let mut files = BTreeMap::new();
     for path in paths.iter().map(AsRef::as_ref) {
         let file = inspect_file(from, path, Depth::Everything).map_err(RescueError::Snapshot)?;
+        let contents = open_file(from, path, Depth::Ends).and_then(|file| contents_of(&file));
+        if matches!(contents.map_err(RescueError::Snapshot)?, Contents::Checkpoint) {
+            return refuse(format!(
+                "{} has no data, because its state is on disk: import a file that `lovebird export` has written",
+                path.display()
+            ));
+        }
         if let Some(other) = files.insert(file.meta.group, file) {
             let (path, group, other) = (path.display(), other.meta.group, other.path.display());
             return refuse(format!(

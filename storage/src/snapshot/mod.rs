@@ -57,8 +57,10 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::snapshot_store::{
     SnapshotFile, SnapshotId, SnapshotMeta, SnapshotReceiver, SnapshotStore, SnapshotWriter,
 };
+use lovebird_core::ports::store_folders::StoreFolders;
 
 use crate::disk::{Disk, DiskFile, list_own};
+use crate::stores::{self, GroupStore};
 use crate::sync::lock;
 use close_gate::CloseGate;
 pub use compression::Compression;
@@ -317,6 +319,10 @@ impl SnapshotStore for SnapshotDirectory {
         Ok(())
     }
 
+    fn store_folders(&self) -> Option<Arc<dyn StoreFolders>> {
+        Some(Arc::new(GroupStore { disk: self.0.disk.clone(), dir: stores::dir_beside(&self.0.dir) }))
+    }
+
     fn close(&self) {
         self.0.close();
     }
@@ -414,9 +420,10 @@ pub(crate) fn stored_groups(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<Group
     Ok(groups)
 }
 
-/// Deletes all snapshots of a group durably.
+/// Deletes all snapshots of a group, and its store, durably.
 pub(crate) fn erase(disk: &dyn Disk, dir: &Path, group: GroupId) -> io::Result<()> {
     let group_dir = group_dir(dir, group);
+    stores::erase(disk, &stores::dir_beside(&group_dir))?;
     if !disk.exists(&group_dir)? {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Reads and replaces the state in an exported snapshot. The tool does this with the group of the feeds.
+//! Reads and replaces the state in an exported snapshot. The tool does this with the group of the feeds, and to unpack a store.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lovebird_core::ports::snapshot_store::SnapshotFile;
+use lovebird_core::service::on_disk::{Contents, contents_of};
 
 use super::inspect::{Depth, open_file};
 use super::{SnapshotDirectory, SnapshotOptions};
@@ -29,4 +30,10 @@ pub fn with_state(disk: &dyn Disk, path: &Path, state: &[u8]) -> io::Result<Byte
     io::copy(&mut old.open()?.take(old.meta().sessions_bytes).chain(state), &mut writer)?;
     let new = writer.finish()?;
     new.read_raw(0, new.id().length as usize)
+}
+
+/// What a snapshot file holds, and its log index.
+pub fn contents(disk: &dyn Disk, path: &Path) -> io::Result<(Contents, u64)> {
+    let file = open_file(disk, path, Depth::Ends)?;
+    Ok((contents_of(&file)?, file.meta().numbering.last_index))
 }

@@ -104,6 +104,12 @@ impl SnapshotWriter for ChunkWriter {
         OpenSnapshot::open(self.partial.path(), self.partial.file().clone())?.open()
     }
 
+    fn finish_unlisted(mut self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
+        self.complete()?;
+        // The name goes with `self`, and the content with the last handle.
+        Ok(Arc::new(OpenSnapshot::open(self.partial.path(), self.partial.file().clone())?))
+    }
+
     fn finish(mut self: Box<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
         self.complete()?;
         self.files.publish(&mut self.partial, &self.name)

@@ -1,5 +1,6 @@
 //! Sends a snapshot file to a follower.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -17,6 +18,7 @@ use crate::ports::transport::{
     SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError,
 };
 use crate::raft::machine::SnapshotHandle;
+use crate::raft::snapshots::images::Image;
 use crate::raft::types::{Types, from_raft_vote, to_raft_vote};
 
 /// Maximum number of bytes of a snapshot file in one message. The simulator uses small messages, so that even a small state needs several
@@ -52,10 +54,38 @@ impl Connection {
             }
             Ok(bytes) => Ok(SnapshotChunk { offset, bytes }),
             Err(error) => {
-                self.machine.replace_damaged_snapshot().await;
+                self.distrust_file().await;
                 Err(RPCError::Network(NetworkError::new(&error)))
             }
         }
+    }
+
+    async fn distrust_file(&self) {
+        self.machine.images.forget();
+        self.machine.replace_damaged_snapshot().await;
+    }
+
+    /// Makes the image for a checkpoint, or finds the one of an earlier attempt.
+    async fn image_of(
+        &self,
+        checkpoint: SnapshotHandle,
+    ) -> Result<(SnapshotHandle, Option<Arc<Image>>), RPCError<Types>> {
+        let replica = &self.machine.replica;
+        if replica.store().is_none() {
+            return Ok((checkpoint, None));
+        }
+        // A follower that is down must not cost one image after the other.
+        let endpoint = self.endpoint();
+        self.call(RPCTypes::InstallSnapshot, self.stall, endpoint.status(checkpoint.meta().group)).await?;
+        let image = self.machine.images.of(replica.clone(), checkpoint);
+        let error = match image.file().await {
+            Ok(file) => return Ok((file, Some(image))),
+            Err(error) => error,
+        };
+        crate::throttled!(error, %error, "cannot copy the store for node {}; trying again", self.target.node);
+        self.distrust_file().await;
+        runtime::sleep(self.stall).await;
+        Err(RPCError::Network(NetworkError::new(&error)))
     }
 
     /// Checks the peer's vote at the end of a snapshot transfer, and converts it for openraft.
@@ -83,6 +113,7 @@ impl Connection {
         let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
         let file = self.machine.reopen(file.id()).await.map_err(|error| NetworkError::new(&error))?;
+        let (file, _kept) = self.image_of(file).await?;
         let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
         let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
         let outgoing = ReceiverStream::new(outgoing);
@@ -112,13 +143,19 @@ impl Connection {
                 Ok(Some(Err(error))) => {
                     if chunks.is_none() {
                         // The peer has received the whole file, but cannot use it.
+                        if matches!(error, TransportError::Refused(_)) {
+                            self.machine.images.forget();
+                        }
                         self.machine.replace_damaged_snapshot().await;
                     }
                     return Err(self.error(error));
                 }
             };
             let received = match reply {
-                SnapshotReply::Done(vote) => return self.to_snapshot_response(offer.vote, vote),
+                SnapshotReply::Done(vote) => {
+                    self.machine.images.forget();
+                    return self.to_snapshot_response(offer.vote, vote);
+                }
                 SnapshotReply::Received(offset) => offset,
             };
             reports += u32::from(received == offer.id.length);

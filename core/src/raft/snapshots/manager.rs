@@ -346,6 +346,16 @@ impl SnapshotManagerHandle {
         self.newest().await
     }
 
+    /// A file with the whole current state.
+    pub(crate) async fn backup(&self) -> TransportResult<Arc<dyn SnapshotFile>> {
+        if self.replica.store().is_some() {
+            return self.replica.exact_image().await.map_err(no_image);
+        }
+        // An idle node takes no new snapshot, so it would send the same damaged file every time.
+        self.replace_damaged_snapshot().await;
+        self.snapshot_with(0).await
+    }
+
     /// Takes a snapshot, and purges the log up to a damaged entry, whoever may still need that entry.
     pub(crate) async fn purge_damaged(&self, raft_index: u64) -> TransportResult<()> {
         if self.replica.position().last.is_none_or(|last| last.raft_index < raft_index) {
@@ -380,7 +390,7 @@ impl SnapshotManagerHandle {
             self.cover(self.replica.position().last.map_or(last, |applied| applied.min(last))).await?;
         }
         let held = account.hold(EXPORT_BYTES).ok_or_else(|| refused(&account.refuse()))?;
-        let file = self.newest().await?;
+        let file = self.replica.complete(self.newest().await?).await.map_err(no_image)?;
         let id = file.id();
         Ok(export(file, held).map_ok(move |piece| SnapshotPiece { id, bytes: piece.bytes }).boxed())
     }
@@ -398,6 +408,10 @@ impl SnapshotManagerHandle {
     pub(crate) async fn replace_damaged_snapshot(&self) {
         self.consensus.replace_damaged_snapshot().await;
     }
+}
+
+fn no_image(error: io::Error) -> TransportError {
+    TransportError::refused("the store cannot be copied", &error)
 }
 
 fn refused(reason: &str) -> TransportError {

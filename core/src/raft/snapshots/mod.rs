@@ -4,6 +4,7 @@ mod manager;
 mod room;
 mod fetch;
 pub(super) mod closed;
+pub(super) mod images;
 mod export;
 mod receive;
 mod provenance;

@@ -10,7 +10,7 @@
 //!
 //! One job of the replica answers many queries from one state. Each job has limits ([`JobLimits`]). The remaining queries are
 //! answered by further jobs. At most [`JOBS_MAX`] jobs are queued at a time. So the replica can apply new commands between two jobs, even
-//! if there are many queries.
+//! if there are many queries. A state on disk answers from views instead, on other threads.
 //!
 //! While a message waits, the node sends the client a heartbeat at the interval [`HEARTBEAT_INTERVAL`]. So the client knows that the node
 //! is still alive. The interval begins again with each new message.
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::future::join3;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::format::query_batch::take_query;
@@ -44,9 +44,7 @@ use crate::ports::transport::{
 };
 use crate::read::read_index::ReadRounds;
 use crate::replica::stop::Stop;
-use crate::replica::{JobSize, Replica};
-use crate::service::context::Context;
-use crate::service::machine::Machine;
+use crate::replica::{Ask, JobSize, Replica};
 use waiting::{Part, PendingParts, parts};
 
 #[cfg(all(test, not(madsim)))]
@@ -70,6 +68,12 @@ struct JobLimits {
 /// ends. A command waits for two jobs at most.
 const JOBS_MAX: usize = 2;
 
+/// Number of jobs that read a state on disk at the same time.
+const VIEWS_MAX: usize = 8;
+
+/// If a message has more queries than this, some of them share a view.
+const VIEWS_OF_MESSAGE: u32 = 32;
+
 /// With these limits, commands usually wait at most two milliseconds for queries. They wait longer only if a single query takes longer.
 /// Even if the last answer has the maximum size, the reply still fits into a message.
 const JOB_LIMITS: JobLimits = JobLimits { queries: 1024, bytes: 512 << 10, time: Duration::from_millis(1) };
@@ -92,7 +96,8 @@ impl QueryServer {
         lease_reads: Arc<ReadRounds>,
         stop: Arc<Stop>,
     ) -> Self {
-        QueryServer { replica, reads, lease_reads, stop, jobs: Arc::new(Semaphore::new(JOBS_MAX)) }
+        let jobs = Arc::new(Semaphore::new(if replica.store().is_some() { VIEWS_MAX } else { JOBS_MAX }));
+        QueryServer { replica, reads, lease_reads, stop, jobs }
     }
 
     /// Serves one stream until the client ends it or the node stops.
@@ -320,8 +325,20 @@ impl Message {
         (Ok(QueryReply { id: self.id, answers }), Some(held))
     }
 
-    /// Answers the queries in `parts`. If necessary, uses several jobs of the replica.
+    /// Answers the queries in `parts`. On disk, they run side by side, so that a slow one delays no other.
     async fn answer(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
+        if self.server.replica.store().is_none() {
+            return self.answer_in_turn(parts).await;
+        }
+        let each = parts.iter().map(|part| part.count).sum::<u32>().div_ceil(VIEWS_OF_MESSAGE);
+        let pieces: Vec<_> = parts.into_iter().flat_map(|part| part.split(each)).map(Ok).collect();
+        stream::iter(pieces)
+            .try_for_each_concurrent(VIEWS_MAX, |piece| self.answer_in_turn(vec![piece]))
+            .await
+    }
+
+    /// If necessary, uses several jobs of the replica.
+    async fn answer_in_turn(&self, parts: Vec<Part>) -> Result<(), ClientGone> {
         let parts: Arc<[Part]> = parts.into();
         let mut cursor = Cursor::default();
         let queries = parts.iter().map(|part| u64::from(part.count)).sum();
@@ -330,11 +347,11 @@ impl Message {
             let room = self.replies.reserve().await.map_err(|_| ClientGone)?;
             let permit = self.server.jobs.clone().acquire_owned().await.map_err(|_| ClientGone)?;
             let job_parts = parts.clone();
-            let job = move |machine: &dyn Machine, context: &Context| {
+            let job = move |ask: Ask<'_>, index| {
                 let _permit = permit;
-                answer_queries(machine, context, &job_parts, cursor)
+                answer_queries(ask, index, &job_parts, cursor)
             };
-            let result = self.server.replica.with_state(size, job).await;
+            let result = self.server.replica.answer(size, job).await;
             match result {
                 Ok((answers, next)) => {
                     trace::mark(Point::ReplySent, 0);
@@ -389,14 +406,8 @@ struct Cursor {
 }
 
 /// Answers queries from the current state. Starts at `cursor`, and stops at [`JOB_LIMITS`]. Returns the answers and the new cursor.
-fn answer_queries(
-    machine: &dyn Machine,
-    context: &Context,
-    parts: &[Part],
-    mut cursor: Cursor,
-) -> (Vec<Answers>, Cursor) {
+fn answer_queries(ask: Ask<'_>, index: u64, parts: &[Part], mut cursor: Cursor) -> (Vec<Answers>, Cursor) {
     let mut limit = TimeLimit::new(JOB_LIMITS.time);
-    let index = context.index();
     let (mut count, mut bytes) = (0, 0);
     // Each group holds the answers to consecutive queries: the position of the first query, the number of queries, and the answers.
     let mut groups: Vec<(u32, u32, BytesMut)> = Vec::new();
@@ -416,7 +427,7 @@ fn answer_queries(
             let Some((_, group_count, answers)) = groups.last_mut() else { break 'parts };
             let query = take_query(&mut rest).expect("the number of queries was checked on arrival");
             let before = answers.len();
-            match machine.query(context, &query, answers) {
+            match ask(&query, answers) {
                 Ok(()) => *group_count += 1,
                 Err(panic) => {
                     crate::throttled!(

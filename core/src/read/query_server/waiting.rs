@@ -22,6 +22,18 @@ pub(super) struct Part {
     pub(super) batch: Bytes,
 }
 
+impl Part {
+    /// Splits this part into parts of at most `count_max` queries.
+    pub(super) fn split(mut self, count_max: u32) -> impl Iterator<Item = Part> {
+        std::iter::from_fn(move || {
+            let count = Some(self.count.min(count_max)).filter(|count| *count > 0)?;
+            let piece = Part { count, batch: split_queries(&mut self.batch, count)?, ..self };
+            (self.first, self.count) = (self.first + count, self.count - count);
+            Some(piece)
+        })
+    }
+}
+
 /// Splits a message into its parts. `arrived` is the time at which the message arrived. The result has one list for each freshness: first
 /// quorum, then lease, then any.
 ///

@@ -60,7 +60,8 @@ impl Feed {
         mut room: usize,
     ) -> Result<Result<(), ReplayError>, End> {
         let (source, account) = (self.source.clone(), self.subscriber.account.clone());
-        let mut entered = self.subscriber.wait(source.history.replay(&account, self.next - 1)).await?;
+        let mut entered =
+            self.subscriber.wait(source.history.replay_outputs(&account, self.next - 1)).await?;
         let (begun, mut tenure) = (Instant::now(), None);
         loop {
             let replaying = async { entered?.run(jobs::outputs(self.next, room), |_| {}).await };

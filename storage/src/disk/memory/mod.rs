@@ -238,6 +238,10 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let state = self.begin(Call::Create(path.into()))?;
         self.change(state, (Fault::Create, path), |state| {

@@ -22,10 +22,11 @@ use super::log_batch::unchecked;
 use super::{FIRST_GROUP, RescueReport, rescue};
 use crate::directory::metadata::MetadataFile;
 use crate::directory::subscribers::SUBSCRIBERS;
-use crate::directory::{self, LOG, SNAPSHOTS, aside, receipts};
+use crate::directory::{self, LOG, SNAPSHOTS, STORES, aside, receipts};
 use crate::disk::{Disk, DiskLock};
 use crate::log::{Log, Options, Prepare};
 use crate::snapshot::inspect::directory_of;
+use crate::stores;
 use chain::{Chain, Holding, Pool};
 
 /// Size of a segment of the new log, and number of bytes that are copied at a time.
@@ -171,6 +172,15 @@ impl Join {
         let mut metadata =
             Metadata { replicas, directory_index: self.directory_index, ..Metadata::default() };
         for (group, (_, chain)) in &self.logs {
+            if let Some(store) = chain
+                .snapshots
+                .last()
+                .map(|newest| stores::needed_by(&**disk, &newest.path))
+                .transpose()?
+                .flatten()
+            {
+                copy_folder(&**disk, &store, &new.join(STORES).join(directory_of(*group)))?;
+            }
             for snapshot in &chain.snapshots {
                 copy(&**disk, &snapshot.path, &new.join(SNAPSHOTS).join(directory_of(*group)))?;
                 metadata.diverged.extend(snapshot.diverged.map(|index| (*group, (incarnation, index))));
@@ -222,6 +232,16 @@ fn describe(pool: &Pool, chain: &Chain, has_hole: bool) -> JoinedGroup {
     // A snapshot that replaced a log leaves no entries after its hole.
     let has_hole = has_hole || pool.is_purged_after(chain.last);
     JoinedGroup { last_index: Some(pool.last_index(chain, Some(chain.last))), lost_from, has_hole }
+}
+
+/// Copies a folder into a directory, durably.
+fn copy_folder(disk: &dyn Disk, folder: &Path, dir: &Path) -> io::Result<()> {
+    let new = dir.join(folder.file_name().unwrap_or_default());
+    aside::create(disk, dir)?;
+    disk.create_dir(&new)?;
+    disk.list(folder)?.iter().map(|name| folder.join(name)).try_for_each(|path| {
+        if disk.list(&path).is_ok() { copy_folder(disk, &path, &new) } else { copy(disk, &path, &new) }
+    })
 }
 
 /// Copies a file into a directory, durably.

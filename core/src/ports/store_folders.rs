@@ -1,0 +1,52 @@
+//! The interface to the folders in which one group keeps its [state on disk](crate::service::on_disk). Each new store gets a new folder,
+//! and the newest finished one counts. All methods may wait for the disk.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// What is known against a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    /// Nothing.
+    None,
+    /// The next start must check the whole store.
+    Unchecked,
+    /// The last start has refused the store.
+    Unusable,
+}
+
+/// A temporary folder on the real disk. Dropping it removes the folder.
+pub type Scratch = Box<dyn AsRef<Path> + Send + Sync>;
+
+/// See the module.
+pub trait StoreFolders: Send + Sync + 'static {
+    /// The newest finished folder.
+    fn current(&self) -> io::Result<Option<PathBuf>>;
+
+    /// Creates an empty, unfinished folder.
+    fn begin(&self) -> io::Result<PathBuf>;
+
+    /// Makes an unfinished folder the current one, atomically and durably. Returns its new path.
+    fn publish(&self, unfinished: &Path) -> io::Result<PathBuf>;
+
+    /// Removes all folders but the current one. Those in doubt move aside instead.
+    fn tidy(&self) -> io::Result<()>;
+
+    /// The last argument of [`StoreFolders::set_doubt`].
+    fn doubt(&self, folder: &Path) -> io::Result<Doubt>;
+
+    /// Marks a folder, durably.
+    fn set_doubt(&self, folder: &Path, doubt: Doubt) -> io::Result<()>;
+
+    /// Whether the folders are on a simulated disk. Only then are the following methods needed. Never waits.
+    fn is_simulated(&self) -> bool;
+
+    /// Creates a folder in which a database can run.
+    fn scratch(&self) -> io::Result<Scratch>;
+
+    /// Replaces the image in a folder, atomically and durably.
+    fn save(&self, folder: &Path, image: &[u8]) -> io::Result<()>;
+
+    /// The image that was saved last. Fails with `InvalidData` if it is damaged.
+    fn load(&self, folder: &Path) -> io::Result<Option<Vec<u8>>>;
+}

@@ -1,0 +1,186 @@
+//! What a replica does beside its thread if its state is [on disk](crate::service::on_disk): queries, syncs and images.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::sync::oneshot;
+
+use super::pace::Paced;
+use super::{JobSize, Replica};
+use crate::error::Stopped;
+use crate::ports::runtime::{self, Worker};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, encode_sessions};
+use crate::service::context::Context;
+use crate::service::on_disk::live::{LiveStore, View};
+
+/// A store is synced this long after a commit. A restart applies again what was not synced.
+const SYNC_DELAY: Duration = Duration::from_secs(1);
+
+/// Pause before a query tries again to open a view.
+const VIEW_PAUSE: Duration = Duration::from_millis(20);
+
+/// Under load, an image rests this many times as long as it works. That is less than a snapshot does, because a store grows while a view
+/// is open.
+const IMAGE_REST_FACTOR: u32 = 2;
+
+/// Answers one query, like [`Machine::query`](crate::service::machine::Machine::query).
+pub(crate) type Ask<'a> = &'a mut dyn FnMut(&[u8], &mut BytesMut) -> Result<(), String>;
+
+impl Replica {
+    /// `None` if the state is in memory.
+    pub(crate) fn store(&self) -> Option<&Arc<LiveStore>> {
+        self.store.as_ref()
+    }
+
+    /// Lets `job` ask queries of one state. It also gets the log index of that state.
+    pub(crate) async fn answer<T: Send + 'static>(
+        &self,
+        size: JobSize,
+        mut job: impl FnOnce(Ask<'_>, u64) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let Some(store) = self.store() else {
+            return self
+                .with_state(size, |machine, context| {
+                    job(&mut |query, answers| machine.query(context, query, answers), context.index())
+                })
+                .await;
+        };
+        loop {
+            let ((done, result), live, applied) =
+                (oneshot::channel(), store.clone(), self.applying.context());
+            store.setting().readers.worker().submit(move || {
+                let answered = match view_from(&live, applied) {
+                    Some((mut view, context)) => {
+                        Ok(job(&mut |query, answers| view.query(&context, query, answers), context.index()))
+                    }
+                    None => Err(job),
+                };
+                drop(done.send(answered));
+            });
+            let result = result.await;
+            // A query that has met damage goes to another node.
+            self.stop.get().map_or(Ok(()), Err)?;
+            match result.map_err(|_| Stopped::Shutdown)? {
+                Ok(answers) => return Ok(answers),
+                Err(unused) => job = unused,
+            }
+            runtime::sleep(VIEW_PAUSE).await;
+        }
+    }
+
+    /// Syncs and measures the store after its commits, until that fails.
+    pub(crate) async fn keep_syncing(self: Arc<Self>, store: Arc<LiveStore>) {
+        loop {
+            let (measured, synced) = (store.clone(), store.clone());
+            if let Ok(bytes) = runtime::blocking(move || measured.bytes()).await {
+                self.telemetry().store_bytes.store(bytes, Ordering::Relaxed);
+            }
+            store.committed.notified().await;
+            runtime::sleep(SYNC_DELAY).await;
+            if runtime::blocking(move || synced.sync()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Adds an image of the store to a checkpoint. The snapshot of a state in memory is whole already.
+    pub(crate) async fn complete(
+        self: &Arc<Self>,
+        file: Arc<dyn SnapshotFile>,
+    ) -> io::Result<Arc<dyn SnapshotFile>> {
+        let Some(store) = self.store().cloned() else { return Ok(file) };
+        self.write_image(file.meta().clone(), move |out| {
+            io::copy(&mut file.open()?.take(file.meta().sessions_bytes), out)?;
+            store.view()?.write_image(file.meta().numbering.last_index, out)
+        })
+        .await
+    }
+
+    /// An image whose store ends exactly at its checkpoint. A backup needs that, because it has no log.
+    pub(crate) async fn exact_image(self: &Arc<Self>) -> io::Result<Arc<dyn SnapshotFile>> {
+        let mut captured = self.capture_with(true).await?;
+        let sessions;
+        (sessions, captured) =
+            runtime::blocking(|| (encode_sessions(&captured.meta, &captured.sessions), captured)).await;
+        let (sessions, state) = (sessions?, captured.state);
+        let meta = SnapshotMeta { sessions_bytes: sessions.len() as u64, ..captured.meta };
+        self.write_image(meta, move |out| out.write_all(&sessions).and_then(|()| state(out)).map(drop)).await
+    }
+
+    async fn write_image(
+        self: &Arc<Self>,
+        meta: SnapshotMeta,
+        content: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<Arc<dyn SnapshotFile>> {
+        let snapshots = self.store().ok_or_else(in_memory)?.setting().snapshots.clone();
+        let writer = runtime::blocking(move || snapshots.create(&meta)).await?;
+        let writer = self.copy_slowly(writer, content).await?;
+        runtime::blocking(|| writer.finish_unlisted()).await
+    }
+
+    /// Writes a view of the store to `out`. Returns its log index.
+    pub(crate) async fn copy_view<W: Write + Send + 'static>(
+        self: &Arc<Self>,
+        out: W,
+        copy: fn(View, &mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<(u64, W)> {
+        let store = self.store().ok_or_else(in_memory)?.clone();
+        let view = runtime::blocking(move || store.view()).await?;
+        Ok((view.head.last.index, self.copy_slowly(out, move |out| copy(view, out)).await?))
+    }
+
+    /// Fills `out` on a thread of its own, which gives way to the commands. The copy ends if the future is dropped.
+    async fn copy_slowly<W: Write + Send + 'static>(
+        self: &Arc<Self>,
+        mut out: W,
+        copy: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<W> {
+        let ((done, copied), replica) = (oneshot::channel(), Arc::downgrade(self));
+        let worker = Worker::try_start("lovebird-snapshot")?;
+        worker.submit(move || {
+            let reached = || replica.upgrade().map_or(0, |replica| replica.reached());
+            let result =
+                copy(&mut Paced::new(WhileAwaited(&mut out, &done), &reached).resting(IMAGE_REST_FACTOR));
+            drop(done.send(result.and_then(|()| out.flush()).map(|()| out)));
+        });
+        copied.await.map_err(io::Error::other)?
+    }
+}
+
+/// A view of the state that `applied` describes, or of a later one. There is none during a rebuild.
+fn view_from(store: &Arc<LiveStore>, applied: Context) -> Option<(View, Context)> {
+    let view = store
+        .view()
+        .inspect_err(|error| crate::throttled!(warn, %error, "queries wait, because the store gives no view"))
+        .ok()?;
+    let context = match (view.head.last.index, view.head.version).cmp(&(applied.index(), applied.version())) {
+        std::cmp::Ordering::Less => return None,
+        std::cmp::Ordering::Equal => applied,
+        std::cmp::Ordering::Greater => view.head.context(store.setting().origin),
+    };
+    Some((view, context))
+}
+
+fn in_memory() -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, "this group has its state in memory")
+}
+
+/// A writer that fails once nobody waits for the result.
+struct WhileAwaited<'a, W, T>(W, &'a oneshot::Sender<T>);
+
+impl<W: Write, T> Write for WhileAwaited<'_, W, T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.1.is_closed() {
+            Err(io::Error::other("nobody waits for the copy"))
+        } else {
+            self.0.write(bytes)
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}

@@ -1,0 +1,319 @@
+//! The store of one replica. The replica's thread writes to it, and other threads read, sync and export it. Most methods wait for the disk.
+
+use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::sync::Notify;
+
+use super::notes::{Checkpoint, Head, damaged, open_state};
+use super::opened::Opened;
+use super::untyped::{AnyService, AnyView, Failure};
+use crate::error::Stopped;
+use crate::format::identity::ClusterId;
+use crate::planted::{self, Bug};
+use crate::ports::log_store::LogStore;
+use crate::ports::runtime::{self, WorkerPool, lock};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotStore};
+use crate::ports::store_folders::{Doubt, StoreFolders};
+use crate::service::context::Context;
+use crate::service::machine::Capture;
+use crate::service::panics::contain;
+
+/// At its end, a replica waits this many times [`CLOSE_INTERVAL`] for the service to return its views and its transaction.
+const CLOSE_CHECKS: u32 = 2000;
+const CLOSE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// What a replica gives its store.
+pub(crate) struct Setting {
+    pub(crate) origin: ClusterId,
+    pub(crate) folders: Arc<dyn StoreFolders>,
+    pub(crate) log: Arc<dyn LogStore>,
+    pub(crate) snapshots: Arc<dyn SnapshotStore>,
+    /// The threads for queries.
+    pub(crate) readers: WorkerPool,
+    pub(crate) stop: Box<dyn Fn(Stopped) + Send + Sync>,
+}
+
+/// See the module.
+pub(crate) struct LiveStore {
+    pub(super) service: AnyService,
+    setting: OnceLock<Setting>,
+    /// The store, and its head after the last commit.
+    pub(super) current: Mutex<Option<(Arc<Opened>, Head)>>,
+    /// Held for reading during each change of the files.
+    changing: RwLock<()>,
+    is_closed: AtomicBool,
+    has_disk_failed: AtomicBool,
+    /// Notified after each commit.
+    pub(crate) committed: Notify,
+}
+
+impl LiveStore {
+    pub(super) fn new(service: AnyService) -> Self {
+        let (setting, current, changing, is_closed, has_disk_failed, committed) = Default::default();
+        LiveStore { service, setting, current, changing, is_closed, has_disk_failed, committed }
+    }
+
+    pub(crate) fn attach(&self, setting: Setting) {
+        self.setting.get_or_init(|| setting);
+    }
+
+    pub(crate) fn setting(&self) -> &Setting {
+        self.setting.get().expect("only a replica uses a store")
+    }
+
+    /// Never waits.
+    pub(crate) fn head(&self) -> Head {
+        lock(&self.current).as_ref().map(|(_, head)| *head).unwrap_or_default()
+    }
+
+    pub(super) fn opened(&self) -> io::Result<Arc<Opened>> {
+        lock(&self.current).as_ref().map(|(opened, _)| opened.clone()).ok_or_else(closed)
+    }
+
+    fn check_open(&self) -> io::Result<()> {
+        if self.is_closed.load(Ordering::SeqCst) { Err(closed()) } else { Ok(()) }
+    }
+
+    /// Changes the files, unless the store is closed.
+    pub(super) fn change<T>(&self, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let _changing = self.changing.read().unwrap_or_else(PoisonError::into_inner);
+        self.check_open().and_then(|()| without_panic(change))
+    }
+
+    /// Makes the next start check the whole store. If an image replaces the store, it moves aside.
+    pub(crate) fn doubt(&self) {
+        let folders = &self.setting().folders;
+        if let Err(error) = self.change(|| {
+            folders.current()?.map_or(Ok(()), |folder| folders.set_doubt(&folder, Doubt::Unchecked))
+        }) {
+            tracing::debug!(%error, "cannot mark a store for a check");
+        }
+    }
+
+    /// Stops the replica, because its store has failed.
+    pub(super) fn fail(&self, error: &io::Error) {
+        if self.check_open().is_err() {
+            return;
+        }
+        let text = if error.kind() == io::ErrorKind::InvalidData {
+            self.doubt();
+            format!(
+                "the store is damaged: {error}. Start the node again: it then copies the store from another node"
+            )
+        } else {
+            self.has_disk_failed.store(true, Ordering::SeqCst);
+            format!("the store has failed: {error}")
+        };
+        crate::sometimes!("a store fails, and its replica stops");
+        (self.setting().stop)(Stopped::Storage(text));
+    }
+
+    /// A read may also fail for lack of file descriptors, or because of its destination. That concerns only its caller.
+    pub(super) fn fail_if_damaged(&self, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            self.fail(error);
+        }
+    }
+
+    /// Whether the store has failed for a reason that concerns the whole node, such as a full disk.
+    pub(crate) fn has_disk_failed(&self) -> bool {
+        self.has_disk_failed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.change(|| self.opened()?.sync()).inspect_err(|error| self.fail(error))
+    }
+
+    pub(crate) fn bytes(&self) -> io::Result<u64> {
+        without_panic(|| self.opened()?.store.bytes())
+    }
+
+    pub(crate) fn view(self: &Arc<Self>) -> io::Result<View> {
+        let open = || {
+            let opened = self.opened()?;
+            let inner = opened.store.view()?;
+            Ok(View { head: Head::read(&*inner)?, inner, live: self.clone(), _opened: opened })
+        };
+        without_panic(open).inspect_err(|error| self.fail_if_damaged(error))
+    }
+
+    /// A view of exactly this state.
+    pub(crate) fn view_at(self: &Arc<Self>, index: u64, version: u32) -> io::Result<View> {
+        let view =
+            Some(self.view()?).filter(|view| (view.head.last.index, view.head.version) == (index, version));
+        view.ok_or_else(|| io::Error::other("the replica is still catching up with its store"))
+    }
+
+    /// The state of a periodic snapshot at this log index.
+    pub(crate) fn checkpoint(self: &Arc<Self>, index: u64) -> Capture {
+        let checkpoint =
+            Checkpoint { format: self.service.format.to_owned(), index, head: self.head(), has_image: false };
+        let live = self.clone();
+        Box::new(move |out| {
+            if !planted::is(Bug::PurgeBeyondSyncedStore) {
+                live.sync()?;
+            }
+            checkpoint.write(out).map(|()| 0)
+        })
+    }
+
+    /// Reads a checkpoint, and refuses that of another kind of service.
+    pub(super) fn read_checkpoint(&self, state: &mut dyn Read) -> io::Result<Checkpoint> {
+        let found = match Checkpoint::read(state)? {
+            Some(checkpoint) if checkpoint.format == self.service.format => return Ok(checkpoint),
+            Some(checkpoint) => checkpoint.format,
+            None => "memory".to_owned(),
+        };
+        let text = format!(
+            "the data belongs to a service with its state in {found}, but this one uses {}: start the right program",
+            self.service.format
+        );
+        Err(io::Error::new(io::ErrorKind::Unsupported, text))
+    }
+
+    /// Replaces the store by an image, or by an empty one that `fill` prepares. Queries use the old store meanwhile.
+    pub(super) fn replace(
+        &self,
+        image: Option<&mut dyn Read>,
+        fill: impl FnOnce(&Opened) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let folders = &self.setting().folders;
+        let build = || {
+            let (unfinished, mut image) = (folders.begin()?, image.map(|image| UntilClosed(image, self)));
+            let new = Opened::new(
+                &self.service,
+                folders.clone(),
+                unfinished.clone(),
+                image.as_mut().map(|image| image as _),
+            )?;
+            fill(&new)?;
+            new.sync()?;
+            drop(new);
+            let opened = Opened::new(&self.service, folders.clone(), folders.publish(&unfinished)?, None)?;
+            let head = Head::read(&*opened.store.view()?)?;
+            let old = lock(&self.current).replace((Arc::new(opened), head));
+            drop(old);
+            Ok(())
+        };
+        self.change(|| build().and(folders.tidy()))
+    }
+
+    /// Called when the replica has restored `file`. If that is an image, writes its bare checkpoint in its place.
+    pub(crate) fn drop_image(&self, file: &dyn SnapshotFile) -> io::Result<()> {
+        let mut sessions = Vec::new();
+        let checkpoint = self.read_checkpoint(&mut open_state(file, &mut sessions)?)?;
+        if checkpoint.has_image {
+            let mut writer = self.setting().snapshots.create(file.meta())?;
+            writer.write_all(&sessions)?;
+            Checkpoint { has_image: false, ..checkpoint }.write(&mut writer)?;
+            writer.finish()?;
+        }
+        Ok(())
+    }
+
+    /// Closes the store. A service that is stuck keeps it open, but can no longer commit.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        drop(self.changing.write());
+        let Some((opened, _)) = lock(&self.current).take() else { return };
+        (0..CLOSE_CHECKS)
+            .take_while(|_| Arc::strong_count(&opened) > 1)
+            .for_each(|_| runtime::rest(CLOSE_INTERVAL));
+        if let Err(panic) = contain(|| drop(opened)) {
+            tracing::warn!(panic, "a store has panicked while it was closed");
+        }
+    }
+}
+
+/// Some databases panic on a damaged page.
+pub(super) fn without_panic<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    contain(work).unwrap_or_else(|panic| Err(damaged(format!("its database has panicked: {panic}"))))
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the store is closed")
+}
+
+/// The store after one commit.
+pub(crate) struct View {
+    pub(super) inner: Box<dyn AnyView>,
+    pub(crate) head: Head,
+    live: Arc<LiveStore>,
+    _opened: Arc<Opened>,
+}
+
+impl View {
+    /// Like [`Machine::query`](crate::service::machine::Machine::query).
+    pub(crate) fn query(
+        &mut self,
+        context: &Context,
+        query: &[u8],
+        answers: &mut BytesMut,
+    ) -> Result<(), String> {
+        let start = answers.len();
+        let text = match contain(|| self.inner.query(context, query, answers)) {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(Failure::Undecodable(error))) => error.to_string(),
+            Ok(Err(Failure::Service(text))) => text,
+            Ok(Err(Failure::Store(error))) => {
+                self.live.fail(&error);
+                error.to_string()
+            }
+            Err(panic) => {
+                self.live.doubt();
+                panic
+            }
+        };
+        answers.truncate(start);
+        Err(text)
+    }
+
+    pub(crate) fn describe(self, out: &mut dyn Write) -> io::Result<()> {
+        without_panic(|| self.inner.describe(&mut UntilClosed(out, &self.live)))
+            .inspect_err(|error| self.live.fail_if_damaged(error))
+    }
+
+    pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
+        without_panic(|| self.inner.export(&mut UntilClosed(out, &self.live)))
+            .inspect_err(|error| self.live.fail_if_damaged(error))
+    }
+
+    /// Writes the state of an image whose checkpoint has this log index.
+    pub(crate) fn write_image(self, index: u64, out: &mut dyn Write) -> io::Result<()> {
+        if !(self.head.outputs_after..=self.head.last.index).contains(&index) {
+            return Err(io::Error::other(format!(
+                "the store does not continue the checkpoint at log index {index}"
+            )));
+        }
+        Checkpoint { format: self.live.service.format.to_owned(), index, head: self.head, has_image: true }
+            .write(out)?;
+        self.export(out)
+    }
+}
+
+/// Ends a long copy when the store closes.
+struct UntilClosed<'a, T>(T, &'a LiveStore);
+
+impl<T: Read> Read for UntilClosed<'_, T> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.1.check_open().and_then(|()| self.0.read(bytes))
+    }
+}
+
+impl<T: Write> Write for UntilClosed<'_, T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // An error of the destination must not look like damage in the store.
+        let own = |error: io::Error| {
+            if error.kind() == io::ErrorKind::InvalidData { io::Error::other(error) } else { error }
+        };
+        self.1.check_open().and_then(|()| self.0.write(bytes).map_err(own))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}

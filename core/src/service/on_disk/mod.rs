@@ -1,0 +1,179 @@
+//! Services whose state is in a database on disk.
+//!
+//! Each transaction holds the effects of some records, their replies and events, and the log index of the last one. A periodic snapshot is
+//! only a *checkpoint*: the replica syncs the store, and writes a snapshot file with the position and the sessions, but no state. A restart
+//! applies the log after the checkpoint, as always. But a record that the store has seen does not reach the service:
+//!
+//! | records | after a crash with the checkpoint at 100 and the store at 170 |
+//! |---|---|
+//! | up to 100 | the checkpoint has their sessions |
+//! | 101 to 170 | the store gives their replies and events to the sessions and the audit |
+//! | from 171 | the service applies them |
+//!
+//! Feeds get old events in the same way. An *image* is a checkpoint followed by an export of the store, which may be newer. It is made on
+//! demand. Its receiver imports it into a new folder, and then replaces the file by the bare checkpoint.
+//!
+//! | module | task |
+//! |---|---|
+//! | `store` | the trait for databases |
+//! | `untyped` | hides the types of the service and of its store |
+//! | `notes` | the formats of the library's notes, and of a checkpoint |
+//! | `live` | one replica's store: views, syncs, replacement, failure and end |
+//! | `opened` | one open store, on a real or on a simulated disk |
+//! | `start` | decides whether a store continues its log |
+//! | `machine` | applies records, or repeats their stored outputs |
+//!
+//! # Invariants
+//!
+//! 1. A store applies only entries that its own log has synced. Only an image brings it further.
+//! 2. A checkpoint exists only after the store has synced its records. So the log is never purged beyond the store.
+//! 3. The outputs of a record stay for as long as the log has the record.
+//! 4. A folder with a final name holds a whole store.
+//! 5. Only the live replica opens a store. A service that `make` has created for a replay has none.
+
+mod store;
+mod untyped;
+pub(crate) mod notes;
+pub(crate) mod live;
+mod opened;
+mod start;
+mod machine;
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use super::context::Context;
+use super::state_machine::Snapshot;
+use super::{Erased, Model, Service};
+use crate::format::codec::{Data, Encoding};
+#[doc(hidden)]
+pub use notes::{Contents, contents_of};
+pub use store::{CallEnd, Error, Result, Store};
+
+/// The reason why a service on disk has no replays.
+pub(crate) const NO_PAST: &str =
+    "a state on disk has no past states: keep the history that you need in the state, or in a feed";
+
+/// A deterministic state machine whose state is in a [`Store`]. Start it with [`OnDisk`].
+///
+/// **All state belongs into the store.** `self` holds only settings that are equal on all nodes. The library begins and commits the
+/// transactions, and copies the store when it must. The rules for determinism, versions, timers and events are those of a
+/// [`StateMachine`](super::state_machine::StateMachine).
+///
+/// # Errors
+///
+/// Pass the store's errors on with `?`. **An error from any method but `query` stops the replica**, like a panic. So refuse a command with
+/// a reply, never with an error.
+pub trait DiskStateMachine: Send + Sync + 'static {
+    /// The database.
+    type Store: Store;
+    /// A command.
+    type Command: Data;
+    /// The result of a command.
+    type Reply: Data;
+    /// A question about the state.
+    type Query: Data;
+    /// The result of a query.
+    type Answer: Data;
+
+    /// The encoding of these four types, and of the events. Choose it once.
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+
+    /// See [`StateMachine::VERSION`](super::state_machine::StateMachine::VERSION).
+    const VERSION: u32 = 1;
+
+    /// See [`StateMachine::TIMERS_SINCE`](super::state_machine::StateMachine::TIMERS_SINCE).
+    const TIMERS_SINCE: u32 = 1;
+
+    /// See [`StateMachine::version_needed`](super::state_machine::StateMachine::version_needed).
+    fn version_needed(_command: &Self::Command) -> u32 {
+        1
+    }
+
+    /// Brings the store to `version`: creates or changes its tables. Called with 1 for a new store, and with each later version when that
+    /// comes into force. A new replica may make the same calls years later, so never change what a released version does.
+    fn migrate(&self, _transaction: &mut <Self::Store as Store>::Transaction, _version: u32) -> Result<()> {
+        Ok(())
+    }
+
+    /// Carries out a command. It takes effect exactly once, even across crashes. Runs on the replica's thread.
+    fn apply(
+        &self,
+        transaction: &mut <Self::Store as Store>::Transaction,
+        context: &Context,
+        command: Self::Command,
+    ) -> Result<Self::Reply>;
+
+    /// Answers a question. Up to eight queries of a group run at once, beside the commands. An error reaches the caller as
+    /// [`QueryError::Panicked`](crate::error::QueryError::Panicked), and the node logs it.
+    fn query(
+        &self,
+        view: &<Self::Store as Store>::View,
+        context: &Context,
+        query: Self::Query,
+    ) -> Result<Self::Answer>;
+
+    /// The log time at which the service next wants a call of [`DiskStateMachine::wake`]. Called before each commit, so read it from an
+    /// index. Change nothing here: replicas do not commit at the same records.
+    fn next_wake(&self, _transaction: &<Self::Store as Store>::Transaction) -> Result<Option<SystemTime>> {
+        Ok(None)
+    }
+
+    /// Handles all timers that are due at [`Context::time`], and removes or moves them.
+    fn wake(&self, _transaction: &mut <Self::Store as Store>::Transaction, _context: &Context) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Makes a [`Service`] of a [`DiskStateMachine`]: `NodeBuilder::new(|| OnDisk(Shop))`. Its clients are `Client<OnDisk<Shop>>`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OnDisk<S>(pub S);
+
+impl<S: DiskStateMachine> Service for OnDisk<S> {
+    type Proposal = S::Command;
+    type Command = S::Command;
+    type Reply = S::Reply;
+    type Query = S::Query;
+    type Answer = S::Answer;
+    type Snapshot = NoSnapshot;
+
+    const MODEL: Model = Model::StateMachine;
+    const IS_ON_DISK: bool = true;
+    const DESCRIBED_SINCE: Option<u32> = match S::ENCODING {
+        Encoding::Bincode => None,
+        Encoding::SelfDescribing => Some(1),
+    };
+
+    fn version_of_proposal(command: &S::Command) -> u32 {
+        S::version_needed(command)
+    }
+
+    fn erase(self) -> Erased {
+        const {
+            assert!(
+                1 <= S::VERSION && S::TIMERS_SINCE <= S::VERSION,
+                "`VERSION` must be at least 1, and at least `TIMERS_SINCE`"
+            )
+        };
+        let store = Arc::new(live::LiveStore::new(untyped::erase(self.0)));
+        Erased(Box::new(machine::DiskMachine::new(store, S::VERSION)))
+    }
+}
+
+/// Stands for a state on disk, which no subscriber can receive. It has no values.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum NoSnapshot {}
+
+impl Snapshot for NoSnapshot {
+    fn write(&self, _: &mut dyn Write) -> io::Result<()> {
+        match *self {}
+    }
+
+    fn read(_: u32, _: &mut dyn Read) -> io::Result<Self> {
+        Err(io::Error::other(
+            "a state on disk cannot be sent to a subscriber or a feed: query it, and begin after the answer's log index",
+        ))
+    }
+}

@@ -1,0 +1,147 @@
+//! What the library writes into a store, and into the snapshot file of a state on disk. Values are in bincode, numbers little-endian.
+//!
+//! | place | content |
+//! |---|---|
+//! | the note 0 | a [`Head`], and its CRC-32C |
+//! | the note with the last log index of a transaction | its [outputs](crate::format::output) without the commands, and their CRC-32C |
+//! | the state of a snapshot file | `LBIRDST1`, 4 bytes of length, a [`Checkpoint`], and in an image the export of the store |
+
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::untyped::{AnyTransaction, AnyView};
+use crate::format::codec::{Bincode, Codec};
+use crate::format::identity::ClusterId;
+use crate::ports::snapshot_store::SnapshotFile;
+use crate::service::context::Context;
+use crate::service::machine::nanos_of;
+
+const HEAD_KEY: u64 = 0;
+const MAGIC: [u8; 8] = *b"LBIRDST1";
+const CHECKPOINT_BYTES_MAX: u32 = 4 << 10;
+
+pub(super) fn damaged(text: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text.into())
+}
+
+/// A record. Its log time in nanoseconds tells it from the records of other logs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    pub(crate) index: u64,
+    pub(super) term: u64,
+    pub(super) time: u64,
+}
+
+impl Stamp {
+    pub(super) fn of(context: &Context) -> Stamp {
+        Stamp { index: context.index(), term: context.term(), time: nanos_of(context.time()) }
+    }
+}
+
+/// How far a store has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub(crate) last: Stamp,
+    /// The last version to which the service has migrated.
+    pub(crate) version: u32,
+    /// The store has the outputs of all records after this log index.
+    pub(crate) outputs_after: u64,
+    pub(super) next_wake: Option<u64>,
+}
+
+impl Head {
+    pub(crate) fn context(&self, origin: ClusterId) -> Context {
+        Context::new(origin, self.last.index, self.last.term, Duration::from_nanos(self.last.time))
+            .with_version(self.version)
+    }
+
+    pub(super) fn read(view: &dyn AnyView) -> io::Result<Head> {
+        let note = read_note(view, HEAD_KEY)?.filter(|(key, _)| *key == HEAD_KEY);
+        let (_, bytes) = note.ok_or_else(|| damaged("it is empty, or was not written by Lovebird"))?;
+        Bincode::decode(&bytes)
+            .map_err(|_| io::Error::new(io::ErrorKind::Unsupported, "a later release has written it"))
+    }
+
+    pub(super) fn write(&self, transaction: &mut dyn AnyTransaction) -> io::Result<()> {
+        write_note(transaction, HEAD_KEY, Bincode::encode(self).map_err(io::Error::other)?)
+    }
+}
+
+pub(super) fn write_note(
+    transaction: &mut dyn AnyTransaction,
+    key: u64,
+    mut note: Vec<u8>,
+) -> io::Result<()> {
+    note.extend(crc32c::crc32c(&note).to_le_bytes());
+    transaction.put_note(key, &note)
+}
+
+/// The first note from this key on.
+pub(super) fn read_note(view: &dyn AnyView, key: u64) -> io::Result<Option<(u64, Bytes)>> {
+    let Some((key, mut note)) = view.note_from(key)? else { return Ok(None) };
+    let checksum = note.split_off(note.len().saturating_sub(4));
+    if checksum != crc32c::crc32c(&note).to_le_bytes() {
+        return Err(damaged(format!("the library's note {key} does not match its checksum")));
+    }
+    Ok(Some((key, note.into())))
+}
+
+/// Stands in a snapshot file in place of the state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    pub(super) format: String,
+    /// The log index of the snapshot.
+    pub(super) index: u64,
+    /// What the store had synced, or what the image has. It may be beyond `index`.
+    pub(super) head: Head,
+    pub(super) has_image: bool,
+}
+
+impl Checkpoint {
+    pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let bytes = Bincode::encode(self).map_err(io::Error::other)?;
+        out.write_all(&[&MAGIC[..], &(bytes.len() as u32).to_le_bytes(), &bytes].concat())
+    }
+
+    /// `None` for a state in memory.
+    pub(super) fn read(state: &mut dyn Read) -> io::Result<Option<Checkpoint>> {
+        let mut next = |length: u32| {
+            let mut bytes = Vec::new();
+            state.take(length.into()).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let Some(&[a, b, c, d]) = next(12)?.strip_prefix(&MAGIC) else { return Ok(None) };
+        Ok(Bincode::decode(&next(u32::from_le_bytes([a, b, c, d]).min(CHECKPOINT_BYTES_MAX))?).ok())
+    }
+}
+
+/// Opens a snapshot file, and passes its sessions to `sessions`.
+pub(super) fn open_state(
+    file: &dyn SnapshotFile,
+    sessions: &mut dyn Write,
+) -> io::Result<Box<dyn Read + Send>> {
+    let mut content = file.open()?;
+    io::copy(&mut content.by_ref().take(file.meta().sessions_bytes), sessions).map(|_| content)
+}
+
+/// What a snapshot file has in place of its state.
+pub enum Contents {
+    /// A state in memory.
+    State,
+    /// Nothing: the file is of no use without its store.
+    Checkpoint,
+    /// The format of a store, and its export.
+    Image(String, Box<dyn Read + Send>),
+}
+
+/// Reads the beginning of a file's state.
+pub fn contents_of(file: &dyn SnapshotFile) -> io::Result<Contents> {
+    let mut state = open_state(file, &mut io::sink())?;
+    Ok(match Checkpoint::read(&mut state)? {
+        None => Contents::State,
+        Some(Checkpoint { has_image: false, .. }) => Contents::Checkpoint,
+        Some(Checkpoint { format, .. }) => Contents::Image(format, state),
+    })
+}

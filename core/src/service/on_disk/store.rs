@@ -1,0 +1,115 @@
+//! The interface to a database that holds a state. `lovebird-sqlite` and `lovebird-redb` implement it.
+
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::path::Path;
+
+use crate::service::context::Context;
+
+/// Any error of a store or of a service on disk.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The result of the methods of a [`DiskStateMachine`](super::DiskStateMachine).
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A transactional database in a folder. Implement this only to connect another database, and run the conformance suite on it.
+///
+/// Beside the service's data, a store keeps *notes* for the library: byte strings under keys below 2^63, which the service cannot reach.
+///
+/// # Contract
+///
+/// - **Atomic and ordered.** After a crash or a power loss, the store has its transactions up to some commit, each with its notes.
+/// - **Lazy.** A commit need not be durable before [`Store::sync`] returns.
+/// - **Isolated.** A view shows all commits before it, and none after it. It delays no transaction.
+/// - **Errors.** [`io::ErrorKind::InvalidData`] means that the files are damaged. The library then replaces them from another node.
+///
+/// The library has at most one transaction at a time, and any number of views, on any threads. It drops them before the store. It may put
+/// files of its own into the folder, and may remove or move the folder of an open store that it has replaced.
+pub trait Store: Sized + Send + Sync + 'static {
+    /// What a service writes through. Dropping it undoes its changes.
+    type Transaction: Send + 'static;
+    /// What a service reads through.
+    type View: Send + 'static;
+
+    /// Names the format of the files and of the images, for good.
+    const FORMAT: &'static str;
+
+    /// Whether the store ignores its folder. Such a store works only on a simulated disk.
+    #[doc(hidden)]
+    const HAS_NO_FILES: bool = false;
+
+    /// Opens the store in an existing folder, or creates an empty store there. This must not take longer for a larger store, not even
+    /// after a crash.
+    fn open(folder: &Path) -> io::Result<Self>;
+
+    /// Creates a store in an empty folder from the result of [`Store::export`], with bounded memory. Reads `image` to its end.
+    fn import(folder: &Path, image: &mut dyn Read) -> io::Result<Self>;
+
+    /// Begins a transaction.
+    fn begin(&self) -> io::Result<Self::Transaction>;
+
+    /// Makes a transaction visible.
+    fn commit(&self, transaction: Self::Transaction) -> io::Result<()>;
+
+    /// Makes all earlier commits durable. The library calls this once a second while it writes, on a thread beside the transaction's.
+    fn sync(&self) -> io::Result<()>;
+
+    /// Opens a view of the last commit.
+    fn view(&self) -> io::Result<Self::View>;
+
+    /// The size of the data in bytes, roughly.
+    fn bytes(&self) -> io::Result<u64>;
+
+    /// Writes an *image* of a view, with bounded memory: all data and all notes. Fails if it notices damage. `out` may be slow.
+    fn export(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Writes the service's data as lines of text, without the notes. Equal data gives equal text, whatever the layout of the files.
+    fn describe(view: &Self::View, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Looks for damage in the whole store. Called at a start, if there is a reason for doubt.
+    fn check(&mut self) -> io::Result<()>;
+
+    /// Sets a note.
+    fn put_note(transaction: &mut Self::Transaction, key: u64, note: &[u8]) -> io::Result<()>;
+
+    /// Removes the notes with these keys.
+    fn remove_notes(transaction: &mut Self::Transaction, keys: Range<u64>) -> io::Result<()>;
+
+    /// The first note whose key is at least `key`, with its key.
+    fn note_from(view: &Self::View, key: u64) -> io::Result<Option<(u64, Vec<u8>)>>;
+
+    /// If an error that the service has returned comes from the disk or from damage, says which. Otherwise the service is at fault.
+    fn failure_in(error: &Error) -> Option<io::Error>;
+
+    /// Called before each call of the service with a transaction. A transaction holds any number of calls, and not the same ones on all
+    /// replicas. So only the data may pass from one call to the next.
+    fn begin_call(_transaction: &mut Self::Transaction, _context: &Context) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called after each such call. Fails if the disk has failed meanwhile, even if the service has ignored that.
+    fn end_call(_transaction: &mut Self::Transaction) -> io::Result<CallEnd> {
+        Ok(CallEnd::Kept)
+    }
+
+    /// Called before each query.
+    fn begin_query(_view: &mut Self::View, _context: &Context) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Like [`Store::end_call`], for a query.
+    fn end_query(_view: &mut Self::View) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The condition of a transaction after a call of the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CallEnd {
+    /// The transaction goes on.
+    Kept,
+    /// The call has ruined the whole transaction, as `INSERT OR ROLLBACK` does in SQLite. The library drops the transaction, and repeats
+    /// its earlier calls. So this call keeps its reply, but has no effect and no events.
+    RolledBack,
+}

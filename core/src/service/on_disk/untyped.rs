@@ -1,0 +1,212 @@
+//! Hides the types of a service on disk and of its store. So the user's crate compiles only this file.
+
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::{CallEnd, DiskStateMachine, Error, OnDisk, Store};
+use crate::format::codec::CodecError;
+use crate::format::reply::push_reply;
+use crate::service::context::Context;
+use crate::service::encoding::Values;
+use crate::service::machine::{Describer, Validator, nanos_of, push_answer_of, push_reply_of, validate};
+
+/// The reason why a call of the service has failed.
+pub(super) enum Failure {
+    /// The command cannot be decoded. Nothing has changed.
+    Undecodable(CodecError),
+    Store(io::Error),
+    /// An error or a panic of the service.
+    Service(String),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Failure::Store(error)
+    }
+}
+
+/// A call of the service that writes.
+#[derive(Clone)]
+pub(super) enum Call {
+    Command(Vec<u8>),
+    Wake,
+    /// To the version of the call's context.
+    Migration,
+}
+
+/// Opens the store in a folder, or imports an image there.
+type Open = dyn Fn(&Path, Option<&mut dyn Read>) -> io::Result<Box<dyn AnyStore>> + Send + Sync;
+
+pub(super) struct AnyService {
+    pub(super) format: &'static str,
+    pub(super) has_no_files: bool,
+    pub(super) validator: Validator,
+    pub(super) describer: Describer,
+    pub(super) open: Box<Open>,
+}
+
+/// A [`Store`] with its service.
+pub(super) trait AnyStore: Send + Sync {
+    fn begin(&self) -> io::Result<Box<dyn AnyTransaction>>;
+    fn view(&self) -> io::Result<Box<dyn AnyView>>;
+    fn sync(&self) -> io::Result<()>;
+    fn bytes(&self) -> io::Result<u64>;
+    fn check(&mut self) -> io::Result<()>;
+}
+
+pub(super) trait AnyTransaction: Send {
+    /// The reply to a command goes to the end of `replies`.
+    fn call(&mut self, context: &Context, call: &Call, replies: &mut BytesMut) -> Result<CallEnd, Failure>;
+    fn next_wake(&mut self, context: &Context) -> Result<Option<u64>, Failure>;
+    fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()>;
+    fn remove_notes(&mut self, keys: Range<u64>) -> io::Result<()>;
+    fn commit(self: Box<Self>) -> io::Result<()>;
+}
+
+pub(super) trait AnyView: Send {
+    fn query(&mut self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), Failure>;
+    fn note_from(&self, key: u64) -> io::Result<Option<(u64, Vec<u8>)>>;
+    fn describe(&self, out: &mut dyn Write) -> io::Result<()>;
+    fn export(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
+}
+
+pub(super) fn erase<S: DiskStateMachine>(service: S) -> AnyService {
+    let service = Arc::new(service);
+    AnyService {
+        format: S::Store::FORMAT,
+        has_no_files: S::Store::HAS_NO_FILES,
+        validator: validate::<OnDisk<S>>,
+        describer: Describer::of::<OnDisk<S>>(),
+        open: Box::new(move |folder, image| {
+            let store =
+                image.map_or_else(|| S::Store::open(folder), |image| S::Store::import(folder, image))?;
+            Ok(Box::new(Arc::new(Typed { service: service.clone(), store })))
+        }),
+    }
+}
+
+struct Typed<S: DiskStateMachine> {
+    service: Arc<S>,
+    store: S::Store,
+}
+
+/// A transaction or a view. It is dropped before its store.
+struct Handle<S: DiskStateMachine, T>(T, Arc<Typed<S>>);
+
+fn failure_of<S: DiskStateMachine>(error: Error) -> Failure {
+    S::Store::failure_in(&error)
+        .map_or_else(|| Failure::Service(format!("it returned an error: {error}")), Failure::Store)
+}
+
+impl<S: DiskStateMachine> AnyStore for Arc<Typed<S>> {
+    fn begin(&self) -> io::Result<Box<dyn AnyTransaction>> {
+        Ok(Box::new(Handle(self.store.begin()?, self.clone())))
+    }
+
+    fn view(&self) -> io::Result<Box<dyn AnyView>> {
+        Ok(Box::new(Handle(self.store.view()?, self.clone())))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.store.sync()
+    }
+
+    fn bytes(&self) -> io::Result<u64> {
+        self.store.bytes()
+    }
+
+    fn check(&mut self) -> io::Result<()> {
+        Arc::get_mut(self).expect("a store is checked before its first view").store.check()
+    }
+}
+
+impl<S: DiskStateMachine> Handle<S, <S::Store as Store>::Transaction> {
+    fn within_call<T>(
+        &mut self,
+        context: &Context,
+        call: impl FnOnce(&S, &mut <S::Store as Store>::Transaction) -> Result<T, Error>,
+    ) -> Result<(T, CallEnd), Failure> {
+        S::Store::begin_call(&mut self.0, context)?;
+        let result = call(&self.1.service, &mut self.0);
+        let end = S::Store::end_call(&mut self.0)?;
+        Ok((result.map_err(failure_of::<S>)?, end))
+    }
+}
+
+impl<S: DiskStateMachine> AnyTransaction for Handle<S, <S::Store as Store>::Transaction> {
+    fn call(&mut self, context: &Context, call: &Call, replies: &mut BytesMut) -> Result<CallEnd, Failure> {
+        context.encode_events_as(S::ENCODING);
+        let ((), end) = match call {
+            Call::Command(payload) => {
+                let command = Values::<OnDisk<S>>::decode_logged(payload).map_err(Failure::Undecodable)?;
+                let (reply, end) = self.within_call(context, |service, transaction| {
+                    service.apply(transaction, context, command.value)
+                })?;
+                push_reply_of::<OnDisk<S>>(context, command.encoding, &reply, replies);
+                return Ok(end);
+            }
+            Call::Wake => {
+                self.within_call(context, |service, transaction| service.wake(transaction, context))?
+            }
+            Call::Migration => self.within_call(context, |service, transaction| {
+                service.migrate(transaction, context.version())
+            })?,
+        };
+        Ok(end)
+    }
+
+    fn next_wake(&mut self, context: &Context) -> Result<Option<u64>, Failure> {
+        if context.version() < S::TIMERS_SINCE {
+            return Ok(None);
+        }
+        match self.within_call(context, |service, transaction| service.next_wake(transaction))? {
+            (time, CallEnd::Kept) => Ok(time.map(nanos_of)),
+            (_, CallEnd::RolledBack) => {
+                Err(Failure::Service("`next_wake` has rolled the transaction back".to_owned()))
+            }
+        }
+    }
+
+    fn put_note(&mut self, key: u64, note: &[u8]) -> io::Result<()> {
+        S::Store::put_note(&mut self.0, key, note)
+    }
+
+    fn remove_notes(&mut self, keys: Range<u64>) -> io::Result<()> {
+        S::Store::remove_notes(&mut self.0, keys)
+    }
+
+    fn commit(self: Box<Self>) -> io::Result<()> {
+        self.1.store.commit(self.0)
+    }
+}
+
+impl<S: DiskStateMachine> AnyView for Handle<S, <S::Store as Store>::View> {
+    fn query(&mut self, context: &Context, query: &[u8], answers: &mut BytesMut) -> Result<(), Failure> {
+        match Values::<OnDisk<S>>::decode_new(query) {
+            Ok(query) => {
+                S::Store::begin_query(&mut self.0, context)?;
+                let answer = self.1.service.query(&self.0, context, query.value);
+                S::Store::end_query(&mut self.0)?;
+                push_answer_of::<OnDisk<S>>(query.encoding, &answer.map_err(failure_of::<S>)?, answers);
+            }
+            Err(error) => push_reply(answers, Err(&error.to_string())),
+        }
+        Ok(())
+    }
+
+    fn note_from(&self, key: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
+        S::Store::note_from(&self.0, key)
+    }
+
+    fn describe(&self, out: &mut dyn Write) -> io::Result<()> {
+        S::Store::describe(&self.0, out)
+    }
+
+    fn export(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
+        self.1.store.export(self.0, out)
+    }
+}

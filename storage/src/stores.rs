@@ -1,0 +1,197 @@
+//! The folders of states on disk: `stores/group-N/` in a data directory.
+//!
+//! | name | content |
+//! |---|---|
+//! | `NUMBER-RANDOM/` | a whole store. The one with the highest number counts |
+//! | `NUMBER-RANDOM.partial/` | a store that is being created or imported |
+//! | `unchecked` or `unusable`, in a store | an empty file for a [`Doubt`] |
+//!
+//! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lovebird_core::planted::{self, Bug};
+use lovebird_core::ports::runtime;
+use lovebird_core::ports::store_folders::{Doubt, Scratch, StoreFolders};
+use lovebird_core::service::on_disk::{Contents, contents_of};
+
+use crate::directory::{STORES, aside};
+use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
+use crate::snapshot::inspect::{Depth, open_file};
+
+const PARTIAL: &str = "partial";
+const MARKS: [(Doubt, &str); 2] = [(Doubt::Unusable, "unusable"), (Doubt::Unchecked, "unchecked")];
+
+/// The file that stands for a store on a simulated disk: an image, and its CRC-32C.
+const IMAGE: &str = "image";
+
+/// The folders of one group.
+pub(crate) struct GroupStore {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
+}
+
+/// `DATA/stores/group-N` for `DATA/snapshots/group-N`.
+pub(crate) fn dir_beside(snapshots: &Path) -> PathBuf {
+    data_of(snapshots).join(STORES).join(snapshots.file_name().unwrap_or_default())
+}
+
+fn data_of(group_dir: &Path) -> &Path {
+    group_dir.ancestors().nth(2).unwrap_or(Path::new(""))
+}
+
+/// The folders of a group with their numbers, oldest first. Leaves out what somebody else has put there.
+fn folders(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(u32, PathBuf)>> {
+    let number = |name: &str| {
+        let (number, random) = name.strip_suffix(".partial").unwrap_or(name).split_once('-')?;
+        u32::from_str_radix(random, 16).and(number.parse()).ok()
+    };
+    let names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
+    Ok(names.iter().filter_map(|name| Some((number(name)?, dir.join(name)))).collect())
+}
+
+fn current(disk: &dyn Disk, dir: &Path) -> io::Result<Option<PathBuf>> {
+    Ok(folders(disk, dir)?.into_iter().map(|(_, folder)| folder).rfind(|folder| folder.extension().is_none()))
+}
+
+fn doubt(disk: &dyn Disk, folder: &Path) -> io::Result<Doubt> {
+    let names = disk.list(folder)?;
+    Ok(MARKS
+        .iter()
+        .find(|(_, mark)| names.iter().any(|name| name == mark))
+        .map_or(Doubt::None, |(doubt, _)| *doubt))
+}
+
+fn set_doubt(disk: &dyn Disk, folder: &Path, doubt: Doubt) -> io::Result<()> {
+    for (meaning, mark) in MARKS.map(|(meaning, mark)| (meaning, folder.join(mark))) {
+        match (meaning == doubt, disk.exists(&mark)?) {
+            (true, false) => drop(disk.create(&mark)?),
+            (false, true) => disk.remove(&mark)?,
+            _ => continue,
+        }
+        disk.sync_dir(folder)?;
+    }
+    Ok(())
+}
+
+/// Makes the next start check all stores of a data directory.
+pub(crate) fn doubt_all(disk: &dyn Disk, data: &Path) -> io::Result<()> {
+    let stores = data.join(STORES);
+    for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
+        if let Some(folder) = current(disk, &stores.join(group))?
+            && doubt(disk, &folder)? == Doubt::None
+        {
+            set_doubt(disk, &folder, Doubt::Unchecked)?;
+        }
+    }
+    Ok(())
+}
+
+/// The store that belongs to a snapshot file in a data directory. `None` if the file holds its whole state.
+///
+/// # Errors
+/// Also fails if that store is missing, or if a node has refused it.
+pub(crate) fn needed_by(disk: &dyn Disk, snapshot: &Path) -> io::Result<Option<PathBuf>> {
+    if !matches!(contents_of(&open_file(disk, snapshot, Depth::Ends)?)?, Contents::Checkpoint) {
+        return Ok(None);
+    }
+    let dir = dir_beside(snapshot.parent().unwrap_or(snapshot));
+    match current(disk, &dir)? {
+        Some(folder) if doubt(disk, &folder)? != Doubt::Unusable => Ok(Some(folder)),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("the store in {} is missing or unusable", dir.display()),
+        )),
+    }
+}
+
+/// Deletes all stores of a group durably.
+pub(crate) fn erase(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    if disk.exists(dir)? {
+        disk.remove_dir(dir)?;
+        disk.sync_dir(&data_of(dir).join(STORES))?;
+    }
+    Ok(())
+}
+
+impl StoreFolders for GroupStore {
+    fn current(&self) -> io::Result<Option<PathBuf>> {
+        current(&*self.disk, &self.dir)
+    }
+
+    fn begin(&self) -> io::Result<PathBuf> {
+        let number =
+            folders(&*self.disk, &self.dir)?.last().map_or(1, |(number, _)| number.saturating_add(1));
+        let folder = self.dir.join(format!("{number:06}-{:08x}.{PARTIAL}", runtime::random_u64() as u32));
+        aside::create(&*self.disk, &self.dir)?;
+        self.disk.create_dir(&folder).map(|()| folder)
+    }
+
+    fn publish(&self, unfinished: &Path) -> io::Result<PathBuf> {
+        let folder = unfinished.with_extension("");
+        self.disk.sync_dir(unfinished)?;
+        self.disk.relocate(unfinished, &folder).map(|()| folder)
+    }
+
+    fn tidy(&self) -> io::Result<()> {
+        let (disk, current) = (&*self.disk, self.current()?);
+        if current.is_some() {
+            // An earlier process may have ended between the rename and its sync.
+            disk.sync_dir(&self.dir)?;
+        }
+        for (_, folder) in
+            folders(disk, &self.dir)?.iter().filter(|(_, folder)| Some(folder) != current.as_ref())
+        {
+            match doubt(disk, folder)? {
+                Doubt::None => disk.remove_dir(folder)?,
+                _ => aside::set_file_aside(disk, data_of(&self.dir), folder)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn doubt(&self, folder: &Path) -> io::Result<Doubt> {
+        doubt(&*self.disk, folder)
+    }
+
+    fn set_doubt(&self, folder: &Path, doubt: Doubt) -> io::Result<()> {
+        set_doubt(&*self.disk, folder, doubt)
+    }
+
+    fn is_simulated(&self) -> bool {
+        cfg!(madsim) || self.disk.is_simulated()
+    }
+
+    fn scratch(&self) -> io::Result<Scratch> {
+        Ok(Box::new(ScratchFolder::create()?))
+    }
+
+    fn save(&self, folder: &Path, image: &[u8]) -> io::Result<()> {
+        let new = folder.join(IMAGE).with_extension(PARTIAL);
+        if self.disk.exists(&new)? {
+            self.disk.remove(&new)?;
+        }
+        let file = self.disk.create(&new)?;
+        file.write_at(0, &[image, &crc32c::crc32c(image).to_le_bytes()].concat())?;
+        if !(planted::is(Bug::HalfAnImport) && folder.extension().is_some()) {
+            file.sync_data()?;
+        }
+        self.disk.rename(&new, &folder.join(IMAGE))?;
+        self.disk.sync_dir(folder)
+    }
+
+    fn load(&self, folder: &Path) -> io::Result<Option<Vec<u8>>> {
+        if !self.disk.exists(&folder.join(IMAGE))? {
+            return Ok(None);
+        }
+        let file = self.disk.open(&folder.join(IMAGE))?;
+        let mut image = vec![0; file.len()? as usize];
+        read_exact_at(&*file, 0, &mut image)?;
+        match image.split_off(image.len().saturating_sub(4)) == crc32c::crc32c(&image).to_le_bytes() {
+            true => Ok(Some(image)),
+            false => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not match its checksum")),
+        }
+    }
+}
