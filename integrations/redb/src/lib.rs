@@ -1,1 +1,30 @@
-//! A replicated state in redb.
+//! A replicated state in [`redb`]. Set `type Store = RedbStore` in a `DiskStateMachine`, and use tables of any key and value types.
+//!
+//! # Rules for a service
+//!
+//! - Create each table in `migrate`, by opening it. A query cannot open a table that does not exist.
+//! - Your own [`redb::Key`] and [`redb::Value`] types must encode equal values as equal bytes. A `HashMap` does not.
+//! - Decide nothing by a table's `stats`. Pages differ between replicas.
+//!
+//! # Files and limits
+//!
+//! | what | how |
+//! |---|---|
+//! | `state.redb` | an ordinary redb file. Open only a copy: a write by another program counts as damage |
+//! | `state.checksums` | a checksum for each page. Every read verifies it, so damage reaches neither the service nor another node |
+//! | memory | a cache of 32 MiB for each group |
+//! | disk | while an export or a query runs, redb keeps the pages that commands replace. It reuses them afterwards |
+//! | start after a crash | reads redb's map of free pages, not the data. With debug assertions, redb visits all pages |
+//! | image | the rows, not the file. `RedbStore::import` makes a database of the result of `lovebird unpack` |
+
+mod access;
+mod describe;
+mod errors;
+mod files;
+mod image;
+mod store;
+mod untyped;
+
+pub use access::{Transaction, View};
+pub use redb;
+pub use store::RedbStore;

@@ -1,0 +1,208 @@
+//! The files under redb. They add checksums, syncs that do not hold up commands, and a memory of the first failure.
+//!
+//! **Checksums.** redb verifies its own only in a repair. So a second file has a CRC for each page but the header. A crash can separate a
+//! page from its CRC only if no durable commit uses the page: redb copies on write, and syncs the pages before the header that names them.
+//!
+//! **Syncs.** A durable commit ends with a sync, a write of the header, and another sync, all under redb's lock for writers. These steps
+//! only enter a queue, and [`Files::settle`] runs them after the commit. Any other change of the files runs the queue first. So the disk sees
+//! redb's steps in redb's order, while new transactions go on in the cache.
+
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
+
+use crate::errors::{copy_of, damaged, to_io};
+
+const PAGE_BYTES: usize = 4096;
+const CHECKSUM_BYTES: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Files {
+    pages: FileBackend,
+    checksums: FileBackend,
+    /// Held during each change of the files.
+    queue: Mutex<Queue>,
+    failure: OnceLock<io::Error>,
+}
+
+#[derive(Debug)]
+struct Queue {
+    steps: Vec<Step>,
+    has_unsynced_checksums: bool,
+}
+
+#[derive(Debug)]
+enum Step {
+    Sync,
+    WriteHeader(u64, Vec<u8>),
+}
+
+impl Files {
+    /// Creates the files if they are missing.
+    pub(crate) fn open(pages: &Path, checksums: &Path) -> io::Result<Arc<Self>> {
+        let open = |path| {
+            let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+            FileBackend::new(file).map_err(|error| to_io(error.into()))
+        };
+        // A killed process may have left unsynced writes.
+        let queue = Mutex::new(Queue { steps: vec![Step::Sync], has_unsynced_checksums: true });
+        Ok(Arc::new(Files {
+            pages: open(pages)?,
+            checksums: open(checksums)?,
+            queue,
+            failure: OnceLock::new(),
+        }))
+    }
+
+    pub(crate) fn bytes(&self) -> io::Result<u64> {
+        self.pages.len()
+    }
+
+    /// Repeats the first failure, if there was one.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        self.failure.get().map_or(Ok(()), |failure| Err(copy_of(failure)))
+    }
+
+    /// Calls redb. After a failure of the files, reports that one: redb would only say that there was an earlier error.
+    pub(crate) fn run<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
+        self.check()?;
+        work().map_err(|error| self.check().err().unwrap_or_else(|| to_io(error)))
+    }
+
+    /// Completes the durable commits so far.
+    pub(crate) fn settle(&self) -> io::Result<()> {
+        self.settled().map(drop)
+    }
+
+    fn settled(&self) -> io::Result<MutexGuard<'_, Queue>> {
+        let mut queue = self.queue();
+        self.access(|| {
+            std::mem::take(&mut queue.steps).into_iter().try_for_each(|step| match step {
+                Step::WriteHeader(offset, bytes) => self.pages.write(offset, &bytes),
+                Step::Sync => {
+                    if std::mem::take(&mut queue.has_unsynced_checksums) {
+                        self.checksums.sync_data()?;
+                    }
+                    self.pages.sync_data()
+                }
+            })
+        })?;
+        Ok(queue)
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn enqueue(&self, step: Step) -> io::Result<()> {
+        self.check().map(|()| self.queue().steps.push(step))
+    }
+
+    /// Touches the disk, unless it has failed before.
+    fn access(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.check()?;
+        work().map_err(|error| {
+            copy_of(self.failure.get_or_init(|| match error.kind() {
+                io::ErrorKind::UnexpectedEof => damaged("one of its files is too short"),
+                _ => error,
+            }))
+        })
+    }
+}
+
+fn is_header(offset: u64, bytes: &[u8]) -> bool {
+    offset.saturating_add(bytes.len() as u64) <= PAGE_BYTES as u64
+}
+
+/// The checksums of some pages, and their offset in the file of checksums.
+fn checksums_of(offset: u64, pages: &[u8]) -> io::Result<(Vec<u8>, u64)> {
+    if !offset.is_multiple_of(PAGE_BYTES as u64) || !pages.len().is_multiple_of(PAGE_BYTES) {
+        return Err(damaged(format!("the {} bytes at offset {offset} are not whole pages", pages.len())));
+    }
+    let checksums = pages.chunks(PAGE_BYTES).flat_map(|page| crc32c::crc32c(page).to_le_bytes()).collect();
+    Ok((checksums, offset / PAGE_BYTES as u64 * CHECKSUM_BYTES as u64))
+}
+
+/// redb's handle on the files.
+#[derive(Debug)]
+pub(crate) struct Backend(pub(crate) Arc<Files>);
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        self.0.bytes()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let files = &self.0;
+        if is_header(offset, out) {
+            let _queue = files.settled()?;
+            return files.access(|| files.pages.read(offset, out));
+        }
+        files.access(|| {
+            files.pages.read(offset, out)?;
+            let (found, place) = checksums_of(offset, out)?;
+            let mut expected = vec![0; found.len()];
+            files.checksums.read(place, &mut expected)?;
+            if found != expected {
+                return Err(damaged(format!("the page at offset {offset} does not match its checksum")));
+            }
+            Ok(())
+        })
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let files = &self.0;
+        if is_header(offset, data) {
+            return files.enqueue(Step::WriteHeader(offset, data.to_vec()));
+        }
+        let mut queue = files.settled()?;
+        queue.has_unsynced_checksums = true;
+        files.access(|| {
+            let (checksums, place) = checksums_of(offset, data)?;
+            files.pages.write(offset, data)?;
+            files.checksums.write(place, &checksums)
+        })
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let _queue = self.0.settled()?;
+        self.0.access(|| self.0.pages.set_len(len))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.enqueue(Step::Sync)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.0.settle().and(self.0.pages.close())
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.0.pages.try_lock_range(start, end)
+    }
+
+    fn try_lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.0.pages.try_lock_shared_range(start, end)
+    }
+
+    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.0.pages.lock_range(start, end)
+    }
+
+    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.0.pages.lock_shared_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.0.pages.unlock_range(start, end)
+    }
+
+    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.0.pages.query_lock_range(start, end)
+    }
+}
