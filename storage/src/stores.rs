@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `NUMBER-RANDOM/` | a whole store. The one with the highest number counts |
 //! | `NUMBER-RANDOM.partial/` | a store that is being created or imported |
-//! | `unchecked` or `unusable`, in a store | an empty file for a [`Doubt`] |
+//! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
 //!
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
 
@@ -22,7 +22,8 @@ use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
 use crate::snapshot::inspect::{Depth, open_file};
 
 const PARTIAL: &str = "partial";
-const MARKS: [(Doubt, &str); 2] = [(Doubt::Unusable, "unusable"), (Doubt::Unchecked, "unchecked")];
+const MARKS: [(Doubt, &str); 3] =
+    [(Doubt::Unusable, "unusable"), (Doubt::Rescued, "rescued"), (Doubt::Unchecked, "unchecked")];
 
 /// The file that stands for a store on a simulated disk: an image, and its CRC-32C.
 const IMAGE: &str = "image";
@@ -76,14 +77,14 @@ fn set_doubt(disk: &dyn Disk, folder: &Path, doubt: Doubt) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the next start check all stores of a data directory.
-pub(crate) fn doubt_all(disk: &dyn Disk, data: &Path) -> io::Result<()> {
+/// Raises the doubt about all stores of a data directory.
+pub(crate) fn doubt_all(disk: &dyn Disk, data: &Path, least: Doubt) -> io::Result<()> {
     let stores = data.join(STORES);
     for group in if disk.exists(&stores)? { list_own(disk, &stores)? } else { Vec::new() } {
         if let Some(folder) = current(disk, &stores.join(group))?
-            && doubt(disk, &folder)? == Doubt::None
+            && doubt(disk, &folder)? < least
         {
-            set_doubt(disk, &folder, Doubt::Unchecked)?;
+            set_doubt(disk, &folder, least)?;
         }
     }
     Ok(())
@@ -102,7 +103,10 @@ pub(crate) fn needed_by(disk: &dyn Disk, snapshot: &Path) -> io::Result<Option<P
         Some(folder) if doubt(disk, &folder)? != Doubt::Unusable => Ok(Some(folder)),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("the store in {} is missing or unusable", dir.display()),
+            format!(
+                "the store in {} is missing or unusable. A starting node copies it from another node",
+                dir.display()
+            ),
         )),
     }
 }

@@ -5,12 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// What is known against a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
     /// Nothing.
     None,
     /// The next start must check the whole store.
     Unchecked,
+    /// A rescue may have cut the log short. The next start checks the store, and accepts that it has more records.
+    Rescued,
     /// The last start has refused the store.
     Unusable,
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use lovebird_core::error::StartError;
 use lovebird_core::format::identity::NodeId;
+use lovebird_core::ports::store_folders::Doubt;
 
 use crate::directory::identity::{IDENTITY, foreign};
 use crate::directory::{self, IDENTITY_REMOVED, LOCK, LOG, SNAPSHOTS, aside};
@@ -30,7 +31,7 @@ pub fn request(disk: &dyn Disk, path: &Path) -> Result<(), StartError> {
         return Err(foreign(path, "does not exist or is not the data directory of a node"));
     }
     let _lock = directory::lock(disk, path)?;
-    crate::stores::doubt_all(disk, path).map_err(StartError::Storage)?;
+    crate::stores::doubt_all(disk, path, Doubt::Unchecked).map_err(StartError::Storage)?;
     if is_requested(disk, path) {
         return Ok(());
     }

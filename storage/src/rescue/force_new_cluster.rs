@@ -11,7 +11,7 @@
 //!    that makes the node the only member. Steps 3 and 4 of all groups share their writes and syncs.
 //! 5. Delete the node's metadata about the old cluster. This metadata lists the last known start of each old member. It may also mark this
 //!    directory as an older copy. With this mark, no node could start from the directory. Keep only the list of the node's groups, without
-//!    those that have no membership yet.
+//!    those that have no membership yet. Mark the states on disk, which may have more records than the log.
 //! 6. Write the final identity file. It has the new id, and the directory is no longer marked as unfinished.
 //!
 //! The steps become durable in this order. After a crash before step 2, the directory is unchanged. After a crash in a later step,
@@ -30,6 +30,7 @@ use lovebird_core::format::entry::{Entry, EntryId};
 use lovebird_core::format::identity::{ClusterId, GroupId, Identity, Membership};
 use lovebird_core::ports::log_store::{LogStore, Vote};
 use lovebird_core::ports::metadata_store::{Metadata, MetadataStore};
+use lovebird_core::ports::store_folders::Doubt;
 
 use super::error::{RescueError, unusable};
 use super::group_survey::{GroupState, GroupSurvey, Newest};
@@ -88,6 +89,7 @@ pub fn rescue(disk: Arc<dyn Disk>, path: &Path, cluster: ClusterId) -> Result<Re
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
         append(&disk, path, &directory_state, entries)?;
+        crate::stores::doubt_all(&*disk, path, Doubt::Rescued)?;
         MetadataFile::new(disk.clone(), path).save(&metadata(&directory_state.survey))?;
         identity::write(&*disk, path, &done)
     };

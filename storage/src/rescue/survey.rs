@@ -21,8 +21,7 @@ use crate::directory::{LOG, SNAPSHOTS, metadata};
 use crate::disk::Disk;
 use crate::log::OpenError;
 use crate::log::inspect::{self, GroupView, Inspection, Report, Verdict};
-use crate::snapshot::inspect::{Depth, SnapshotView, State, inspect_directory};
-use crate::stores;
+use crate::snapshot::inspect::{Depth, SnapshotView, inspect_directory};
 
 /// The content of a data directory. The fields from `vote` to `address` describe group 0.
 ///
@@ -110,15 +109,6 @@ pub(super) fn read_directory(disk: &dyn Disk, path: &Path) -> Result<DirectorySt
     };
     let mut state = summarize(path, &identity, unfinished, metadata, &inspection, &snapshots);
     state.survey.problems.extend(crate::directory::receipts::shortened_log(disk, path));
-    for file in snapshots
-        .iter()
-        .filter(|file| state.groups.contains_key(&file.group) && matches!(file.state, State::Finished { .. }))
-    {
-        let lack = stores::needed_by(disk, &file.path)
-            .err()
-            .filter(|error| error.kind() == io::ErrorKind::InvalidData && !file.is_superseded(&snapshots));
-        state.survey.problems.extend(lack.map(|error| error.to_string()));
-    }
     Ok(state)
 }
 

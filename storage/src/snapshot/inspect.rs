@@ -123,6 +123,17 @@ pub fn inspect_directory(disk: &dyn Disk, dir: &Path, depth: Depth) -> io::Resul
         // If a file disappears during the inspection, a newer snapshot has replaced it. So `stable_read` inspects the group again.
         views.extend(stable_read(&dir, || inspect_group(disk, &dir, group, depth), |_| None::<()>)?);
     }
+    // The checkpoint of a state on disk is of no use without its store.
+    for view in views
+        .iter_mut()
+        .filter(|view| depth == Depth::Everything && matches!(view.state, State::Finished { .. }))
+    {
+        if let Err(error) = crate::stores::needed_by(disk, &view.path)
+            && error.kind() == io::ErrorKind::InvalidData
+        {
+            view.state = State::Refused(error.to_string());
+        }
+    }
     Ok(views)
 }
 

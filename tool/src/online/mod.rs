@@ -29,6 +29,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::args::{Args, GlobalOptions, GroupsCommand, Online};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
+use crate::partial_file::IfExists;
 use groups::{Holds, Target};
 
 /// The cluster that the given nodes belong to.
@@ -222,8 +223,7 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Audit(_) => return audit::run(cluster, is_one_group, output).await,
         Online::Snapshot(_) => snapshot::run(cluster).await,
         Online::Export { file: Some(file), force, group, .. } => {
-            let if_exists =
-                if force { partial_file::IfExists::Replace } else { partial_file::IfExists::Refuse };
+            let if_exists = if force { IfExists::Replace } else { IfExists::Refuse };
             export::run(cluster, &file, group.as_deref(), if_exists, output).await
         }
         Online::Export { .. } => unreachable!("the arguments require a file or a folder"),

@@ -43,7 +43,7 @@ pub(crate) struct LiveStore {
     setting: OnceLock<Setting>,
     /// The store, and its head after the last commit.
     pub(super) current: Mutex<Option<(Arc<Opened>, Head)>>,
-    /// Held for reading during each change of the files.
+    /// Held for reading during each change of the files, except a sync.
     changing: RwLock<()>,
     is_closed: AtomicBool,
     has_disk_failed: AtomicBool,
@@ -124,8 +124,9 @@ impl LiveStore {
         self.has_disk_failed.load(Ordering::SeqCst)
     }
 
+    /// A sync may wait for the open transaction. So [`LiveStore::close`] waits for it only as long as for the service.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.change(|| self.opened()?.sync()).inspect_err(|error| self.fail(error))
+        without_panic(|| self.opened()?.sync()).inspect_err(|error| self.fail(error))
     }
 
     pub(crate) fn bytes(&self) -> io::Result<u64> {

@@ -117,7 +117,7 @@ impl DiskMachine {
             output.ok_or_else(|| damaged(format!("it lacks the reply to record {}", wanted.index)))?;
         if (Stamp { index, term, time }) != wanted {
             let text = format!(
-                "it has another record {index} than the log, which a rescue has cut short: rescue another node, or restore a backup"
+                "it has another record {index} than the log, which was cut short while this replica caught up: repair it from another node, or restore a backup"
             );
             return Err(io::Error::other(text));
         }

@@ -9,6 +9,7 @@ use super::machine::migrate;
 use super::notes::{Checkpoint, Head, Stamp, damaged, open_state, read_note};
 use super::opened::Opened;
 use super::untyped::{AnyView, Failure};
+use crate::format::fence::FenceState;
 use crate::format::output::take_output;
 use crate::ports::runtime::lock;
 use crate::ports::store_folders::Doubt;
@@ -17,8 +18,12 @@ impl LiveStore {
     /// Opens the store, or creates the first one. The inner error says why the replica needs another store.
     pub(crate) fn open(&self) -> io::Result<Result<(), String>> {
         let Setting { folders, snapshots, log, .. } = self.setting();
-        let read = |file: Arc<_>| self.read_checkpoint(&mut open_state(&*file, &mut io::sink())?);
-        let checkpoint = snapshots.latest()?.map(read).transpose()?;
+        let newest = snapshots.latest()?;
+        let checkpoint = newest
+            .as_ref()
+            .map(|file| self.read_checkpoint(&mut open_state(&**file, &mut io::sink())?))
+            .transpose()?;
+        let covered = newest.map(|file| file.meta().numbering).unwrap_or_default();
         let folder = self.change(|| folders.tidy().and_then(|()| folders.current()))?;
         let folder = match (folder, &checkpoint) {
             // The replica will import it.
@@ -27,18 +32,27 @@ impl LiveStore {
             (None, _) => return Ok(Err("the store is missing".to_owned())),
             (Some(folder), _) => folder,
         };
-        self.change(|| match without_panic(|| self.open_checked(folder.clone(), checkpoint)) {
-            Ok((opened, head)) => {
-                *lock(&self.current) = Some((Arc::new(opened), head));
-                folders.set_doubt(&folder, Doubt::None).map(Ok)
-            }
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                folders.set_doubt(&folder, Doubt::Unusable)?;
-                Ok(Err(format!("the store {} cannot be used: {error}", folder.display())))
-            }
-            Err(error) => {
-                Err(io::Error::new(error.kind(), format!("the store {}: {error}", folder.display())))
-            }
+        let synced = checkpoint.map(|checkpoint| checkpoint.head).unwrap_or_default();
+        self.change(|| {
+            let (doubt, problem) = match without_panic(|| self.open_checked(folder.clone(), covered, synced))
+            {
+                Ok(Some((opened, head))) => {
+                    *lock(&self.current) = Some((Arc::new(opened), head));
+                    return folders.set_doubt(&folder, Doubt::None).map(Ok);
+                }
+                Ok(None) => (Doubt::Unchecked, "it has records that the log has lost".to_owned()),
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    (Doubt::Unusable, error.to_string())
+                }
+                Err(error) => {
+                    return Err(io::Error::new(
+                        error.kind(),
+                        format!("the store {}: {error}", folder.display()),
+                    ));
+                }
+            };
+            folders.set_doubt(&folder, doubt)?;
+            Ok(Err(format!("the store {} cannot be used: {problem}", folder.display())))
         })
     }
 
@@ -66,39 +80,26 @@ impl LiveStore {
         })
     }
 
-    fn open_checked(&self, folder: PathBuf, checkpoint: Option<Checkpoint>) -> io::Result<(Opened, Head)> {
-        let folders = self.setting().folders.clone();
-        let is_doubted = folders.doubt(&folder)? != Doubt::None;
-        let mut opened = Opened::new(&self.service, folders, folder, None)?;
-        if is_doubted {
+    /// `covered` is the end of the newest checkpoint, and `synced` its head. Returns `None` for a sound store that is ahead of its log.
+    fn open_checked(
+        &self,
+        folder: PathBuf,
+        covered: FenceState,
+        synced: Head,
+    ) -> io::Result<Option<(Opened, Head)>> {
+        let Setting { folders, log, .. } = self.setting();
+        let doubt = folders.doubt(&folder)?;
+        let mut opened = Opened::new(&self.service, folders.clone(), folder, None)?;
+        if doubt != Doubt::None {
             tracing::info!(target: "lovebird", "checking the whole store {}", opened.folder.display());
             opened.store.check()?;
+            check_outputs(&*opened.store.view()?)?;
         }
-        let view = opened.store.view()?;
-        let head = Head::read(&*view)?;
-        self.check_place(head, checkpoint)?;
-        if is_doubted {
-            check_outputs(&*view, head)?;
-        }
-        Ok((opened, head))
-    }
-
-    fn check_place(&self, head: Head, checkpoint: Option<Checkpoint>) -> io::Result<()> {
-        let (index, synced) =
-            checkpoint.map(|checkpoint| (checkpoint.index, checkpoint.head)).unwrap_or_default();
-        let (log, last) = (&self.setting().log, head.last.index);
-        let logged = log.find(last).and_then(|raft_index| log.numbering_at(raft_index));
-        if last < synced.last.index || head.version < synced.version {
+        let head = Head::read(&*opened.store.view()?)?;
+        let (last, index) = (head.last.index, covered.last_index);
+        if last < index || head.version < synced.version {
             return Err(damaged(format!(
-                "it is too old: it ends at record {last}, but had synced record {}",
-                synced.last.index
-            )));
-        }
-        if head.last != synced.last
-            && Some(head.last) != logged.map(|at| Stamp { index: last, term: at.term, time: at.time })
-        {
-            return Err(damaged(format!(
-                "it belongs to another log: this one does not have its record {last}"
+                "it is too old: it ends at record {last}, but had synced record {index}"
             )));
         }
         if head.outputs_after > index {
@@ -107,12 +108,47 @@ impl LiveStore {
             )));
         }
         crate::sometimes!(last > index, "a store is ahead of its checkpoint at a start");
-        Ok(())
+
+        // The log or the checkpoint must know the store's last record.
+        let stamp_at = |index| {
+            let at = log.find(index).and_then(|raft_index| log.numbering_at(raft_index)).unwrap_or(covered);
+            Stamp { index: index.min(at.last_index), term: at.term, time: at.time }
+        };
+        let is_known = |stamp: Stamp| stamp == synced.last || stamp == stamp_at(stamp.index);
+        let end = log.state().last_index.max(index);
+        if is_known(head.last) && (last <= end || doubt != Doubt::Rescued) {
+            return Ok(Some((opened, head)));
+        }
+        if last <= end
+            || !(is_known(head.last) || stored_stamp(&*opened.store.view()?, end)?.is_none_or(is_known))
+        {
+            return Err(damaged(format!(
+                "it belongs to another log: this one does not have its record {last}"
+            )));
+        }
+        // With a whole log, other replicas would begin at its first entry, and never get the further effects.
+        if doubt != Doubt::Rescued || log.state().purged.is_none() {
+            return Ok(None);
+        }
+        tracing::warn!(target: "lovebird", "the rescued log ends at record {end}. The store keeps the effects of the records up to {last}, but not their replies and events");
+        let (mut transaction, head) = (opened.store.begin()?, Head { last: stamp_at(end), ..head });
+        transaction.remove_notes(end + 1..last + 1)?;
+        head.write(&mut *transaction)?;
+        transaction.commit()?;
+        opened.sync().map(|()| Some((opened, head)))
     }
 }
 
+/// The stamp of a record whose outputs the store has.
+fn stored_stamp(view: &dyn AnyView, index: u64) -> io::Result<Option<Stamp>> {
+    let (_, mut note) = read_note(view, index.max(1))?.unwrap_or_default();
+    let output = std::iter::from_fn(|| take_output(&mut note)).find(|output| output.index == index);
+    Ok(output.map(|output| Stamp { index, term: output.term, time: output.time }))
+}
+
 /// Checks that the notes have all outputs that the head promises.
-fn check_outputs(view: &dyn AnyView, head: Head) -> io::Result<()> {
+fn check_outputs(view: &dyn AnyView) -> io::Result<()> {
+    let head = Head::read(view)?;
     let mut next = head.outputs_after + 1;
     while next <= head.last.index {
         match read_note(view, next)? {

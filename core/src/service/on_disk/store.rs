@@ -52,6 +52,7 @@ pub trait Store: Sized + Send + Sync + 'static {
     fn commit(&self, transaction: Self::Transaction) -> io::Result<()>;
 
     /// Makes all earlier commits durable. The library calls this once a second while it writes, on a thread beside the transaction's.
+    /// It may wait for the open transaction.
     fn sync(&self) -> io::Result<()>;
 
     /// Opens a view of the last commit.
