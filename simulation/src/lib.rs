@@ -130,7 +130,8 @@
 //! before or after their commit, panic, hang, and commit or answer late. The simulator's own feeds must get each item in order, with a
 //! stable id, and once where promised. A cursor of another log must stop its feed.
 //!
-//! The module `disasters` has runs of another kind, with repairs, rescues, restores and slow worlds. It lists its own rules and gaps.
+//! The module `disasters` has runs of another kind, with repairs, rescues, restores, slow worlds and states on disk. It lists its own rules
+//! and gaps.
 //!
 //! # Determinism
 //!

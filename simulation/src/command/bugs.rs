@@ -8,10 +8,12 @@ use clap::Args;
 use indicatif::ProgressBar;
 use lovebird_core::planted::Bug;
 
+use super::disasters::run_apart;
 use super::shrink::{minimize, size};
 use super::subprocess::{RunOptions, Until, cores, in_parallel, run_in_subprocess};
 use super::{Failure, Verdict, generate_plan};
 use crate::check::{Invariant, Violation};
+use crate::disasters::Kind;
 use crate::plan::Plan;
 use crate::run::{Scenario, scenario_of_seed};
 
@@ -71,6 +73,13 @@ const WITH_FEEDS: &[Bug] = &[
     Bug::ShareOneWindow,
 ];
 
+/// Bugs that show only with a state on disk, and the promise that each one breaks. The runs of `stores` search for them.
+const IN_STORES: &[(Bug, Invariant)] = &[
+    (Bug::PositionOutsideTransaction, Invariant::Once),
+    (Bug::PurgeBeyondSyncedStore, Invariant::AcknowledgedIsKept),
+    (Bug::HalfAnImport, Invariant::AcknowledgedIsKept),
+];
+
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
     /// Searches only for the bugs with these names.
@@ -108,8 +117,9 @@ pub(super) fn by_name(name: &str) -> Result<Bug, Failure> {
 /// The result of a search.
 struct Search {
     bug: Bug,
-    /// The number of seeds that were tried, the plan that found the bug, and the violation. `None` if the bug was not found.
-    found: Option<(u64, Plan, Violation)>,
+    /// The number of seeds that were tried, the plan that found the bug, and the violation. `None` if the bug was not found. A run of
+    /// `stores` has no plan.
+    found: Option<(u64, Option<Plan>, Violation)>,
 }
 
 fn run_options(bug: Bug) -> RunOptions {
@@ -119,6 +129,13 @@ fn run_options(bug: Bug) -> RunOptions {
 fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<Search, Failure> {
     for tried in 1..=seeds {
         let seed = sample * SEED_STRIDE + tried;
+        if let Some(&(_, invariant)) = IN_STORES.iter().find(|(other, _)| *other == bug) {
+            let Some(message) = run_apart(Kind::Stores, seed, Some(bug.name()))?.0.broken else { continue };
+            return Ok(Search {
+                bug,
+                found: Some((tried, None, Violation { invariant, message, at_nanos: 0 })),
+            });
+        }
         let plan = generate_plan(
             seed,
             scenario_of_seed(scenarios, seed),
@@ -128,7 +145,7 @@ fn search(scenarios: &[Scenario], bug: Bug, sample: u64, seeds: u64) -> Result<S
         );
         let report = run_in_subprocess(&plan, &run_options(bug))?;
         if let Some(violation) = report.outcome.stats.violations.into_iter().next() {
-            return Ok(Search { bug, found: Some((tried, plan, violation)) });
+            return Ok(Search { bug, found: Some((tried, Some(plan), violation)) });
         }
     }
     Ok(Search { bug, found: None })
@@ -202,7 +219,10 @@ fn row(bug: Bug, searches: &[&Search], needs: Option<&str>, options: &Options) -
         let why = needs.map_or("—".to_owned(), |needs| format!("needs {needs}"));
         return Ok(format!("| {} | 0 of {} | — | — | {why} | — |", bug.name(), searches.len()));
     };
-    let cut = if options.shrink && violation.invariant != Invariant::NoPanic {
+    let cut = if let Some(plan) = plan
+        && options.shrink
+        && violation.invariant != Invariant::NoPanic
+    {
         let (plan, _) =
             minimize(plan, violation, &run_options(bug), 2, Duration::from_secs(options.seconds))?;
         size(&plan)

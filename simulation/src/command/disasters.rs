@@ -1,4 +1,4 @@
-//! `disasters` and `slow`: run many seeds of [`crate::disasters`], each in a process of its own.
+//! `disasters`, `slow` and `stores`: run many seeds of [`crate::disasters`], each in a process of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -30,14 +30,19 @@ pub(super) struct Options {
     /// Prints each fault, each message of a node, and each step of the operator.
     #[arg(long)]
     events: bool,
+    /// Plants this bug in the library's code.
+    #[arg(long)]
+    bug: Option<String>,
     /// Runs this seed in this process, and prints the result as JSON.
     #[arg(long, hide = true)]
     apart: Option<u64>,
 }
 
 pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
+    let bug = options.bug.as_deref();
+    let plant = planter(bug)?;
     if let Some(seed) = options.apart {
-        println!("{}", serde_json::to_string(&(run_here(kind, seed), processor_time()))?);
+        println!("{}", serde_json::to_string(&(run_here(kind, seed, plant), processor_time()))?);
         return Ok(Verdict::Pass);
     }
     let (from, stop) = (options.from.unwrap_or_else(random_seed), AtomicBool::new(false));
@@ -59,7 +64,7 @@ pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
     in_parallel(
         options.jobs.unwrap_or_else(cores),
         || seeds.next(),
-        |seed| run_apart(kind, *seed),
+        |seed| run_apart(kind, *seed, bug),
         on_summary,
     )?;
     println!("{runs} runs from seed {from} in {:.1} s of one core", cpu_time.as_secs_f64());
@@ -68,16 +73,18 @@ pub(super) fn run(kind: Kind, options: &Options) -> Result<Verdict, Failure> {
         None => println!("every promise was kept"),
         Some(seed) => {
             println!("{} runs broke a promise. To see the first one:", broken.len());
-            println!("  {} {} --seeds 1 --from {seed} --events", program(), kind.name());
+            let bug = bug.map(|name| format!(" --bug {name}")).unwrap_or_default();
+            println!("  {} {} --seeds 1 --from {seed} --events{bug}", program(), kind.name());
         }
     }
     Ok(Verdict::of(broken.is_empty()))
 }
 
 /// Also returns the processor time of the run.
-fn run_apart(kind: Kind, seed: u64) -> Result<(Summary, Duration), Failure> {
+pub(super) fn run_apart(kind: Kind, seed: u64, bug: Option<&str>) -> Result<(Summary, Duration), Failure> {
     let output = Command::new(std::env::current_exe()?)
         .args([kind.name(), "--apart", &seed.to_string()])
+        .args(bug.iter().flat_map(|name| ["--bug", name]))
         .env_remove("RUST_LOG")
         .output()?;
     let (mut summary, took): (Summary, Duration) = match output.status.success() {
@@ -96,10 +103,29 @@ fn run_apart(kind: Kind, seed: u64) -> Result<(Summary, Duration), Failure> {
     Ok((summary, took))
 }
 
-fn run_here(kind: Kind, seed: u64) -> Summary {
+/// Returns a function that plants the bug for the rest of its thread's life.
+#[cfg(feature = "planted")]
+fn planter(name: Option<&str>) -> Result<impl FnOnce() + Send + use<>, Failure> {
+    let bug = name.map(super::bugs::by_name).transpose()?;
+    Ok(move || std::mem::forget(lovebird_core::planted::plant(bug)))
+}
+
+#[cfg(not(feature = "planted"))]
+fn planter(name: Option<&str>) -> Result<fn(), Failure> {
+    match name {
+        None => Ok(|| ()),
+        Some(name) => Err(format!("cannot plant bug {name:?}: build with the feature `planted`").into()),
+    }
+}
+
+fn run_here(kind: Kind, seed: u64, plant: impl FnOnce() + Send + 'static) -> Summary {
     let journal = Journal::default();
     let of_run = journal.clone();
-    match in_thread(move || disasters::run(kind, seed, of_run)) {
+    let run = move || {
+        plant();
+        disasters::run(kind, seed, of_run)
+    };
+    match in_thread(run) {
         Ok(()) => {}
         Err(RecvTimeoutError::Disconnected) => journal.fail("the run panicked"),
         Err(RecvTimeoutError::Timeout) => {

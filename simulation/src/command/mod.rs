@@ -53,6 +53,8 @@ enum Command {
     Disasters(disasters::Options),
     /// Slow down the disks, links and processors of all nodes, and check that they still serve. This uses the same service.
     Slow(disasters::Options),
+    /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
+    Stores(disasters::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -146,6 +148,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Speed(options) => speed::speed(scenarios, &options),
         Command::Disasters(options) => disasters::run(crate::disasters::Kind::Disasters, &options),
         Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
+        Command::Stores(options) => disasters::run(crate::disasters::Kind::Stores, &options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
         Command::Subprocess => subprocess::child_main(scenarios),

@@ -42,6 +42,11 @@ impl Journal {
         lock(&self.0).broken.get_or_insert_with(|| text.to_string());
     }
 
+    /// Fails if another task has found a broken invariant.
+    pub(super) fn check(&self) -> Result<(), super::Broken> {
+        lock(&self.0).broken.clone().map_or(Ok(()), |text| Err(text.into()))
+    }
+
     pub(crate) fn summary(&self) -> Summary {
         lock(&self.0).clone()
     }

@@ -1,5 +1,6 @@
 //! A machine with one disk. Starts and kills the process of its node.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use lovebird_core::format::identity::NodeId;
@@ -9,7 +10,7 @@ use lovebird_storage::MemoryDisk;
 use madsim::runtime::{Handle, NodeHandle};
 use tokio::sync::oneshot;
 
-use super::list::List;
+use super::any_service::AnyService;
 use super::process::Process;
 use super::world::{NODES, World};
 use crate::cluster::address;
@@ -22,7 +23,7 @@ use crate::plan::Rng;
 pub(super) enum State {
     Down,
     Starting,
-    Running(Node<List>),
+    Running(Node<AnyService>),
     /// The node has refused to start, or has stopped, with this message.
     Ended(String),
 }
@@ -32,6 +33,8 @@ pub(super) enum State {
 pub(super) enum Arguments {
     Peers(Vec<NodeId>),
     Join(NodeId),
+    /// Takes the place of its lost disk.
+    Replace,
 }
 
 pub(super) struct Machine {
@@ -41,6 +44,8 @@ pub(super) struct Machine {
     /// The data directory. Each machine has another path, so that a rescue can name all of them.
     pub(super) path: std::path::PathBuf,
     pub(super) arguments: Mutex<Arguments>,
+    /// The incarnation of the data directory at the last start.
+    pub(super) incarnation: AtomicU64,
     state: Mutex<State>,
     process: Mutex<Option<NodeHandle>>,
 }
@@ -53,6 +58,7 @@ impl Machine {
             syncs: SyncLatency::default(),
             path: format!("/data-{id}").into(),
             arguments: Mutex::new(Arguments::Peers(NODES.into())),
+            incarnation: AtomicU64::new(0),
             state: Mutex::new(State::Down),
             process: Mutex::default(),
         })

@@ -3,7 +3,8 @@
 //! Three nodes hold lists, in one group or in several. Clients append to these lists during the whole run. A seed then chooses one or
 //! two disasters (`story`). The operator does not know what was damaged, and does only what the nodes' messages say.
 //!
-//! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow.
+//! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow. `stores` gives the same nodes a
+//! state on disk. Both list their own invariants.
 //!
 //! # Invariants
 //!
@@ -19,10 +20,12 @@
 
 mod story;
 mod slow;
+mod stores;
 mod world;
 mod machine;
 mod process;
 mod list;
+mod any_service;
 mod clients;
 mod damage;
 mod copies;
@@ -45,6 +48,7 @@ type Broken = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) enum Kind {
     Disasters,
     Slow,
+    Stores,
 }
 
 impl Kind {
@@ -53,6 +57,7 @@ impl Kind {
         match self {
             Kind::Disasters => "disasters",
             Kind::Slow => "slow",
+            Kind::Stores => "stores",
         }
     }
 }
@@ -61,9 +66,10 @@ impl Kind {
 pub(crate) fn run(kind: Kind, seed: u64, journal: Journal) {
     Simulation::new(seed).block_on(async move {
         let world = world::World::new(kind, seed, journal);
-        let played = match kind {
-            Kind::Disasters => story::play(&world).await,
-            Kind::Slow => slow::play(&world).await,
+        let played = match &world.stores {
+            Some(setup) => stores::play(&world, setup).await,
+            None if kind == Kind::Slow => slow::play(&world).await,
+            None => story::play(&world).await,
         };
         if let Err(broken) = played {
             world.journal.fail(broken);

@@ -11,8 +11,8 @@ use lovebird_core::ports::transport::{Health, ReplicaActivity, Standing};
 use lovebird_storage::repair;
 
 use super::Broken;
+use super::any_service::AnyService;
 use super::clients::CLIENTS;
-use super::list::List;
 use super::machine::{Machine, State};
 use super::rescue::rescue;
 use super::world::{NODES, World};
@@ -96,7 +96,7 @@ impl Operator {
         Ok(())
     }
 
-    async fn read_report(&mut self, id: NodeId, node: &Node<List>) -> Result<(), Broken> {
+    async fn read_report(&mut self, id: NodeId, node: &Node<AnyService>) -> Result<(), Broken> {
         let Ok(report) = node.endpoint().report(0).await else { return Ok(()) };
         for event in report.events.iter().filter(|event| self.seen.insert((id, event.id))) {
             self.world.journal.note(format!("node {id} reports: {}", event.text));

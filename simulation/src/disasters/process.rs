@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,9 +25,11 @@ use madsim::runtime::NodeHandle;
 use tokio::sync::Notify;
 
 use super::Kind;
+use super::any_service::AnyService;
 use super::list::List;
 use super::machine::{Arguments, Machine, State};
-use super::world::{CLUSTER, World};
+use super::stores::Setup;
+use super::world::{CLUSTER, NODES, World};
 use crate::cluster::address;
 use crate::cluster::groups::NAME;
 use crate::cluster::sync_latency::drive_writer;
@@ -45,14 +48,24 @@ pub(super) struct Process {
 }
 
 /// Small limits, so that a few dozen commands cause snapshots and purges.
-fn options(kind: Kind) -> Options {
+fn options(world: &World) -> Options {
     let options = Options { snapshot_records: 12, keep_records: 4, ..Options::default() };
-    match kind {
-        Kind::Disasters => {
+    let options = world.stores.as_ref().map_or(options, |setup| setup.options(options));
+    match world.kind {
+        Kind::Disasters | Kind::Stores => {
             Options { heartbeat: Duration::from_millis(150), election: Duration::from_millis(600), ..options }
         }
         Kind::Slow => options,
     }
+}
+
+fn service(world: &World) -> AnyService {
+    world.stores.as_ref().map_or_else(|| AnyService::of(List::default()), Setup::service)
+}
+
+fn definition(world: &World) -> Option<GroupDefinition> {
+    let of_lists = || GroupDefinition::new(NAME, world.named_groups, |_: &Group| List::default());
+    (world.named_groups > 0).then(|| world.stores.as_ref().map_or_else(of_lists, Setup::definition))
 }
 
 impl Process {
@@ -63,6 +76,7 @@ impl Process {
                 peers.iter().copied().filter(|id| *id != machine.id).map(address).collect()
             }
             Arguments::Join(contact) => [address(*contact)].into(),
+            Arguments::Replace => NODES.into_iter().filter(|id| *id != machine.id).map(address).collect(),
         };
         Process { disk: Arc::new(machine.disk.mount()), world, machine, host, arguments, contacts }
     }
@@ -84,7 +98,7 @@ impl Process {
         }
     }
 
-    async fn start_or_repair(&mut self) -> Result<Node<List>, StartError> {
+    async fn start_or_repair(&mut self) -> Result<Node<AnyService>, StartError> {
         let is_requested = repair::is_requested(&*self.disk, &self.machine.path);
         let repairs = self.world.is_automatic || is_requested;
         let node = match self.start(repairs, None).await {
@@ -132,32 +146,38 @@ impl Process {
         &mut self,
         is_automatic: bool,
         mended: Option<Vec<String>>,
-    ) -> Result<Node<List>, StartError> {
+    ) -> Result<Node<AnyService>, StartError> {
         let (parts, log) = self.open().await?;
         let (path, own) = (&self.machine.path, address(self.machine.id));
         let medium =
             Arc::new(OpenFiles::new(self.disk.clone(), path, Some(parts.identity.clone()), log.clone()));
         let clock_jump_max = Duration::from_hours(if self.world.kind == Kind::Slow { 24 } else { 0 });
-        let extras = Extras {
-            repairs: Some(Repairs { medium, is_automatic, mended }),
-            clock_jump_max,
-            log_bytes: (self.world.kind == Kind::Slow && self.world.seed.is_multiple_of(3))
-                .then_some(8 << 10),
-            ..Extras::default()
-        };
         let stores = Arc::new(GroupFiles::new(
             log,
             self.disk.clone(),
             &path.join("snapshots"),
             SnapshotOptions::default(),
         ));
-        let hosting = (self.world.named_groups > 0).then(|| {
-            let definition = GroupDefinition::new(NAME, self.world.named_groups, |_: &Group| List::default());
-            Hosting { definitions: vec![definition], stores, rebalances: false }
-        });
-        let node =
-            Node::open_with_extras(List::default(), parts, options(self.world.kind), hosting, extras).await?;
-        node.replay_with(List::default);
+        let hosting =
+            Hosting { definitions: definition(&self.world).into_iter().collect(), stores, rebalances: false };
+        let (runner, hosting) = match self.world.stores.as_ref().and_then(Setup::feeds) {
+            Some(feeds) => {
+                let (runner, hosting) = feeds.prepare(&parts, hosting);
+                (Some(runner), hosting)
+            }
+            None => (None, (self.world.named_groups > 0).then_some(hosting)),
+        };
+        let extras = Extras {
+            repairs: Some(Repairs { medium, is_automatic, mended }),
+            clock_jump_max,
+            log_bytes: (self.world.kind == Kind::Slow && self.world.seed.is_multiple_of(3))
+                .then_some(8 << 10),
+            ..runner.as_ref().map(|runner| runner.extras()).unwrap_or_default()
+        };
+        let world = self.world.clone();
+        let node = Node::open_with_extras(service(&world), parts, options(&world), hosting, extras).await?;
+        node.replay_with(move || service(&world));
+        runner.into_iter().for_each(|runner| runner.start(&node.access()));
         let host = self.host.clone();
         self.world.network.register_on(&own, node.endpoint(), Arc::new(move |task| drop(host.spawn(task))));
         if let Err(error) = node.join().await {
@@ -192,9 +212,11 @@ impl Process {
         )
         .map_err(StartError::Storage)?;
         directory.count_start()?;
+        self.machine.incarnation.store(directory.identity().id.incarnation, Ordering::Relaxed);
         let (members, mut if_empty) = match &self.arguments {
             Arguments::Peers(peers) => (peers.clone(), IfEmpty::Form),
             Arguments::Join(_) => (vec![id], IfEmpty::Wait),
+            Arguments::Replace => (NODES.into(), IfEmpty::Replace),
         };
         if was_emptied && log.group(0).state().last.is_none() {
             if_empty = IfEmpty::Replace;
@@ -221,6 +243,7 @@ impl Process {
             Arguments::Peers(peers) if exists || !was_emptied => {
                 (Origin::Initial(peers.iter().copied().collect()), 0)
             }
+            Arguments::Replace => (Origin::Initial(NODES.into()), 0),
             Arguments::Join(_) if exists => (Origin::FromDirectory, 0),
             _ => {
                 self.recall_contacts();

@@ -10,7 +10,7 @@ use lovebird_transport::{MemoryNetwork, MemoryTransport};
 
 use super::machine::Machine;
 use super::oracle::Oracle;
-use super::{Journal, Kind};
+use super::{Journal, Kind, stores};
 use crate::cluster::network::Links;
 use crate::cluster::{OPERATOR, address};
 use crate::plan::{FIRST_NAMED_GROUP, Rng};
@@ -24,6 +24,8 @@ pub(super) struct World {
     /// Whether the nodes repair themselves without an operator.
     pub(super) is_automatic: bool,
     pub(super) named_groups: u32,
+    /// `None` if the states are in memory.
+    pub(super) stores: Option<stores::Setup>,
     pub(super) links: Links,
     pub(super) network: MemoryNetwork,
     pub(super) machines: [Arc<Machine>; 3],
@@ -43,6 +45,7 @@ impl World {
             seed,
             is_automatic,
             named_groups,
+            stores: (kind == Kind::Stores).then(|| stores::Setup::draw(&mut rng, named_groups, &journal)),
             network: MemoryNetwork::with_conditions(Arc::new(links.clone())),
             links,
             machines: NODES.map(Machine::new),

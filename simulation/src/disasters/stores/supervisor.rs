@@ -1,0 +1,240 @@
+//! Restarts nodes, and waits until the cluster has recovered. Reports each stop and each repair for which the story has given no reason.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::node::Node;
+use lovebird_core::ports::runtime::{self, Instant};
+use lovebird_core::ports::transport::{Health, ReplicaActivity, Standing};
+use lovebird_core::sometimes;
+
+use super::Setup;
+use super::clients::Clients;
+use crate::disasters::Broken;
+use crate::disasters::any_service::AnyService;
+use crate::disasters::machine::{Machine, State};
+use crate::disasters::world::{NODES, World};
+
+/// Pause between two looks at the nodes.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Unlike a node's report, this `sometimes!` mark outlasts a crash right after the repair.
+const REPLACED: &str = "a replica replaces its store at its start";
+
+pub(super) struct Supervisor<'a> {
+    pub(super) world: &'a Arc<World>,
+    pub(super) setup: &'a Setup,
+    pub(super) clients: Vec<Arc<Clients>>,
+    /// The node that is neither watched nor started.
+    pub(super) ignored: Option<NodeId>,
+    /// The node that may stop until the next recovery.
+    pub(super) may_stop: Option<NodeId>,
+    /// The node that may repair itself until the next recovery.
+    pub(super) damaged: Option<NodeId>,
+    replaced_stores: u64,
+    /// The events of the nodes that are in the journal.
+    seen: BTreeSet<(NodeId, u64)>,
+}
+
+impl<'a> Supervisor<'a> {
+    pub(super) fn new(world: &'a Arc<World>, setup: &'a Setup) -> Self {
+        let clients = world.lists().map(|group| Clients::start(world, group)).collect();
+        let (ignored, may_stop, damaged, seen) = Default::default();
+        Supervisor {
+            world,
+            setup,
+            clients,
+            ignored,
+            may_stop,
+            damaged,
+            replaced_stores: times_reached(REPLACED),
+            seen,
+        }
+    }
+
+    /// Looks after the nodes for this long.
+    pub(super) async fn watch(&mut self, mut time: Duration) -> Result<(), Broken> {
+        while !time.is_zero() {
+            self.look().await?;
+            runtime::sleep(time.min(INTERVAL)).await;
+            time = time.saturating_sub(INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Looks after the nodes until `attempt` succeeds.
+    pub(super) async fn until<T>(
+        &mut self,
+        attempt: impl AsyncFn(&Self) -> Result<T, Broken>,
+    ) -> Result<T, Broken> {
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
+        loop {
+            let result = attempt(self).await;
+            self.look().await?;
+            if result.is_ok() || Instant::now() >= deadline {
+                return result.map_err(|lack| format!("after {RECOVERY_TIMEOUT:?}, {lack}").into());
+            }
+            runtime::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Waits until each replica and the feed have got a new record.
+    pub(super) async fn recover(&mut self) -> Result<(), Broken> {
+        let before: Vec<_> =
+            self.clients.iter().map(|clients| (clients.group, clients.highest_index())).collect();
+        self.until(async |this| {
+            this.check_members().await?;
+            for (group, index) in &before {
+                this.check_beyond(*group, *index).await?;
+            }
+            Ok(())
+        })
+        .await?;
+        self.world.journal.note("the cluster has recovered");
+        (self.may_stop, self.damaged) = (None, None);
+        Ok(())
+    }
+
+    async fn look(&mut self) -> Result<(), Broken> {
+        let (world, ignored) = (self.world, self.ignored);
+        for machine in world.machines.iter().filter(|machine| Some(machine.id) != ignored) {
+            match machine.state() {
+                State::Down => machine.start(world),
+                State::Starting => {}
+                State::Running(node) => self.inspect(machine, &node).await?,
+                State::Ended(message) => self.on_stop(machine, &message)?,
+            }
+        }
+        let before = std::mem::replace(&mut self.replaced_stores, times_reached(REPLACED));
+        if self.replaced_stores > before && self.damaged.is_none() {
+            return Err("a node cannot use its store, although nothing was damaged".into());
+        }
+        world.journal.check()
+    }
+
+    fn on_stop(&self, machine: &Arc<Machine>, message: &str) -> Result<(), Broken> {
+        if self.may_stop != Some(machine.id) {
+            return Err(format!("node {} stops without a fault: {message}", machine.id).into());
+        }
+        machine.start(self.world);
+        Ok(())
+    }
+
+    async fn inspect(&mut self, machine: &Arc<Machine>, node: &Node<AnyService>) -> Result<(), Broken> {
+        let (id, journal) = (machine.id, &self.world.journal);
+        if let Some((group, found)) = node.divergences().first() {
+            return Err(
+                format!("the audit of node {id} finds a difference in group {group}: {found:?}").into()
+            );
+        }
+        let Ok(report) = node.endpoint().report(0).await else { return Ok(()) };
+        for event in report.events.iter().filter(|event| self.seen.insert((id, event.id))) {
+            journal.note(format!("node {id} reports: {}", event.text));
+            if event.text.contains("repaired: ") {
+                journal.count("repairs");
+                if self.damaged != Some(id) {
+                    return Err(format!("node {id} had no damage, but reports: {}", event.text).into());
+                }
+            }
+        }
+        for replica in node.groups_report().replicas {
+            if let ReplicaActivity::Stopped(reason) = replica.activity
+                && !reason.contains("still starting")
+            {
+                // A process outlives its power by a moment.
+                runtime::sleep(Duration::from_millis(1)).await;
+                if matches!(machine.state(), State::Running(_)) {
+                    journal.record("stops", format!("group {} on node {id}: {reason}", replica.group));
+                    return self.on_stop(machine, &reason);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn node(&self, id: NodeId) -> Result<Node<AnyService>, Broken> {
+        match self.world.machine(id).state() {
+            State::Running(node) => Ok(node),
+            _ => Err(format!("node {id} does not run").into()),
+        }
+    }
+
+    /// The nodes that should hold a group.
+    pub(super) fn holders(&self, group: GroupId) -> Result<Vec<NodeId>, Broken> {
+        if group == 0 {
+            return Ok(NODES.into());
+        }
+        let directory = self.node(NODES[0])?.groups_report().directory.ok_or("there is no directory")?;
+        let placement = directory.placements.get(&group).ok_or("the groups do not exist")?;
+        Ok(placement.replicas().map(|replica| replica.node).collect())
+    }
+
+    /// Checks that no change of the members and no move is in progress.
+    pub(super) async fn check_members(&self) -> Result<(), Broken> {
+        for id in NODES {
+            let node = self.node(id)?;
+            if node.health() != Health::Ready {
+                return Err(format!("node {id} is not ready: {:?}", node.health()).into());
+            }
+            let (report, members) = (node.groups_report(), node.status().members);
+            let disks = self.world.machines.iter().map(|machine| machine.incarnation.load(Ordering::Relaxed));
+            if !members.iter().map(|member| member.incarnation).eq(disks.clone()) {
+                return Err(format!("the members on node {id} are not the present disks: {members:?}").into());
+            }
+            if self.world.named_groups > 0 || self.setup.sink.is_some() {
+                let directory = report.directory.ok_or("there is no directory")?;
+                if directory.rebalance.is_some()
+                    || !directory.nodes.values().map(|node| node.disk.incarnation).eq(disks)
+                    || directory.placements.values().any(|placement| !placement.is_settled)
+                {
+                    return Err(format!("the groups still move: {directory:?}").into());
+                }
+            }
+            for group in report.replicas.iter().map(|replica| replica.group).chain([0]) {
+                let status = node.endpoint().status(group).await?;
+                let is_named = group != 0 && self.world.lists().any(|list| list == group);
+                let wanted =
+                    self.setup.replicas.filter(|_| is_named).map_or(NODES.len(), |count| count as usize);
+                if status.is_joint()
+                    || status.members.len() != wanted
+                    || status.members.iter().any(|member| member.standing != Standing::Voter)
+                {
+                    return Err(
+                        format!("group {group} on node {id} has the members {:?}", status.members).into()
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_beyond(&self, group: GroupId, index: u64) -> Result<(), Broken> {
+        for id in self.holders(group)? {
+            let node = self.node(id)?;
+            if node.endpoint().status(group).await?.applied <= index {
+                return Err(format!("group {group} on node {id} has no record after {index}").into());
+            }
+            if self.damaged == Some(id) {
+                node.describe_store(group).await?;
+            }
+        }
+        if self
+            .setup
+            .delivered(group)
+            .is_some_and(|events| events.last().is_none_or(|(last, _)| *last <= index))
+        {
+            return Err(format!("the feed of group {group} has delivered no record after {index}").into());
+        }
+        Ok(())
+    }
+}
+
+/// How often this process has reached a `sometimes!` mark.
+pub(super) fn times_reached(mark: &str) -> u64 {
+    sometimes::points().into_iter().filter(|point| point.what() == mark).map(|point| point.reached()).sum()
+}
