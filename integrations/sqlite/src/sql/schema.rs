@@ -1,0 +1,79 @@
+//! What a connection must know about its schema.
+
+use std::collections::HashMap;
+
+use rusqlite::{Connection, Result};
+
+use super::functions::DATE_FUNCTIONS;
+use super::rules::{Kind, check_column_names, mentions};
+use super::{CACHED_SQL_BYTES, CACHED_STATEMENTS, quoted};
+use crate::failure::kind_of;
+
+#[derive(Default)]
+pub(super) struct Schema {
+    pub(super) has_autoincrement: bool,
+    may_store_dates: bool,
+    /// The results of [`Schema::stored_dates`], by statement.
+    explained: HashMap<String, u8>,
+}
+
+impl Schema {
+    /// Makes SQLite read the schema and the statistics as it does after a restart. A schema that was changed in memory can give other
+    /// plans, and so other orders of rows.
+    pub(super) fn load(raw: &Connection) -> Result<Schema> {
+        raw.execute_batch("PRAGMA writable_schema = RESET")?;
+        let mut schema = Schema::default();
+        let mut select =
+            raw.prepare("SELECT sql FROM sqlite_schema WHERE type IN ('table', 'index') AND sql NOT NULL")?;
+        for sql in select.query_map([], |row| row.get::<_, String>(0))? {
+            let sql = sql?;
+            schema.has_autoincrement |= mentions(&sql, &["AUTOINCREMENT"]);
+            schema.may_store_dates |=
+                mentions(&sql, &DATE_FUNCTIONS) && mentions(&sql, &["INDEX", "AS", "CHECK"]);
+        }
+        Ok(schema)
+    }
+
+    /// A bit for each of the [`DATE_FUNCTIONS`] that `sql` calls for an index, a `CHECK` or a generated column. `'now'` would corrupt
+    /// such an index. SQLite's own functions can see who calls them, but their replacements cannot.
+    pub(super) fn stored_dates(&mut self, raw: &Connection, sql: &str, kind: Kind) -> Result<u8> {
+        if !(kind.changes_schema() || kind == Kind::Rows && self.may_store_dates) {
+            return Ok(0);
+        }
+        if let Some(&bits) = self.explained.get(sql) {
+            return Ok(bits);
+        }
+        let mut explain = raw.prepare(&format!("EXPLAIN {sql}"))?;
+        let (mut program, mut bits) = (explain.raw_query(), 0);
+        while let Some(instruction) = program.next()? {
+            if instruction.get_ref("opcode")? == "PureFunc".into() {
+                let function: String = instruction.get("p4")?;
+                let number = DATE_FUNCTIONS.iter().position(|&name| function.split('(').next() == Some(name));
+                bits |= number.map_or(0, |number| 1 << number);
+            }
+        }
+        if self.explained.len() >= CACHED_STATEMENTS {
+            self.explained.clear();
+        }
+        if sql.len() <= CACHED_SQL_BYTES {
+            self.explained.insert(sql.to_owned(), bits);
+        }
+        Ok(bits)
+    }
+}
+
+/// Refuses a schema in which SQLite has named a column at random. A change of one table can cause that in any view.
+pub(super) fn check(raw: &Connection) -> Result<()> {
+    let mut select = raw.prepare(
+        "SELECT name FROM sqlite_schema WHERE type = 'view' OR type = 'table' AND instr(sql, ':')",
+    )?;
+    for name in select.query_map([], |row| row.get::<_, String>(0))? {
+        match raw.prepare(&format!("SELECT * FROM {}", quoted(&name?))) {
+            Ok(statement) => check_column_names(&statement)?,
+            Err(error) if kind_of(&error).is_some() => return Err(error),
+            // A view may name a table that does not exist yet.
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}

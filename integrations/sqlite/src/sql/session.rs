@@ -1,0 +1,245 @@
+//! One connection to the database, as the library sees it: its transactions, calls and failures.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use lovebird_core::service::context::Context;
+use rusqlite::config::DbConfig;
+use rusqlite::limits::Limit;
+use rusqlite::{Error, Result, ffi};
+
+use super::hooks::{self, Activity, Call, Shared};
+use super::schema::Schema;
+use super::{CACHED_STATEMENTS, MAX_VALUE_BYTES, functions};
+use crate::failure::{error, kind_of, refusal, to_io};
+
+const WRITER_CACHE_KIB: i32 = 4096;
+const READER_CACHE_KIB: i32 = 512;
+
+pub(crate) struct Session {
+    pub(crate) raw: rusqlite::Connection,
+    pub(super) shared: Arc<Shared>,
+    pub(super) is_writer: bool,
+    pub(super) schema: RefCell<Schema>,
+    /// Rises whenever the compiled statements become invalid.
+    pub(super) generation: Cell<u64>,
+    /// The generation at the start of the transaction.
+    first_generation: Cell<u64>,
+    /// The version of the schema that a reader has loaded.
+    schema_version: Cell<Option<i64>>,
+    /// The transaction must not commit, although SQLite may have kept it open.
+    pub(super) is_ruined: Cell<bool>,
+}
+
+impl Session {
+    pub(crate) fn new(mut raw: rusqlite::Connection, is_writer: bool) -> Result<Session> {
+        let shared = Arc::default();
+        functions::install(&raw, &shared)?;
+        hooks::install(&mut raw, &shared, is_writer)?;
+        raw.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
+        raw.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+        // Otherwise a plan can depend on the parameters of an earlier run.
+        raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
+        raw.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+        raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
+        raw.pragma_update(None, "cache_size", -if is_writer { WRITER_CACHE_KIB } else { READER_CACHE_KIB })?;
+        raw.pragma_update(None, "query_only", !is_writer)?;
+        // SQLite opens the temporary schema at its first use. From then on, some statements take a step more.
+        raw.execute_batch("SELECT 1 FROM temp.sqlite_schema")?;
+        let schema = RefCell::new(if is_writer { Schema::load(&raw)? } else { Schema::default() });
+        let (generation, first_generation, schema_version, is_ruined) = Default::default();
+        Ok(Session {
+            raw,
+            shared,
+            is_writer,
+            schema,
+            generation,
+            first_generation,
+            schema_version,
+            is_ruined,
+        })
+    }
+
+    /// Runs a statement of the library that must not fail.
+    pub(super) fn run(&self, sql: &str) -> Result<()> {
+        self.must(self.raw.prepare_cached(sql).and_then(|mut statement| statement.raw_execute())).map(drop)
+    }
+
+    fn must<T>(&self, result: Result<T>) -> Result<T> {
+        result.inspect_err(|error| self.shared.failure.set(kind_of(error).unwrap_or(ErrorKind::Other), error))
+    }
+
+    pub(crate) fn begin(&self) -> io::Result<()> {
+        self.check()?;
+        *self.shared.call() = Call::default();
+        self.first_generation.set(self.generation.get());
+        if self.is_writer { self.run("BEGIN IMMEDIATE") } else { self.begin_reading() }.map_err(to_io)
+    }
+
+    fn begin_reading(&self) -> Result<()> {
+        self.run("BEGIN")?;
+        // This read fixes what the view shows. No statement of a service begins with a comment, so none finds this one in the cache.
+        let version =
+            self.raw.prepare_cached("/**/ PRAGMA schema_version")?.query_row([], |row| row.get(0))?;
+        if self.schema_version.replace(Some(version)) != Some(version) {
+            self.reload()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn commit(&self) -> io::Result<()> {
+        self.check_open()?;
+        self.run("COMMIT").map_err(to_io)?;
+        self.first_generation.set(self.generation.get());
+        Ok(())
+    }
+
+    /// Ends the transaction, and undoes what it has not committed. A failure shows in [`Session::check`].
+    pub(crate) fn end(&self) {
+        self.is_ruined.set(false);
+        if !self.raw.is_autocommit() {
+            self.run("ROLLBACK").ok();
+        }
+        if self.is_writer && self.generation != self.first_generation {
+            self.reload().ok();
+        }
+    }
+
+    pub(crate) fn begin_call(&self, context: &Context) {
+        // SQL gets a sequence of its own, so that it does not repeat the numbers that the service draws.
+        let random =
+            Some(Context::new(Default::default(), context.random().next_u64(), 0, Duration::ZERO).random());
+        let unix_time = context.time().duration_since(UNIX_EPOCH).unwrap_or_default();
+        *self.shared.call() = Call { unix_time, random, ..Call::default() };
+    }
+
+    /// Fails if the machine has ever failed this connection.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        self.shared.failure.check()
+    }
+
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.is_ruined.get() || self.raw.is_autocommit()
+    }
+
+    fn check_open(&self) -> io::Result<()> {
+        self.check()?;
+        self.admit().map_err(to_io)
+    }
+
+    /// Refuses all SQL after the end of the transaction, where SQLite would commit each statement by itself.
+    pub(super) fn admit(&self) -> Result<()> {
+        if self.is_rolled_back() || self.check().is_err() {
+            return Err(error(ffi::SQLITE_ABORT, "an earlier statement has rolled this command back"));
+        }
+        Ok(())
+    }
+
+    /// SQLite does not define what a running statement sees of a change.
+    pub(super) fn admit_change(&self) -> Result<()> {
+        match self.shared.call().activity {
+            Activity::Library => self.admit(),
+            _ => Err(refusal("another statement is still running: collect its rows first")),
+        }
+    }
+
+    /// Runs SQL of the library on its notes, which may be larger than a service's values.
+    pub(crate) fn with_notes<T>(
+        &self,
+        work: impl FnOnce(&rusqlite::Connection) -> Result<T>,
+    ) -> io::Result<T> {
+        self.check_open()?;
+        self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, i32::MAX).map_err(to_io)?;
+        let result = self.must(work(&self.raw));
+        self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES).and(result).map_err(to_io)
+    }
+
+    pub(super) fn forget_statements(&self) {
+        self.generation.update(|generation| generation + 1);
+        self.raw.flush_prepared_statement_cache();
+    }
+
+    pub(super) fn reload(&self) -> Result<()> {
+        self.forget_statements();
+        self.schema.replace(self.must(Schema::load(&self.raw))?);
+        Ok(())
+    }
+
+    pub(super) fn during<T>(&self, activity: Activity, work: impl FnOnce() -> T) -> T {
+        struct Restore<'a>(&'a Shared, Activity);
+        impl Drop for Restore<'_> {
+            fn drop(&mut self) {
+                self.0.call().activity = self.1;
+            }
+        }
+        let _restore = Restore(&self.shared, std::mem::replace(&mut self.shared.call().activity, activity));
+        work()
+    }
+
+    pub(crate) fn atomically<T, E: From<Error>>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        self.admit_change()?;
+        self.run("SAVEPOINT service")?;
+        let generation = self.generation.get();
+        let result = work();
+        if let Err(ended) = self.admit() {
+            return result.and(Err(ended.into()));
+        }
+        if result.is_err() {
+            self.run("ROLLBACK TO service")?;
+            if self.generation.get() != generation {
+                self.reload()?;
+            }
+        }
+        self.run("RELEASE service")?;
+        result
+    }
+
+    pub(crate) fn without_foreign_keys<T, E: From<Error>>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.admit_change()?;
+        let enforce = |is_on| {
+            self.forget_statements();
+            self.must(self.raw.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on))
+        };
+        let was_on = self.raw.db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY)?;
+        enforce(false)?;
+        let result = work();
+        enforce(was_on)?;
+        result
+    }
+
+    /// Keeps a failure, and gives any other error of a service's statement the same form on all replicas. Call it right after SQLite
+    /// has returned, because it reads `errno`.
+    pub(super) fn judge(&self, cause: Error) -> Error {
+        let from_system = io::Error::last_os_error().kind();
+        let refusal = self.shared.call().refusal.take();
+        let Some(kind) = kind_of(&cause) else {
+            return refusal.unwrap_or(match cause {
+                Error::SqlInputError { error, msg, .. } => Error::SqliteFailure(error, Some(msg)),
+                other => other,
+            });
+        };
+        // SQLite has the same codes for two limits of its own. But then no call of the system has failed.
+        let is_from_sql = cfg!(unix) && from_system != kind;
+        let text = match kind {
+            ErrorKind::StorageFull | ErrorKind::OutOfMemory if !self.is_writer => {
+                "the query needs too much memory or temporary space"
+            }
+            ErrorKind::StorageFull if is_from_sql && self.schema.borrow().has_autoincrement => {
+                "AUTOINCREMENT has run out of rowids: lower the table's entry in sqlite_sequence"
+            }
+            ErrorKind::OutOfMemory if is_from_sql => "the statement is too large for SQLite",
+            _ => {
+                self.shared.failure.set(kind, &cause);
+                return cause;
+            }
+        };
+        self.is_ruined.set(self.is_writer);
+        error(ffi::SQLITE_TOOBIG, text)
+    }
+}

@@ -1,0 +1,193 @@
+//! Compiles and runs one statement of a service.
+
+use std::fmt;
+
+use rusqlite::{CachedStatement, Column, Error, Params, Result, Row, StatementStatus};
+
+use super::hooks::{Activity, STEPS_PER_REPORT};
+use super::rules::{self, Kind};
+use super::{CACHED_SQL_BYTES, Session, schema, tokens};
+use crate::failure::refusal;
+use crate::store::notes;
+
+/// A compiled statement, from [`Connection::prepare_cached`](super::Connection::prepare_cached).
+pub struct Statement<'a> {
+    session: &'a Session,
+    sql: String,
+    kind: Kind,
+    /// Present until the drop.
+    compiled: Option<CachedStatement<'a>>,
+    generation: u64,
+    stored_dates: u8,
+}
+
+impl<'a> Statement<'a> {
+    pub(super) fn new(session: &'a Session, sql: &str) -> Result<Self> {
+        session.admit()?;
+        let mut statements = tokens::statements(sql);
+        let sql = statements.next().ok_or(Error::Empty)?;
+        if statements.next().is_some() {
+            return Err(Error::MultipleStatement);
+        }
+        let kind = rules::classify(sql, session.is_writer)?;
+        let generation = session.generation.get();
+        let mut statement =
+            Statement { session, sql: sql.to_owned(), kind, compiled: None, generation, stored_dates: 0 };
+        let compiled = session.during(Activity::Compiling(kind), || {
+            rules::check_column_names(statement.compiled.insert(session.raw.prepare_cached(sql)?))?;
+            session.schema.borrow_mut().stored_dates(&session.raw, sql, kind)
+        });
+        statement.stored_dates = compiled.map_err(|error| session.judge(error))?;
+        if !session.is_writer && !statement.readonly() {
+            return Err(refusal("attempt to change database via query operation"));
+        }
+        Ok(statement)
+    }
+
+    fn compiled(&self) -> &rusqlite::Statement<'a> {
+        self.compiled.as_ref().expect("only the drop takes the statement")
+    }
+
+    /// The names and declared types of the result's columns.
+    pub fn columns(&self) -> impl Iterator<Item = Column<'_>> {
+        self.compiled().columns()
+    }
+
+    /// The name of each parameter with its prefix, as in `:id`. A plain `?` has none.
+    pub fn parameter_names(&self) -> impl Iterator<Item = Option<&str>> {
+        (1..=self.compiled().parameter_count()).map(|index| self.compiled().parameter_name(index))
+    }
+
+    /// Whether the statement only reads.
+    pub fn readonly(&self) -> bool {
+        self.kind == Kind::QueryPlan || !self.kind.changes_schema() && self.compiled().readonly()
+    }
+
+    /// Runs the statement, and ignores its result. Returns the number of rows that it has inserted, updated or deleted.
+    pub fn execute(&mut self, parameters: impl Params) -> Result<usize> {
+        self.for_each(parameters, |_| Ok(()))
+    }
+
+    /// Converts the first row. Fails with [`Error::QueryReturnedNoRows`] if there is none.
+    pub fn query_row<T, P: Params, F: FnOnce(&Row<'_>) -> Result<T>>(
+        &mut self,
+        parameters: P,
+        convert: F,
+    ) -> Result<T> {
+        let (mut convert, mut result) = (Some(convert), None);
+        self.run(parameters, &mut |row| {
+            result = convert.take().map(|convert| convert(row));
+            false
+        })?;
+        result.unwrap_or(Err(Error::QueryReturnedNoRows))
+    }
+
+    /// Converts all rows. Unlike rusqlite, it does so before it returns. For many rows, use [`Statement::for_each`].
+    pub fn query_map<T, P: Params, F: FnMut(&Row<'_>) -> Result<T>>(
+        &mut self,
+        parameters: P,
+        mut convert: F,
+    ) -> Result<impl Iterator<Item = Result<T>> + use<T, P, F>> {
+        let mut rows = Vec::new();
+        self.run(parameters, &mut |row| {
+            rows.push(convert(row));
+            true
+        })?;
+        Ok(rows.into_iter())
+    }
+
+    /// Like [`Statement::execute`], but shows each row to `visit` until that fails. `visit` may read the database, but not change it.
+    pub fn for_each<E: From<Error>>(
+        &mut self,
+        parameters: impl Params,
+        mut visit: impl FnMut(&Row<'_>) -> Result<(), E>,
+    ) -> Result<usize, E> {
+        let mut result = Ok(());
+        let changes = self.run(parameters, &mut |row| {
+            result = visit(row);
+            result.is_ok()
+        })?;
+        result.map(|()| changes)
+    }
+
+    /// `visit` returns whether it wants more rows.
+    fn run(&mut self, parameters: impl Params, visit: &mut dyn FnMut(&Row<'_>) -> bool) -> Result<usize> {
+        let session = self.session;
+        if self.generation != session.generation.get() {
+            *self = Statement::new(session, &self.sql)?;
+        }
+        if self.readonly() { session.admit() } else { session.admit_change() }?;
+        session.shared.call().check()?;
+        let is_first = !std::mem::replace(&mut session.shared.call().has_run_sql, true);
+        if is_first && session.raw.last_insert_rowid() != 0 {
+            session.run(notes::RESET_LAST_ROWID)?;
+        }
+        match self.kind {
+            Kind::Rows | Kind::QueryPlan => self.step(parameters, visit),
+            Kind::Pragma => {
+                // Some pragmas make SQLite compile all statements again.
+                let result = self.step(parameters, visit);
+                session.forget_statements();
+                result
+            }
+            Kind::Schema | Kind::Alter => session.atomically(|| {
+                session.forget_statements();
+                self.step(parameters, visit)?;
+                if rules::mentions(&self.sql, &["ANALYZE"]) {
+                    notes::RAISE_SCHEMA_VERSION.iter().try_for_each(|sql| session.run(sql))?;
+                }
+                schema::check(&session.raw).map_err(|error| session.judge(error))?;
+                session.reload().map(|()| 0)
+            }),
+        }
+    }
+
+    fn step(&mut self, parameters: impl Params, visit: &mut dyn FnMut(&Row<'_>) -> bool) -> Result<usize> {
+        let (session, writes) = (self.session, !self.readonly());
+        let compiled = self.compiled.as_mut().expect("only the drop takes the statement");
+        let earlier_changes = session.raw.total_changes();
+        // SQLite times its reports by this counter, which would include the earlier runs of a cached statement.
+        compiled.reset_status(StatementStatus::VmStep);
+        let result: Result<()> =
+            session.during(Activity::Running { kind: self.kind, stored_dates: self.stored_dates }, || {
+                let mut rows = compiled.query(parameters).map_err(|error| session.judge(error))?;
+                let mut wants_rows = true;
+                // A write runs to its end, where SQLite checks the foreign keys.
+                while (wants_rows || writes)
+                    && let Some(row) = rows.next().map_err(|error| session.judge(error))?
+                {
+                    session.shared.call().check()?;
+                    wants_rows = wants_rows && visit(row);
+                }
+                Ok(())
+            });
+        let mut call = session.shared.call();
+        call.steps += u64::from(
+            compiled.get_status(StatementStatus::VmStep).cast_unsigned() % u32::from(STEPS_PER_REPORT),
+        );
+        call.check().inspect_err(|_| session.is_ruined.update(|is_ruined| is_ruined || writes))?;
+        if !writes || self.kind != Kind::Rows {
+            return result.map(|()| 0);
+        }
+        call.changes = if result.is_ok() { session.raw.changes() } else { 0 };
+        call.total_changes += session.raw.total_changes() - earlier_changes;
+        result.map(|()| call.changes as usize)
+    }
+}
+
+impl Drop for Statement<'_> {
+    fn drop(&mut self) {
+        let is_reusable = self.kind == Kind::Rows
+            && self.generation == self.session.generation.get()
+            && self.sql.len() <= CACHED_SQL_BYTES;
+        if let Some(compiled) = self.compiled.take_if(|_| !is_reusable) {
+            compiled.discard();
+        }
+    }
+}
+
+impl fmt::Debug for Statement<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Statement").field("sql", &self.sql).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,116 @@
+//! Transactions and views. Each borrows a connection from its store, and gives it back when it is dropped.
+
+use std::fmt;
+use std::io;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use super::{DATABASE, Files, connect};
+use crate::failure::to_io;
+use crate::lock;
+use crate::sql::{Connection, Session};
+
+const IDLE_READERS: usize = 8;
+
+/// What a service writes through. See [`Connection`] for its SQL.
+pub struct Transaction {
+    connection: Option<Connection>,
+    files: Arc<Files>,
+}
+
+impl Transaction {
+    pub(super) fn begin(files: &Arc<Files>) -> io::Result<Self> {
+        let connection = lock(&files.writer)
+            .take()
+            .ok_or_else(|| io::Error::other("the store has a transaction already"))?;
+        let transaction = Transaction { connection: Some(connection), files: files.clone() };
+        transaction.0.begin()?;
+        Ok(transaction)
+    }
+
+    /// Runs `work`, and undoes its changes if it fails. Calls may be nested. Without this, a statement that fails may keep its first
+    /// rows, as `INSERT OR FAIL` does.
+    pub fn atomically<T, E: From<rusqlite::Error>>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.0.atomically(work)
+    }
+
+    /// Runs `work` without the checks and actions of foreign keys, to rebuild or load tables. `PRAGMA foreign_key_check` finds the
+    /// violations that remain.
+    pub fn without_foreign_keys<T, E: From<rusqlite::Error>>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.0.without_foreign_keys(work)
+    }
+
+    /// Whether a failed statement has undone **all** changes of this call, as `INSERT OR ROLLBACK` does. The later statements of the
+    /// call then fail. Its reply is sent all the same, so it must not report the earlier statements as done.
+    pub fn is_rolled_back(&self) -> bool {
+        self.0.is_rolled_back()
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        self.0.end();
+        *lock(&self.files.writer) = self.connection.take();
+    }
+}
+
+/// What a service reads through. See [`Connection`] for its SQL.
+pub struct View {
+    connection: Option<Connection>,
+    files: Arc<Files>,
+}
+
+impl View {
+    pub(super) fn begin(files: &Arc<Files>) -> io::Result<Self> {
+        let idle = lock(&files.readers).pop();
+        let open = || Ok(Connection(Box::new(Session::new(connect(&files.folder.join(DATABASE))?, false)?)));
+        let view =
+            View { connection: Some(idle.map_or_else(open, Ok).map_err(to_io)?), files: files.clone() };
+        view.0.begin()?;
+        Ok(view)
+    }
+}
+
+impl Drop for View {
+    fn drop(&mut self) {
+        self.0.end();
+        let mut readers = lock(&self.files.readers);
+        if readers.len() < IDLE_READERS && self.0.check().is_ok() {
+            readers.extend(self.connection.take());
+        }
+    }
+}
+
+impl Deref for Transaction {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        self.connection.as_ref().expect("only the drop takes the connection")
+    }
+}
+
+impl fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Transaction").field(&**self).finish()
+    }
+}
+
+impl Deref for View {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        self.connection.as_ref().expect("only the drop takes the connection")
+    }
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("View").field(&**self).finish()
+    }
+}

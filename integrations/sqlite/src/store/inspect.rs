@@ -1,0 +1,95 @@
+//! Reads a whole database, to find damage or to describe its data.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, Params};
+
+use super::connect;
+use crate::failure::{damaged, kind_of, to_io};
+use crate::sql::quoted;
+
+/// How the rows of SQLite's checks begin if they are about pages or indexes. The other rows are about values, which SQL can cause on
+/// all replicas at once.
+const STRUCTURAL: [&str; 5] = ["*** ", "wrong # ", "row ", "rowid ", "non-unique "];
+
+/// Runs `quick_check` or `integrity_check`, on a new connection so that no cache hides the file.
+pub(super) fn check(path: &Path, pragma: &str) -> io::Result<()> {
+    let raw = connect(path).map_err(to_io)?;
+    raw.pragma_update(None, "ignore_check_constraints", true).map_err(to_io)?;
+    let mut finding = None;
+    let result = raw.pragma_query(None, pragma, |row| {
+        let text: String = row.get(0)?;
+        if STRUCTURAL.iter().any(|start| text.starts_with(start)) {
+            finding.get_or_insert(text.lines().take(3).collect::<Vec<_>>().join(" "));
+        }
+        Ok(())
+    });
+    match (finding, result) {
+        (Some(text), _) => Err(damaged(text)),
+        (None, Err(error)) if kind_of(&error).is_some() => Err(to_io(error)),
+        // The expression of a generated column may fail. SQLite has checked all pages by then.
+        (None, _) => Ok(()),
+    }
+}
+
+pub(super) fn describe(raw: &Connection, out: &mut dyn Write) -> io::Result<()> {
+    write_rows(
+        raw,
+        "pragma",
+        "SELECT * FROM pragma_user_version, pragma_application_id WHERE user_version OR application_id",
+        out,
+    )?;
+    write_rows(
+        raw,
+        "schema",
+        "SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND name != 'lovebird_notes' ORDER BY name, type",
+        out,
+    )?;
+    for table in names(
+        raw,
+        "SELECT name FROM sqlite_schema WHERE type = 'table' AND name != 'lovebird_notes' ORDER BY name",
+        [],
+    )? {
+        // Virtual generated columns hold no data.
+        let stored = names(raw, "SELECT name FROM pragma_table_xinfo(?) WHERE hidden != 2", [&table])?;
+        let rowid = "SELECT column1 FROM (VALUES ('rowid'), ('_rowid_'), ('oid')), pragma_table_list(?1)
+            WHERE NOT wr AND column1 NOT IN (SELECT lower(name) FROM pragma_table_xinfo(?1)) LIMIT 1";
+        let columns: Vec<_> =
+            names(raw, rowid, [&table])?.iter().chain(&stored).map(|name| quoted(name)).collect();
+        // With its rowid, the widest table has more columns than a result may have.
+        for columns in columns.chunks(1000) {
+            let select = format!("SELECT {} FROM {} NOT INDEXED", columns.join(", "), quoted(&table));
+            write_rows(raw, &table.escape_debug().to_string(), &select, out)?;
+        }
+    }
+    Ok(())
+}
+
+fn names(raw: &Connection, sql: &str, parameters: impl Params) -> io::Result<Vec<String>> {
+    raw.prepare(sql)
+        .and_then(|mut select| select.query_map(parameters, |row| row.get(0))?.collect())
+        .map_err(to_io)
+}
+
+fn write_rows(raw: &Connection, label: &str, sql: &str, out: &mut dyn Write) -> io::Result<()> {
+    let mut select = raw.prepare(sql).map_err(to_io)?;
+    let (columns, mut rows, mut line) = (select.column_count(), select.raw_query(), Vec::new());
+    while let Some(row) = rows.next().map_err(to_io)? {
+        line.clear();
+        write!(line, "{label}:")?;
+        for column in 0..columns {
+            match row.get_ref(column).map_err(to_io)? {
+                ValueRef::Null => write!(line, " NULL"),
+                ValueRef::Integer(number) => write!(line, " {number}"),
+                ValueRef::Real(number) => write!(line, " {number:?}"),
+                ValueRef::Text(bytes) => write!(line, " \"{}\"", bytes.escape_ascii()),
+                ValueRef::Blob(bytes) => write!(line, " b\"{}\"", bytes.escape_ascii()),
+            }?;
+        }
+        line.push(b'\n');
+        out.write_all(&line)?;
+    }
+    Ok(())
+}
