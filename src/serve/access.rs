@@ -13,6 +13,7 @@ use crate::{Action, Denied};
 /// Adds the caller to the request, or refuses it.
 pub(super) fn check(
     rules: &Authorizer,
+    query_paths: &[&str],
     Visitor { caller, .. }: Visitor,
     request: &mut Request,
 ) -> Result<(), Failure> {
@@ -23,6 +24,8 @@ pub(super) fn check(
         "/metrics" => Action::Monitor,
         "/events" => Action::Subscribe,
         "/queries" => Action::Query,
+        "/commands" if request.method() == Method::POST => Action::Propose,
+        path if query_paths.contains(&path) => Action::Query,
         _ if matches!(*request.method(), Method::GET | Method::HEAD) => Action::Query,
         _ => Action::Propose,
     };

@@ -72,6 +72,7 @@ pub struct Server<S: Service> {
     routing: Routing<S>,
     settings: Vec<Setting<S>>,
     routes: Router<App<S>>,
+    query_paths: Vec<&'static str>,
     events: MethodRouter<App<S>>,
     debugger: Option<Debugger>,
     /// Whether plain HTTP beyond loopback is only worth a warning, and the data stays readable for release 0.2.0.
@@ -84,7 +85,10 @@ impl<S: Service> Server<S> {
     /// `make` creates the service, as for [`NodeBuilder::new`].
     pub fn new(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let make = Arc::new(make);
-        let path = std::any::type_name::<S>().split('<').find(|path| !path.ends_with("::Primary"));
+        let path = std::any::type_name::<S>()
+            .split('<')
+            .skip(S::IS_ON_DISK.into())
+            .find(|path| !path.ends_with("::Primary"));
         let name = path.and_then(|path| path.trim_end_matches('>').rsplit(':').next()).unwrap_or("service");
         Server {
             make: make.clone(),
@@ -92,6 +96,7 @@ impl<S: Service> Server<S> {
             routing: Routing::default(),
             settings: Vec::new(),
             routes: Router::new(),
+            query_paths: Vec::new(),
             events: get(events::stream::<S, events::Untyped>),
             debugger: Some(Debugger::new(move || make())),
             is_compatible: false,
@@ -158,6 +163,12 @@ impl<S: Service> Server<S> {
     /// `GET` needs the right to query, and the other methods need the right to propose.
     pub fn routes(self, routes: Router<App<S>>) -> Self {
         Server { routes: self.routes.merge(routes), ..self }
+    }
+
+    /// Says that all methods of your route at exactly this path only read. So its `POST` needs just the right to query.
+    pub fn query_path(mut self, path: &'static str) -> Self {
+        self.query_paths.push(path);
+        self
     }
 
     /// For the arithmetic example, which is older than this module. `no_effect` makes a command with which the first state machine can

@@ -76,7 +76,8 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     }
     let joining = node.clone();
     tokio::spawn(place.add_itself(tls, Box::new(move || joining.status())));
-    let router = routes::guarded(router.with_state(app), rules, flags.body_bytes as usize);
+    let router =
+        routes::guarded(router.with_state(app), rules, server.query_paths, flags.body_bytes as usize);
     serve(listener, router, stop_request, node.stopped().boxed(), node.shutdown().boxed()).await
 }
 

@@ -23,10 +23,15 @@ pub(super) fn all<S: Service>(own: Router<App<S>>, events: MethodRouter<App<S>>)
 }
 
 /// Adds the checks of the caller and of the body's size.
-pub(super) fn guarded(router: Router, rules: Authorizer, body_bytes: usize) -> Router {
+pub(super) fn guarded(
+    router: Router,
+    rules: Authorizer,
+    query_paths: Vec<&'static str>,
+    body_bytes: usize,
+) -> Router {
     let guard = move |ConnectInfo(visitor): ConnectInfo<Visitor>, mut request: Request, next: Next| {
         let (is_stranger, timeout_ms) = (visitor.caller.is_err(), visitor.timeout_ms.clone());
-        let checked = access::check(&rules, visitor, &mut request);
+        let checked = access::check(&rules, &query_paths, visitor, &mut request);
         request.extensions_mut().insert(BodyLimit(body_bytes));
         async move {
             let mut response = match checked {
