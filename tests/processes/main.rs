@@ -14,6 +14,8 @@ mod failover;
 mod harness;
 mod identity;
 mod membership_churn;
+#[cfg(target_os = "linux")]
+mod on_disk;
 mod one_way_links;
 mod quorum_loss;
 mod restart;

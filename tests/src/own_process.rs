@@ -15,6 +15,20 @@ pub fn in_own_network(test: impl FnOnce()) {
     through(&["unshare", "--map-root-user", "--net"], test);
 }
 
+/// Like [`alone`], with the right to mount file systems that only this test sees.
+pub fn with_own_mounts(test: impl FnOnce()) {
+    through(&["unshare", "--map-root-user", "--mount"], test);
+}
+
+/// Like [`alone`], with a C file of this package loaded before the C library.
+pub fn with_shim(source: &str, test: impl FnOnce()) {
+    if std::env::var_os(IS_ALONE).is_some() {
+        return test();
+    }
+    let folder = tempfile::tempdir().unwrap();
+    through(&["env", &crate::harness::shim::compile(source, folder.path())], test);
+}
+
 fn through(launcher: &[&str], test: impl FnOnce()) {
     if std::env::var_os(IS_ALONE).is_some() {
         return test();

@@ -102,8 +102,12 @@ impl Http {
 
     /// Sends a command with an idempotency key and a deadline.
     pub fn keyed(&self, key: &str, statement: &str, timeout: Duration) -> Result<Reply, NoReply> {
-        let url = self.url(&format!("/?timeout_ms={}", timeout.as_millis()));
-        reply(self.agent.post(url).header("Idempotency-Key", key).send(statement.as_bytes()))
+        self.post_keyed(&format!("/?timeout_ms={}", timeout.as_millis()), key, statement)
+    }
+
+    /// Like [`Http::post`], with an idempotency key.
+    pub fn post_keyed(&self, path: &str, key: &str, body: &str) -> Result<Reply, NoReply> {
+        reply(self.agent.post(self.url(path)).header("Idempotency-Key", key).send(body.as_bytes()))
     }
 
     /// Sends a command or query with a deadline.

@@ -1,9 +1,18 @@
 //! Gives all nodes of a cluster slow syncs, slow name look-ups or wrong wall clocks. Needs Linux and a C compiler.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::Cluster;
+
+/// Compiles a C file of this package into `dir`. Returns the argument for `env` that loads it.
+pub(crate) fn compile(source: &str, dir: &Path) -> String {
+    let (source, library) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(source), dir.join("shim.so"));
+    let status =
+        Command::new("cc").args(["-shared", "-fPIC"]).arg(source).args(["-ldl", "-o"]).arg(&library).status();
+    assert!(status.unwrap().success());
+    format!("LD_PRELOAD={}", library.display())
+}
 
 /// The settings of `shim.c`.
 pub struct Shim(PathBuf);
@@ -11,23 +20,10 @@ pub struct Shim(PathBuf);
 impl Shim {
     /// Loads the shim into the nodes that start from now on.
     pub fn load(cluster: &mut Cluster) -> Shim {
-        let (dir, source) =
-            (cluster.directory().to_owned(), concat!(env!("CARGO_MANIFEST_DIR"), "/src/harness/shim.c"));
-        let library = dir.join("shim.so");
-        assert!(
-            Command::new("cc")
-                .args(["-shared", "-fPIC", source, "-ldl", "-o"])
-                .arg(&library)
-                .status()
-                .unwrap()
-                .success()
-        );
+        let dir = cluster.directory().to_owned();
+        let preload = compile("src/harness/shim.c", &dir);
         for node in &mut cluster.nodes {
-            node.launcher = vec![
-                "env".into(),
-                format!("LD_PRELOAD={}", library.display()),
-                format!("SHIM_DIR={}", dir.display()),
-            ];
+            node.launcher = vec!["env".into(), preload.clone(), format!("SHIM_DIR={}", dir.display())];
         }
         Shim(dir)
     }

@@ -1,0 +1,9 @@
+//! States on disk, with real files: both stores alone, and in the processes of `programs/ledger`.
+
+mod conformance;
+mod full_disk;
+mod kills;
+mod ledger;
+mod power;
+mod redb;
+mod wrong_stores;
