@@ -1,1 +1,9 @@
-//! A replicated SQL database.
+//! A replicated SQL database with the HTTP API of rqlite.
+
+mod messages;
+mod service;
+pub mod load;
+pub mod http;
+
+pub use messages::{Command, Outcome, Request, Rows, Statement, Value};
+pub use service::{Database, MAX_RESULT_BYTES, MAX_STEPS};

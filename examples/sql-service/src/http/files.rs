@@ -1,0 +1,152 @@
+//! Sends and receives whole databases, with bounded memory.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use futures_util::{StreamExt, stream};
+use lovebird::serve::axum::body::Body;
+use lovebird::serve::axum::extract::{FromRequest, Query, State};
+use lovebird::serve::axum::http::header::CONTENT_TYPE;
+use lovebird::serve::axum::http::request::Parts;
+use lovebird::serve::axum::http::{self, StatusCode};
+use lovebird::serve::axum::response::{IntoResponse, Response};
+use lovebird::serve::{Call, Failure};
+use sha2::{Digest, Sha256};
+use tokio::sync::mpsc;
+use tokio::task::{block_in_place, spawn_blocking};
+
+use super::{App, Options, output};
+use crate::load::{Step, read_file};
+use crate::{Command, Outcome, Request};
+
+const DEFAULT_TIMEOUT_MS: u64 = 600_000;
+
+fn internal(error: impl Display) -> Failure {
+    Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error)
+}
+
+fn refused(reason: impl Display) -> Failure {
+    Failure::invalid(format!("cannot load the file: {reason}"))
+}
+
+/// Makes a [`Call`] with a long timeout. An `Idempotency-Key` is bound to `body`.
+async fn long_call(head: &Parts, body: &[u8]) -> Result<Call, Failure> {
+    let mut head = head.clone();
+    let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
+    if !query.split('&').any(|pair| pair.starts_with("timeout_ms=")) {
+        head.uri =
+            format!("{path}?timeout_ms={DEFAULT_TIMEOUT_MS}&{query}").parse().map_err(Failure::invalid)?;
+    }
+    Call::from_request(http::Request::from_parts(head, body.to_vec().into()), &()).await
+}
+
+struct Pipe(mpsc::Sender<io::Result<Vec<u8>>>);
+
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Ok(bytes.to_vec())).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) async fn backup(
+    State(app): State<App>,
+    Query(options): Query<Options>,
+    head: Parts,
+    call: Call,
+) -> Result<Response, Failure> {
+    if options.get("fmt") == Some("sql") || options.has("compress") {
+        return Err(Failure::invalid(
+            "a backup is always a plain SQLite file: use sqlite3's .dump or gzip on it",
+        ));
+    }
+    let (None, client) = app.client(&call).await? else {
+        return Err(Failure::invalid("this route does not work with --groups: use `lovebird backup`"));
+    };
+    // After this query, the node has all acknowledged commands.
+    client.query(Request::new(Vec::new(), false), options.read(&call)?).await?;
+    // The connection must stay open while the store makes its copy.
+    long_call(&head, &[]).await?;
+    let (sender, mut receiver) = mpsc::channel(4);
+    tokio::spawn(async move {
+        if let Err(error) = app.node().export_store(0, Pipe(sender.clone())).await {
+            sender.send(Err(error)).await.ok();
+        }
+    });
+    // An early error becomes a status. A later one breaks the connection, so that no client takes half a file for a backup.
+    let first = receiver.recv().await.transpose().map_err(internal)?;
+    let chunks =
+        stream::iter(first.map(Ok)).chain(stream::poll_fn(move |context| receiver.poll_recv(context)));
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(chunks)).into_response())
+}
+
+pub(super) async fn load(
+    State(app): State<App>,
+    Query(options): Query<Options>,
+    head: Parts,
+    body: Body,
+) -> Result<Response, Failure> {
+    let (start, folder) = (Instant::now(), tempfile::tempdir().map_err(internal)?);
+    let path = folder.path().join("upload.sqlite");
+    let hash = receive(body, &path).await?;
+    // The task goes on if the client leaves, so that no pieces stay behind.
+    let task = tokio::spawn(async move {
+        let load = RandomState::new().hash_one(()).cast_signed();
+        let result = replicate(&app, &head, &hash, path, load).await;
+        drop(folder);
+        // Pieces remain after a failure, and after a repeat under the same key. If this fails too, the next load removes them.
+        if let Ok((_, client)) = app.client(&long_call(&head, &hash).await?).await {
+            client.propose(Command::Load(Step::Discard(load))).await.ok();
+        }
+        result
+    });
+    Ok(output::respond(task.await.map_err(internal)??, &options, start))
+}
+
+/// Writes the body to a file, and returns its hash.
+async fn receive(body: Body, path: &Path) -> Result<Vec<u8>, Failure> {
+    let unwritable = |error| internal(format!("cannot keep the file in TMPDIR: {error}"));
+    let (mut file, mut hash, mut chunks) =
+        (File::create(path).map_err(unwritable)?, Sha256::new(), body.into_data_stream());
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(refused)?;
+        hash.update(&chunk);
+        block_in_place(|| file.write_all(&chunk)).map_err(unwritable)?;
+    }
+    Ok(hash.finalize().to_vec())
+}
+
+async fn replicate(
+    app: &App,
+    head: &Parts,
+    hash: &[u8],
+    path: PathBuf,
+    load: i64,
+) -> Result<Vec<Outcome>, Failure> {
+    let accepted = |reply: Vec<Outcome>| match reply.first() {
+        Some(Outcome::Error(reason)) => Err(refused(reason)),
+        _ => Ok(reply),
+    };
+    // The connection must stay open while the file is checked.
+    long_call(head, hash).await?;
+    let (sender, mut receiver) = mpsc::channel(1);
+    let reader = spawn_blocking(move || read_file(&path, &mut |piece| Ok(sender.blocking_send(piece)?)));
+    let mut pieces = 0;
+    while let Some(piece) = receiver.recv().await {
+        let (_, client) = app.client(&long_call(head, hash).await?).await?;
+        accepted(client.propose(Command::Load(Step::Stage { load, number: pieces, piece })).await?.reply)?;
+        pieces += 1;
+    }
+    reader.await.map_err(internal)?.map_err(refused)?;
+    let (_, done) =
+        app.propose(&long_call(head, hash).await?, Command::Load(Step::Install { load, pieces })).await?;
+    accepted(done.reply)
+}

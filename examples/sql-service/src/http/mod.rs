@@ -1,0 +1,81 @@
+//! The routes of [rqlite's API](https://rqlite.io/docs/api/api). Any node answers them.
+//!
+//! | route | takes |
+//! |---|---|
+//! | `POST /db/execute`, `POST /db/request` | statements that write or read. All go through the log |
+//! | `GET /db/query?q=SQL`, `POST /db/query` | statements that read |
+//! | `GET /db/backup` | nothing, and returns a SQLite file |
+//! | `POST /db/load` | a SQLite file of any size, which [replaces the database](crate::load). It waits in `TMPDIR` |
+//!
+//! A body is `["SQL", ["SQL", 1, "two"], ["SQL", {"name": 3}]]`, or plain SQL as `text/plain`. A blob is `[1, 255]` or `"x'01ff'"`.
+//!
+//! | parameter | effect |
+//! |---|---|
+//! | `transaction` | the first error ends the request, and undoes it |
+//! | `level` | `none` reads this node's state, unless `freshness` is given. All other levels are linearizable |
+//! | `associative` | returns rows as objects |
+//! | `blob_array` | returns blobs as arrays, not in Base64 |
+//! | `timings` | adds the seconds of the whole request |
+//! | `pretty` | indents the JSON |
+//! | `timeout_ms` | 5 seconds by default, and ten minutes for each command of a load |
+//!
+//! Other parameters of rqlite, such as `queue`, have no effect.
+
+mod input;
+mod output;
+mod files;
+
+use std::time::Instant;
+
+use input::Options;
+use lovebird::OnDisk;
+use lovebird::serve::axum::Router;
+use lovebird::serve::axum::extract::{Query, State};
+use lovebird::serve::axum::http::{HeaderMap, Method};
+use lovebird::serve::axum::response::Response;
+use lovebird::serve::axum::routing::{get, post};
+use lovebird::serve::{self, Call, Failure};
+
+use crate::{Command, Database, Request, Statement};
+
+type App = serve::App<OnDisk<Database>>;
+
+/// The routes, for [`Server::routes`](serve::Server::routes).
+pub fn routes() -> Router<App> {
+    Router::new()
+        .route("/db/execute", post(execute))
+        .route("/db/request", post(execute))
+        .route("/db/query", get(query).post(query))
+        .route("/db/backup", get(files::backup))
+        .route("/db/load", post(files::load))
+}
+
+async fn execute(
+    State(app): State<App>,
+    Query(options): Query<Options>,
+    headers: HeaderMap,
+    call: Call,
+) -> Result<Response, Failure> {
+    let start = Instant::now();
+    let request = Request::new(input::statements(&headers, call.body())?, options.has("transaction"));
+    let (_, done) = app.propose(&call, Command::Run(request)).await?;
+    Ok(output::respond(done.reply, &options, start))
+}
+
+async fn query(
+    State(app): State<App>,
+    Query(options): Query<Options>,
+    method: Method,
+    headers: HeaderMap,
+    call: Call,
+) -> Result<Response, Failure> {
+    let start = Instant::now();
+    let statements = match options.get("q") {
+        _ if method == Method::POST => input::statements(&headers, call.body())?,
+        Some(sql) => vec![Statement::new(sql, [])],
+        None => return Err(Failure::invalid("the query is missing: give its SQL as the parameter q")),
+    };
+    let (_, client) = app.client(&call).await?;
+    let done = client.query(Request::new(statements, false), options.read(&call)?).await?;
+    Ok(output::respond(done.answer, &options, start))
+}

@@ -1,0 +1,72 @@
+//! Writes results in rqlite's form.
+
+use std::time::Instant;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use lovebird::serve::axum::http::header::CONTENT_TYPE;
+use lovebird::serve::axum::response::{IntoResponse, Response};
+use serde_json::{Value as Json, json};
+
+use super::Options;
+use crate::{Outcome, Rows, Value};
+
+pub(super) fn respond(outcomes: Vec<Outcome>, options: &Options, start: Instant) -> Response {
+    let results = outcomes.into_iter().map(|outcome| match outcome {
+        // rqlite leaves zeros out.
+        Outcome::Changed { rowid, rows } => {
+            [("last_insert_id", rowid), ("rows_affected", rows.cast_signed())]
+                .into_iter()
+                .filter(|(_, number)| *number != 0)
+                .collect()
+        }
+        Outcome::Rows(rows) => table(rows, options),
+        Outcome::Error(text) => json!({ "error": text }),
+    });
+    let mut body = Json::from_iter([("results", results.collect::<Json>())]);
+    if options.has("timings") {
+        body["time"] = start.elapsed().as_secs_f64().into();
+    }
+    let text = if options.has("pretty") { format!("{body:#}\n") } else { format!("{body}\n") };
+    ([(CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+fn table(Rows { columns, mut types, values }: Rows, options: &Options) -> Json {
+    // Clients convert all values of a column by its type. So an expression gets a type only if its values agree.
+    for (index, name) in types.iter_mut().enumerate().filter(|(_, name)| name.is_empty()) {
+        let mut found = values
+            .iter()
+            .map(|row| &row[index])
+            .filter(|value| **value != Value::Null)
+            .map(|value| value.as_sql().data_type());
+        if let Some(first) = found.next()
+            && found.all(|other| other == first)
+        {
+            *name = first.to_string().to_ascii_lowercase();
+        }
+    }
+    let (has_rows, blob_array) = (!values.is_empty(), options.has("blob_array"));
+    let rows = values.into_iter().map(|row| row.into_iter().map(|one| value(one, blob_array)));
+    if options.has("associative") {
+        let rows: Json = rows.map(|row| columns.iter().zip(row).collect::<Json>()).collect();
+        return Json::from_iter([("types", columns.iter().zip(types).collect()), ("rows", rows)]);
+    }
+    let mut table = json!({ "columns": columns, "types": types });
+    if has_rows {
+        table["values"] = rows.map(Iterator::collect::<Json>).collect();
+    }
+    table
+}
+
+fn value(value: Value, blob_array: bool) -> Json {
+    match value {
+        Value::Null => Json::Null,
+        Value::Integer(number) => number.into(),
+        // JSON has no such number.
+        Value::Real(f64::INFINITY) => "Infinity".into(),
+        Value::Real(f64::NEG_INFINITY) => "-Infinity".into(),
+        Value::Real(number) => number.into(),
+        Value::Text(text) => text.into(),
+        Value::Blob(bytes) if blob_array => bytes.into(),
+        Value::Blob(bytes) => BASE64_STANDARD.encode(bytes).into(),
+    }
+}

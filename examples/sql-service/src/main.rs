@@ -1,0 +1,9 @@
+//! Without arguments, runs three nodes on this machine. `node --help` lists the flags of a single node.
+
+use lovebird::OnDisk;
+use lovebird::serve::Server;
+use sql_service::{Database, http};
+
+fn main() -> std::process::ExitCode {
+    Server::new(|| OnDisk(Database)).name("sql").routes(http::routes()).main()
+}
