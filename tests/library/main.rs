@@ -10,6 +10,7 @@ mod feeds;
 mod history;
 mod members;
 mod monitoring;
+mod on_disk;
 #[path = "../promises/mod.rs"]
 mod promises;
 mod replication;

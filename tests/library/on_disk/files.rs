@@ -1,0 +1,214 @@
+//! Stores on real disks: damage, backups and rescues.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lovebird::{Model, OnceKey, Options, Read, Stopped, operate, remove_data};
+use lovebird_core::format::identity::ClusterId;
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_storage::rescue::{Import, Join, import, rescue};
+use lovebird_storage::{ReadOnlyDisk, RealDisk};
+use lovebird_tests::harness::ports::free_address;
+use lovebird_tests::in_memory::{ALL, Cluster, steady, stop_reason};
+
+use super::till::*;
+use crate::promises::data::unpack as copy;
+
+/// The nodes take snapshots only on request.
+async fn started(size: u64) -> Cluster<Service> {
+    let cluster = tills(size, &Till::default()).with_options(Options { keep_records: 2, ..steady() });
+    cluster.on_machine(tempfile::tempdir().unwrap(), free_address, |_, builder| builder).started().await
+}
+
+async fn purge(cluster: &Cluster<Service>, index: u64) {
+    cluster.applied(index).await;
+    for id in cluster.nodes.keys() {
+        operate([cluster.address(*id)]).take_snapshot().await.unwrap();
+    }
+    until_purged(cluster, 1).await;
+}
+
+fn files(dir: impl AsRef<Path>) -> Vec<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+fn store(cluster: &Cluster<Service>, id: u64) -> PathBuf {
+    files(cluster.data_dir(id).join("stores/group-0")).pop().unwrap()
+}
+
+fn replace(store: &Path, by: &Path) {
+    fs::remove_dir_all(store).unwrap();
+    copy(by, store);
+}
+
+/// Overwrites the beginning of the page that `choose` picks.
+fn damage(store: &Path, choose: impl Fn(&lovebird_sqlite::rusqlite::Connection) -> u32) {
+    let database =
+        files(store).into_iter().find(|file| fs::read(file).unwrap().starts_with(b"SQLite format")).unwrap();
+    let page = choose(&lovebird_sqlite::rusqlite::Connection::open(&database).unwrap());
+    let mut bytes = fs::read(&database).unwrap();
+    let page_bytes = usize::from(u16::from_be_bytes([bytes[16], bytes[17]]));
+    bytes[(page as usize - 1) * page_bytes..][..200].fill(0xee);
+    fs::write(database, bytes).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_is_too_old_foreign_missing_or_damaged_heals_from_a_peer() {
+    let (mut cluster, mut other) = tokio::join!(started(3), started(1));
+    let (client, old) = (cluster.node(1).client(), tempfile::tempdir().unwrap());
+    // The foreign store ends at the right log index.
+    sell(&other.node(1).client(), 0..20).await;
+    other.kill(1).await;
+    sell(&client, 0..10).await;
+    cluster.shut_down(3).await;
+    copy(&store(&cluster, 3), old.path());
+    cluster.restart(3).await;
+    sell(&client, 10..20).await;
+    purge(&cluster, 20).await;
+
+    let foreign = store(&other, 1);
+    let harms: [&dyn Fn(&Path); 4] = [
+        &|store| replace(store, old.path()),
+        &|store| replace(store, &foreign),
+        &|store| fs::remove_dir_all(store).unwrap(),
+        &|store| damage(store, |_| 1),
+    ];
+    for (harm, aside) in harms.into_iter().zip([1, 2, 2, 3]) {
+        cluster.shut_down(3).await;
+        harm(&store(&cluster, 3));
+        cluster.restart(3).await;
+        cluster.assert_equal_states().await;
+        assert_eq!(files(cluster.data_dir(3).join("aside/files")).len(), aside);
+    }
+
+    // A start does not read this page.
+    cluster.shut_down(3).await;
+    damage(&store(&cluster, 3), |database| {
+        database
+            .query_row("SELECT rootpage FROM sqlite_schema WHERE name = 'sales'", [], |row| row.get(0))
+            .unwrap()
+    });
+    cluster.restart(3).await;
+    cluster.node(3).client().query(Query::Sales, Read::AtLeast(20)).await.unwrap_err();
+    assert!(
+        matches!(stop_reason(cluster.node(3)).await, Stopped::Storage(text) if text.starts_with("the store is damaged"))
+    );
+    cluster.kill(3).await;
+    cluster.restart(3).await;
+    assert_eq!(sales(&cluster.node(3).client()).await, Vec::from_iter(0..20));
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_lone_node_rebuilds_its_store_from_a_whole_log_and_otherwise_waits_for_it() {
+    let mut cluster = started(1).await;
+    sell(&cluster.node(1).client(), 0..10).await;
+    cluster.kill(1).await;
+    damage(&store(&cluster, 1), |_| 1);
+    cluster.restart(1).await;
+    sell(&cluster.node(1).client(), 10..20).await;
+    purge(&cluster, 20).await;
+    cluster.kill(1).await;
+
+    let (place, elsewhere) = (store(&cluster, 1), cluster.data_dir(2));
+    fs::rename(&place, &elsewhere).unwrap();
+    let refusal = cluster.start_again(1, IfEmpty::Form).await.unwrap_err().to_string();
+    assert!(refusal.contains("the store is missing") && refusal.contains("Nothing was deleted"), "{refusal}");
+    fs::rename(&elsewhere, &place).unwrap();
+    cluster.restart(1).await;
+    assert_eq!(sales(&cluster.node(1).client()).await, Vec::from_iter(0..20));
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_under_writes_restores_exactly_its_records_and_keys() {
+    let mut cluster = started(1).await;
+    let (client, key, data, file) =
+        (cluster.node(1).client(), OnceKey::plain("first"), cluster.data_dir(1), cluster.data_dir(2));
+    client.propose_once(&key, Command::Sell(0)).await.unwrap();
+    sell(&client, 1..10).await;
+    purge(&cluster, 10).await;
+    let (index, ()) = tokio::join!(
+        async {
+            let (mut export, mut pieces) =
+                (operate([cluster.address(1)]).export().await.unwrap(), Vec::new());
+            while let Some(piece) = export.next().await {
+                pieces.push(piece.unwrap());
+            }
+            fs::write(&file, pieces.iter().flat_map(|piece| piece.bytes.to_vec()).collect::<Vec<_>>())
+                .unwrap();
+            pieces[0].index
+        },
+        sell(&client, 10..60)
+    );
+    cluster.kill(1).await;
+
+    let (cluster_name, address) = ("test".to_owned(), cluster.address(1));
+    let new = Import {
+        cluster: ClusterId(7),
+        cluster_name,
+        node: 1,
+        incarnation: 8,
+        address,
+        model: Model::StateMachine,
+    };
+    let restore = |file: &Path, data: &Path| import(&ReadOnlyDisk, file, Arc::new(RealDisk), data, &new);
+    let refusal =
+        restore(&files(data.join("snapshots/group-0"))[0], &cluster.data_dir(3)).unwrap_err().to_string();
+    assert!(refusal.contains("has no data"), "{refusal}");
+    remove_data(&data).unwrap();
+    restore(&file, &data).unwrap();
+    for sold in index..index + 2 {
+        cluster.restart(1).await;
+        assert_eq!(cluster.node(1).client().propose_once(&key, Command::Sell(0)).await.unwrap().index, 1);
+        sell(&cluster.node(1).client(), sold..sold + 1).await;
+        cluster.kill(1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rescue_takes_the_store_from_a_directory_that_still_has_one() {
+    let mut cluster = started(3).await;
+    sell(&cluster.node(1).client(), 0..10).await;
+    purge(&cluster, 10).await;
+    sell(&cluster.node(1).client(), 10..15).await;
+    cluster.kill_all().await;
+    for id in [1, 3] {
+        fs::remove_dir_all(store(&cluster, id)).unwrap();
+    }
+    let refusal = rescue(Arc::new(RealDisk), &cluster.data_dir(1), ClusterId(7)).unwrap_err().to_string();
+    assert!(refusal.contains("is missing or unusable"), "{refusal}");
+    Join::lock(&RealDisk, &ALL.map(|id| cluster.data_dir(id)))
+        .unwrap()
+        .rescue(Arc::new(RealDisk), ClusterId(7))
+        .unwrap();
+    cluster.restart(1).await;
+    assert_eq!(sales(&cluster.node(1).client()).await, Vec::from_iter(0..15));
+    cluster.kill_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_rescue_a_store_keeps_the_records_that_its_log_has_lost() {
+    let mut cluster = started(1).await;
+    let (data, short) = (cluster.data_dir(1), cluster.data_dir(2));
+    sell(&cluster.node(1).client(), 0..10).await;
+    purge(&cluster, 10).await;
+    sell(&cluster.node(1).client(), 10..12).await;
+    cluster.kill(1).await;
+    copy(&data, &short);
+    cluster.restart(1).await;
+    sell(&cluster.node(1).client(), 12..20).await;
+    cluster.kill(1).await;
+    replace(&short.join("stores"), &data.join("stores"));
+    replace(&data, &short);
+
+    rescue(Arc::new(RealDisk), &data, ClusterId(7)).unwrap();
+    for sold in 20..22 {
+        cluster.restart(1).await;
+        sell(&cluster.node(1).client(), sold..sold + 1).await;
+        assert_eq!(cluster.node(1).status().applied, sold - 7);
+        cluster.kill(1).await;
+    }
+}

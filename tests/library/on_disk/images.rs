@@ -1,0 +1,110 @@
+//! New and lagging replicas get an image.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use lovebird::feeds::{FIRST, FeedOperator, events};
+use lovebird::{Arrangement, Change, Standing};
+use lovebird_core::node::formation::IfEmpty;
+use lovebird_storage::Disk;
+use lovebird_tests::in_memory::{ALL, Cluster, restart_all, until};
+use lovebird_tests::network::{Fault, faulty_network};
+use tokio::time::sleep;
+
+use super::till::*;
+use crate::feeds::shop::Ledger;
+
+fn snapshot_bytes(cluster: &Cluster<Service>, id: u64) -> u64 {
+    let (disk, dir) = (cluster.disk(id), Path::new("snapshots/group-0"));
+    disk.list(dir).unwrap().iter().map(|name| disk.open(&dir.join(name)).unwrap().len().unwrap()).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_transfer_that_keeps_breaking_completes_under_writes_and_leaves_no_copy() {
+    // No connection carries more than a third of the image.
+    let chunks = Arc::new(AtomicUsize::new(0));
+    let counted = chunks.clone();
+    let mut cluster = tills(3, &Till::default());
+    cluster.network = faulty_network(move |message| {
+        (message.kind.starts_with("snapshot") && message.bytes > 8000).then(|| {
+            match counted.fetch_add(1, Ordering::SeqCst) % 6 {
+                5 => Fault::Reset,
+                _ => Fault::Delay(Duration::from_millis(300)),
+            }
+        })
+    });
+    let mut cluster = cluster.started().await;
+    cluster.leader().await;
+    cluster.kill(3).await;
+    let (client, mut sold) = (cluster.client_at("client", &[1, 2]), 300);
+    sell(&client, 0..sold).await;
+    until_purged(&cluster, 200).await;
+    cluster.restart(3).await;
+    while cluster.node(3).status().applied + 2 < sold {
+        assert!(sold < 1000, "the follower never catches up");
+        sell(&client, sold..sold + 1).await;
+        sold += 1;
+        sleep(Duration::from_millis(30)).await;
+    }
+    assert!(chunks.load(Ordering::SeqCst) > 12 && sold > 340, "{chunks:?} chunks, {sold} sales");
+    cluster.assert_equal_states().await;
+    assert!(ALL.iter().all(|id| snapshot_bytes(&cluster, *id) < 5000));
+    assert_eq!(cluster.disk(3).list(Path::new("stores/group-0")).unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_feed_misses_nothing_although_all_disks_are_replaced() {
+    let ledger = Ledger::new();
+    let sink = ledger.clone();
+    let feed = move |_| events::<Service, u64>(FIRST).exactly_once("report", sink.clone());
+    let mut cluster = tills(3, &Till::default()).with_feed(feed).started().await;
+    sell(&cluster.client(), 0..70).await;
+    cluster.feeds_delivered().await;
+    until_purged(&cluster, 30).await;
+    FeedOperator::new(&cluster.operator()).pause("report").await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    for id in ALL {
+        sell(&cluster.client(), 40 + id * 30..70 + id * 30).await;
+        cluster.kill(id).await;
+        cluster.lose_disk(id);
+        cluster.start_again(id, IfEmpty::Replace).await.unwrap();
+        sleep(Duration::from_secs(15)).await;
+        assert_eq!(
+            cluster.node(id).status().members.iter().map(|member| member.standing).collect::<Vec<_>>(),
+            [Standing::Voter; 3]
+        );
+    }
+    restart_all(&mut cluster).await;
+    assert_eq!(ledger.first().len(), 70);
+    FeedOperator::new(&cluster.operator()).resume("report").await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(ledger.first(), Vec::from_iter(0..160));
+    until_purged(&cluster, 120).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_take_their_stores_along_when_they_move() {
+    let cluster = tills(2, &Till::default()).with_groups("tills", 3, |_| service(&Till::default()));
+    let mut cluster = cluster.with_replicas(1).started().await;
+    let groups = cluster.groups::<Service>("tills").await;
+    for number in 0..3 {
+        sell(&groups.group(number), 0..30 + u64::from(number)).await;
+    }
+    let stores = |cluster: &Cluster<Service>, id| cluster.disk(id).list(Path::new("stores")).unwrap().len();
+    cluster.join(3).await;
+    let add = Change::Add { node: 3, address: cluster.address(3), standing: Standing::Voter };
+    cluster.operator().change(add, None, |_| {}).await.unwrap();
+    sleep(Duration::from_secs(3)).await;
+    cluster.operator().arrange(Arrangement::Rebalance { at_once: 1 }).await.unwrap();
+    until("each node has the first group and one more", || {
+        (ALL.map(|id| stores(&cluster, id)) == [2; 3]).then_some(())
+    })
+    .await;
+    restart_all(&mut cluster).await;
+    for number in 0..3 {
+        assert_eq!(sales(&groups.group(number)).await, Vec::from_iter(0..30 + u64::from(number)));
+    }
+    cluster.assert_equal_states().await;
+}
