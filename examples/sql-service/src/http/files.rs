@@ -10,7 +10,7 @@ use std::time::Instant;
 use futures_util::{StreamExt, stream};
 use lovebird::serve::axum::body::Body;
 use lovebird::serve::axum::extract::{FromRequest, Query, State};
-use lovebird::serve::axum::http::header::CONTENT_TYPE;
+use lovebird::serve::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use lovebird::serve::axum::http::request::Parts;
 use lovebird::serve::axum::http::{self, StatusCode};
 use lovebird::serve::axum::response::{IntoResponse, Response};
@@ -36,6 +36,7 @@ fn refused(reason: impl Display) -> Failure {
 /// Makes a [`Call`] with a long timeout. An `Idempotency-Key` is bound to `body`.
 async fn long_call(head: &Parts, body: &[u8]) -> Result<Call, Failure> {
     let mut head = head.clone();
+    head.headers.remove(CONTENT_LENGTH);
     let (path, query) = (head.uri.path(), head.uri.query().unwrap_or_default());
     if !query.split('&').any(|pair| pair.starts_with("timeout_ms=")) {
         head.uri =

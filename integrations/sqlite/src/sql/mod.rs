@@ -111,7 +111,7 @@ impl Connection {
     ///
     /// Beyond the limit, statements fail with [`OperationInterrupted`](rusqlite::ErrorCode::OperationInterrupted), at the same point on all
     /// replicas. A write that is stopped [undoes the call](crate::Transaction::is_rolled_back). The limit guards against mistakes, not
-    /// against attacks: a step on large values can take much time, memory or space.
+    /// against attacks: compiling does not count, and a step on large values can take much time, memory or space.
     pub fn limit_steps(&self, limit: u64) {
         let mut call = self.0.shared.call();
         (call.steps, call.step_limit) = (0, Some(limit));

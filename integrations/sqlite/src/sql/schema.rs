@@ -6,8 +6,9 @@ use rusqlite::{Connection, Result};
 
 use super::functions::DATE_FUNCTIONS;
 use super::rules::{Kind, check_column_names, mentions};
+use super::tokens::tokens;
 use super::{CACHED_SQL_BYTES, CACHED_STATEMENTS, quoted};
-use crate::failure::kind_of;
+use crate::failure::{kind_of, refusal};
 
 #[derive(Default)]
 pub(super) struct Schema {
@@ -62,8 +63,41 @@ impl Schema {
     }
 }
 
+/// The table whose indexes must be rebuilt after this `ALTER TABLE`, if any.
+///
+/// A new column name can change what an old expression means. In `WHERE state = "open"`, the string becomes the new column `open`.
+/// SQLite keeps the old entries of such an index, and later reports them as damage.
+pub(super) fn table_to_reindex(raw: &Connection, alter: &str) -> Result<Option<String>> {
+    let bare = |name: &str| name.replace(['"', '\'', '`'], "").to_ascii_lowercase();
+    let words: Vec<_> = tokens(alter).filter(|token| !token.is("COLUMN")).collect();
+    let names = (1..words.len()).find_map(|start| match words[start..] {
+        [table, verb, column, ..] if verb.is("ADD") && !column.is_any(&["CONSTRAINT", "CHECK"]) => {
+            Some([table, column])
+        }
+        [table, verb, _, to, column] if verb.is("RENAME") && to.is("TO") => Some([table, column]),
+        _ => None,
+    });
+    let Some([table, column]) = names.map(|names| names.map(|token| bare(token.name()))) else {
+        return Ok(None);
+    };
+    let mut select = raw.prepare(
+        "SELECT tbl_name, sql FROM sqlite_schema WHERE type IN ('table', 'index') AND sql NOT NULL",
+    )?;
+    for object in select.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))? {
+        let (name, sql): (String, String) = object?;
+        if bare(&name) == table && tokens(&sql).any(|token| bare(token.name()) == column) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
 /// Refuses a schema in which SQLite has named a column at random. A change of one table can cause that in any view.
 pub(super) fn check(raw: &Connection) -> Result<()> {
+    // Such a table would hide a table function that the store needs.
+    if raw.prepare("SELECT 1 FROM sqlite_schema WHERE lower(tbl_name) GLOB 'pragma_*'")?.exists([])? {
+        return Err(refusal("names that begin with pragma_ are reserved: choose another"));
+    }
     let mut select = raw.prepare(
         "SELECT name FROM sqlite_schema WHERE type = 'view' OR type = 'table' AND instr(sql, ':')",
     )?;

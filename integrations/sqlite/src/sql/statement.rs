@@ -6,7 +6,7 @@ use rusqlite::{CachedStatement, Column, Error, Params, Result, Row, StatementSta
 
 use super::hooks::{Activity, STEPS_PER_REPORT};
 use super::rules::{self, Kind};
-use super::{CACHED_SQL_BYTES, Session, schema, tokens};
+use super::{CACHED_SQL_BYTES, Session, quoted, schema, tokens};
 use crate::failure::refusal;
 use crate::store::notes;
 
@@ -132,12 +132,18 @@ impl<'a> Statement<'a> {
             }
             Kind::Schema | Kind::Alter => session.atomically(|| {
                 session.forget_statements();
+                let stale =
+                    (self.kind == Kind::Alter).then(|| schema::table_to_reindex(&session.raw, &self.sql));
+                let stale = stale.unwrap_or(Ok(None)).map_err(|error| session.judge(error))?;
                 self.step(parameters, visit)?;
                 if rules::mentions(&self.sql, &["ANALYZE"]) {
                     notes::RAISE_SCHEMA_VERSION.iter().try_for_each(|sql| session.run(sql))?;
                 }
                 schema::check(&session.raw).map_err(|error| session.judge(error))?;
-                session.reload().map(|()| 0)
+                session.reload()?;
+                stale.map_or(Ok(0), |table| {
+                    Statement::new(session, &format!("REINDEX main.{}", quoted(&table)))?.execute([])
+                })
             }),
         }
     }

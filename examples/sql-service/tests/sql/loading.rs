@@ -1,0 +1,86 @@
+//! Loading an existing file.
+
+use lovebird::store::Result;
+use lovebird_sqlite::rusqlite::Connection;
+use sql_service::Command;
+use sql_service::load::{Step, read_file};
+
+use crate::replicas::{Replica, Replicas};
+
+const OLD: &str =
+    "CREATE TABLE old (a PRIMARY KEY); CREATE TABLE child (a REFERENCES old); CREATE VIEW v AS SELECT 1;
+    INSERT INTO old VALUES (1); INSERT INTO child VALUES (1)";
+
+/// The commands that load the file which `sql` creates.
+fn commands(load: i64, sql: &str) -> Result<Vec<Command>> {
+    let (folder, mut steps) = (tempfile::tempdir()?, Vec::new());
+    let path = folder.path().join("file");
+    Connection::open(&path)?.execute_batch(&format!("PRAGMA synchronous = OFF; {sql}"))?;
+    read_file(&path, &mut |piece| {
+        steps.push(Step::Stage { load, number: steps.len() as u32, piece });
+        Ok(())
+    })?;
+    steps.push(Step::Install { load, pieces: steps.len() as u32 });
+    Ok(steps.into_iter().map(Command::Load).collect())
+}
+
+#[test]
+fn a_file_replaces_the_database_at_once() {
+    let sql = r#"PRAGMA user_version = 3;
+        CREATE TABLE child (parent REFERENCES parent, twice AS (parent * 2) STORED);
+        CREATE TABLE parent (id INTEGER PRIMARY KEY AUTOINCREMENT, data);
+        CREATE TABLE "odd "" name" (rowid TEXT PRIMARY KEY); CREATE TABLE pairs (a, b, PRIMARY KEY (b, a)) WITHOUT ROWID;
+        CREATE INDEX i ON child (twice); CREATE VIEW v AS SELECT * FROM child;
+        CREATE TRIGGER born AFTER INSERT ON parent WHEN new.id < 9 BEGIN INSERT INTO child VALUES (new.id); END;
+        INSERT INTO parent VALUES (1, printf('%.600000c', 'x')), (2, x'00ff'), (3, 'grüß'), (4, 9e999), (9, NULL);
+        DELETE FROM parent WHERE id = 9; DELETE FROM child WHERE parent = 2;
+        INSERT INTO "odd "" name" (oid, rowid) VALUES (7, 'a'); INSERT INTO pairs VALUES (0.1, 2)"#;
+    let (mut replicas, expected) = (Replicas::with(OLD), Replica::new());
+    for command in commands(
+        1,
+        &format!(
+            "PRAGMA encoding = 'UTF-16'; PRAGMA page_size = 512; PRAGMA journal_mode = WAL; {sql}; ANALYZE"
+        ),
+    )
+    .unwrap()
+    {
+        assert_eq!(replicas.query("SELECT * FROM child"), "1");
+        let reply = replicas.apply(command);
+        assert!(!reply[0].starts_with("error"), "{reply:?}");
+    }
+    expected.write(sql);
+    assert!(replicas.steady.describe() == expected.describe());
+    replicas.refuses("INSERT INTO child VALUES (99)", "FOREIGN KEY");
+}
+
+#[test]
+fn a_load_that_fails_or_is_overtaken_leaves_the_old_data() {
+    let mut replicas = Replicas::with(OLD);
+    let before = replicas.steady.describe();
+    let first = commands(1, "CREATE TABLE t (a)").unwrap();
+    replicas.apply(first[0].clone());
+    let second =
+        commands(2, "CREATE TABLE t (a); INSERT INTO t (rowid) VALUES (9223372036854775807)").unwrap();
+    let replies: Vec<_> = second.into_iter().flat_map(|command| replicas.apply(command)).collect();
+    assert!(replies.last().unwrap().contains("rowid is too large"), "{replies:?}");
+    for command in &first[1..] {
+        assert!(replicas.apply(command.clone())[0].contains("another load"));
+    }
+    replicas.apply(Command::Load(Step::Discard(2)));
+    assert_eq!(replicas.steady.describe(), before);
+}
+
+#[test]
+fn a_file_that_cannot_work_is_refused_with_its_reason() {
+    for (sql, reason) in [
+        ("", "not a SQLite file"),
+        ("PRAGMA journal_mode = WAL", "-wal file"),
+        ("CREATE VIRTUAL TABLE f USING fts5(a)", "virtual tables"),
+        ("CREATE TABLE t (a PRIMARY KEY REFERENCES t DEFERRABLE INITIALLY DEFERRED)", "deferred"),
+        ("CREATE TABLE t AS SELECT CAST(x'ff' AS TEXT) a", "not UTF-8"),
+        ("CREATE TABLE t AS SELECT zeroblob(16000000)", "a row has more"),
+    ] {
+        let error = commands(1, sql).unwrap_err().to_string();
+        assert!(error.contains(reason), "{sql}: {error}");
+    }
+}

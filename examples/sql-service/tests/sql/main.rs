@@ -1,0 +1,9 @@
+//! Tests of the service and of its store, without a network. `tests/clients` tests the HTTP API.
+
+mod replicas;
+mod functions;
+mod refusals;
+mod requests;
+mod limits;
+mod loading;
+mod files;
