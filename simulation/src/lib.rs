@@ -182,6 +182,7 @@
 //! - **Many groups** run without limits, under one name, and with at most one damaged node, which gets a new disk at the end. Holds and
 //!   forged votes affect only group 0, and only there is the vote on disk compared with the reported term. Log time is checked only in
 //!   groups that are on all nodes.
+//! - **Your own state on disk** cannot be a workload. Only `stores` has such a state, with a service of its own.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
 //!

@@ -46,6 +46,22 @@ fn groups_move_and_sleep_and_are_written_forward() {
 }
 
 #[test]
+fn runs_with_stores_repeat_exactly_and_import_images() {
+    let [first, second] = [(); 2].map(|()| {
+        let output = sim(&["stores", "--seeds", "6", "--from", "1", "--jobs", "1", "--events"]);
+        let text = printed(&output);
+        assert!(output.status.success(), "{text}");
+        text.lines().filter(|line| !line.ends_with("of one core")).map(str::to_owned).collect::<Vec<_>>()
+    });
+    assert_eq!(first.iter().zip(&second).find(|(first, second)| first != second), None);
+    for counted in
+        ["imported images", "ahead of its checkpoint", "commands that roll back", "repeated keys", "outputs"]
+    {
+        assert!(first.iter().any(|line| line.ends_with(counted)), "no {counted}");
+    }
+}
+
+#[test]
 fn invalid_argument_is_reported() {
     let output = sim(&["replay", "1", "--scenario", "nothing"]);
     assert_eq!(output.status.code(), Some(2));

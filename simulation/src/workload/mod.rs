@@ -48,6 +48,9 @@ pub type SnapshotOf<W> = <<W as Workload>::Machine as StateMachine>::Snapshot;
 /// operations.
 pub trait Workload: Send + Sync + 'static {
     /// The state machine under test. Reports print its commands, replies, queries and answers, so these need `Debug`.
+    ///
+    /// Its state must be in memory, because the checks copy it and replay its past. `OnDisk` is no [`StateMachine`], so it does not
+    /// compile here. Test a service on disk with `lovebird::testing::Cluster`.
     type Machine: StateMachine<Command: Debug, Reply: Debug, Query: Debug, Answer: Debug>;
 
     /// The type of the clients' proposals. In the state machine model, this is the machine's command. In the primary-backup model, this is

@@ -160,7 +160,7 @@ impl Clients {
         let options = ClientOptions { group: self.group, ..ClientOptions::default() };
         let single = NODES
             .map(|id| LedgerClient::over_with(&self.world.transport(CLIENTS[1]), [address(id)], options));
-        while self.pause(&mut rng, 400).await {
+        while self.pause(&mut rng, if self.world.named_groups == 0 { 400 } else { 1000 }).await {
             let seen = self.highest_index();
             let read = *rng.one_of(&[Read::Linearizable, Read::Lease, Read::AtLeast(seen), Read::Stale]);
             let asked = if self.group == 0 { rng.one_of(&single) } else { &client };
@@ -182,10 +182,10 @@ impl Clients {
     /// Begins in the past, where the outputs come from a store, and often reaches the live replica.
     async fn follow(&self) -> Result<(), Broken> {
         let (client, mut rng, _directory) = self.connect(CLIENTS[2]).await;
-        while self.pause(&mut rng, 2000).await {
+        while self.pause(&mut rng, 3000).await {
             let first = self.highest_index().saturating_sub(rng.below(16)) + 1;
             let mut outputs = client.outputs::<Row>(first);
-            for index in first..first + rng.below(24) {
+            for index in first..first + rng.below(20) {
                 let output = match runtime::timeout(READ_TIMEOUT, outputs.next()).await {
                     Err(_) | Ok(Err(SubscribeError::Purged { .. })) => break,
                     Ok(output) => output?,

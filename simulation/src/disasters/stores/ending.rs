@@ -32,7 +32,7 @@ pub(super) async fn check(supervisor: &mut Supervisor<'_>, rng: &mut Rng) -> Res
     let node = *rng.one_of(&NODES);
     match rng.below(6) {
         0 => Backup::take(world, &NODES).await?.restore(world, node).await?,
-        1 => rescue(world, node).await?,
+        1 if supervisor.damaged != Some(node) => rescue(world, node).await?,
         _ => return Ok(()),
     }
     match supervisor.until(final_ledgers).await? {

@@ -10,14 +10,14 @@
 //! 3. An answer shows the state at its log index. A fresh read sees all that any client has seen before.
 //! 4. Subscribers get the original replies and events. A feed delivers each event once and in order, even if its sink was down.
 //! 5. All stores of a group are equal in the end, and the audit never finds a difference. No other store is left on a disk.
-//! 6. A damaged store heals. **Nothing else is ever repaired**, because a repair would hide a bug. A node stops only if its own disk or
+//! 6. A node with damage heals. **Nothing else is ever repaired**, because a repair would hide a bug. A node stops only if its own disk or
 //!    store has a fault.
 //! 7. A restore or a rescue keeps the ledgers.
 //!
 //! # What is missing
 //!
-//! A sync of a store and an import take no time, and no thread interrupts another one. Only one node at a time has damage, and never in its
-//! log. A restore or a rescue meets no clients and no faults.
+//! A sync of a store and an import take no time, and no thread interrupts another one. Only one node at a time has damage.
+//! A restore or a rescue meets no clients and no faults.
 
 mod model;
 mod ledger;

@@ -34,7 +34,7 @@ pub(super) struct EventSink {
 
 impl Setup {
     pub(in crate::disasters) fn draw(rng: &mut Rng, named_groups: u32, journal: &Journal) -> Setup {
-        let (replicas, has_feed) = ((named_groups > 0 && rng.coin_flip()).then_some(2), rng.once_in(3));
+        let (replicas, has_feed) = ((named_groups > 0 && rng.coin_flip()).then_some(2), rng.once_in(4));
         let (version, snapshot_records) = (*rng.one_of(&[1, 1, 1, 2]), *rng.one_of(&[6, 12, 12, 60]));
         journal.note(format!(
             "replicas: {replicas:?}, feed: {has_feed}, version: {version}, records between checkpoints: {snapshot_records}"

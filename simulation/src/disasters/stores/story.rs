@@ -48,6 +48,10 @@ pub(in crate::disasters) async fn play(world: &Arc<World>, setup: &Setup) -> Res
         story.episode().await?;
         story.recover().await?;
     }
+    if setup.replicas.is_none() && story.rng.once_in(4) {
+        story.damage_other_files().await?;
+        story.recover().await?;
+    }
     // This shows what is not durable. It also completes the upgrade.
     setup.version.store(2, Ordering::Relaxed);
     story.cut_all_power();
@@ -84,7 +88,7 @@ impl<'a> Story<'a> {
     }
 
     async fn episode(&mut self) -> Result<(), Broken> {
-        self.supervisor.clients.iter().for_each(|clients| clients.hurry(self.rng.between(10, 50)));
+        self.rng.one_of(&self.supervisor.clients).hurry(self.rng.between(10, 40));
         if let Some(sink) = self.setup.sink.as_ref().filter(|_| self.rng.coin_flip()) {
             self.world.journal.record("outages of the sink", "until the faults end");
             sink.is_down.store(true, Ordering::Relaxed);
@@ -96,7 +100,7 @@ impl<'a> Story<'a> {
         match self.rng.below(10) {
             0 | 1 => self.leave_behind(victim).await,
             2 | 3 => self.fail_disk(victim).await,
-            4 | 5 => self.damage(victim).await,
+            4 | 5 => self.damage_store().await,
             // A group on two nodes does not survive the loss of a disk.
             6 if self.setup.replicas.is_none() => self.replace_disk(victim).await,
             6 | 7 => self.remove_and_add(victim).await,
@@ -153,15 +157,24 @@ impl<'a> Story<'a> {
         self.disturb(2).await
     }
 
-    async fn damage(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
+    async fn damage_store(&mut self) -> Result<(), Broken> {
         let group = self.rng.one_of(&self.supervisor.clients).group;
-        // In a group on two nodes, the other one may be too far behind to help.
-        let group = if self.setup.replicas.is_some() { 0 } else { group };
+        let machine = self.world.machine(*self.rng.one_of(&self.supervisor.holders(group)?));
         let older = damage::image(machine, group).ok_or("a replica has no store")?;
         self.pause(1500).await?;
         (self.supervisor.may_stop, self.supervisor.damaged) = (Some(machine.id), Some(machine.id));
         damage::inflict(self.world, machine, group, older, &mut self.rng)?;
         if self.rng.coin_flip() { self.start_shakily(machine).await } else { self.disturb(2).await }
+    }
+
+    /// Damages the log, a checkpoint or the metadata. The node may notice that much later, so no episode follows.
+    async fn damage_other_files(&mut self) -> Result<(), Broken> {
+        let machine = self.any_machine();
+        (self.supervisor.may_stop, self.supervisor.damaged) = (Some(machine.id), Some(machine.id));
+        self.supervisor.has_damaged_files = true;
+        machine.kill(self.world);
+        crate::disasters::damage::inflict(self.world, &[machine.id], &mut self.rng)?;
+        self.disturb(2).await
     }
 
     async fn replace_disk(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {

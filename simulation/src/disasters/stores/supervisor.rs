@@ -10,9 +10,11 @@ use lovebird_core::node::Node;
 use lovebird_core::ports::runtime::{self, Instant};
 use lovebird_core::ports::transport::{Health, ReplicaActivity, Standing};
 use lovebird_core::sometimes;
+use lovebird_storage::repair;
 
 use super::Setup;
 use super::clients::Clients;
+use crate::cluster::OPERATOR;
 use crate::disasters::Broken;
 use crate::disasters::any_service::AnyService;
 use crate::disasters::machine::{Machine, State};
@@ -36,6 +38,8 @@ pub(super) struct Supervisor<'a> {
     pub(super) may_stop: Option<NodeId>,
     /// The node that may repair itself until the next recovery.
     pub(super) damaged: Option<NodeId>,
+    /// Whether that node has damage outside its stores. It then keeps both rights, and is asked for a repair after each stop.
+    pub(super) has_damaged_files: bool,
     replaced_stores: u64,
     /// The events of the nodes that are in the journal.
     seen: BTreeSet<(NodeId, u64)>,
@@ -52,6 +56,7 @@ impl<'a> Supervisor<'a> {
             ignored,
             may_stop,
             damaged,
+            has_damaged_files: false,
             replaced_stores: times_reached(REPLACED),
             seen,
         }
@@ -96,7 +101,9 @@ impl<'a> Supervisor<'a> {
         })
         .await?;
         self.world.journal.note("the cluster has recovered");
-        (self.may_stop, self.damaged) = (None, None);
+        if !self.has_damaged_files {
+            (self.may_stop, self.damaged) = (None, None);
+        }
         Ok(())
     }
 
@@ -121,8 +128,28 @@ impl<'a> Supervisor<'a> {
         if self.may_stop != Some(machine.id) {
             return Err(format!("node {} stops without a fault: {message}", machine.id).into());
         }
+        if self.has_damaged_files {
+            machine.kill(self.world);
+            repair::request(&machine.disk, &machine.path)?;
+        }
         machine.start(self.world);
         Ok(())
+    }
+
+    /// A restart heals a damaged store, and so does `lovebird repair`. Other files of a group need that command.
+    async fn on_stopped_group(
+        &self,
+        machine: &Arc<Machine>,
+        group: GroupId,
+        reason: &str,
+    ) -> Result<(), Broken> {
+        let (world, id) = (self.world, machine.id);
+        if self.damaged != Some(id) || !(self.has_damaged_files || world.seed.is_multiple_of(2)) {
+            return self.on_stop(machine, reason);
+        }
+        let result = world.operator(&NODES).for_group(group).repair(&world.transport(OPERATOR), id).await;
+        world.journal.record("repair commands", format!("group {group} on node {id}: {result:?}"));
+        if result.is_ok() { Ok(()) } else { self.on_stop(machine, reason) }
     }
 
     async fn inspect(&mut self, machine: &Arc<Machine>, node: &Node<AnyService>) -> Result<(), Broken> {
@@ -150,7 +177,7 @@ impl<'a> Supervisor<'a> {
                 runtime::sleep(Duration::from_millis(1)).await;
                 if matches!(machine.state(), State::Running(_)) {
                     journal.record("stops", format!("group {} on node {id}: {reason}", replica.group));
-                    return self.on_stop(machine, &reason);
+                    return self.on_stopped_group(machine, replica.group, &reason).await;
                 }
             }
         }
@@ -236,5 +263,9 @@ impl<'a> Supervisor<'a> {
 
 /// How often this process has reached a `sometimes!` mark.
 pub(super) fn times_reached(mark: &str) -> u64 {
-    sometimes::points().into_iter().filter(|point| point.what() == mark).map(|point| point.reached()).sum()
+    sometimes::points()
+        .into_iter()
+        .find(|point| point.what() == mark)
+        .expect("the library has this mark")
+        .reached()
 }
