@@ -6,6 +6,7 @@
 //! cargo bench -p lovebird-benchmark --bench cluster -- --smoke
 //! cargo bench -p lovebird-benchmark --bench cluster -- --only writes --callers 256 --seconds 10
 //! cargo bench -p lovebird-benchmark --bench cluster -- --only groups --rows idle,kill
+//! cargo bench -p lovebird-benchmark --bench cluster -- --only on-disk --store-mb 50,500
 //! ```
 #![forbid(unsafe_code)]
 
@@ -70,6 +71,7 @@ async fn begin() -> ExitCode {
     let outcome = match options.child {
         Some(Child::Node(node)) => systems::run_node(node).await,
         Some(Child::GroupNode(node)) => systems::run_group_node(node).await,
+        Some(Child::DiskNode(node)) => systems::on_disk::run(node).await,
         Some(Child::Feed(feed)) => systems::feeds::run(feed).await,
         Some(Child::Echo(echo)) => limits::run_echo(echo).await,
         Some(Child::Probe(probe)) => limits::run_probe(probe).await,
@@ -132,6 +134,11 @@ async fn run(options: &Options) -> Outcome<()> {
     }
     if options.wants(PartName::Feeds) {
         report.add(parts::feeds::measure(&dir.path().join("feeds"), &scale, &options.feed_rows).await?)?;
+    }
+    if options.wants(PartName::OnDisk) {
+        let with_hiqlite = cfg!(feature = "peers") && !options.smoke && options.wants_system("hiqlite");
+        let dir = dir.path().join("on-disk");
+        report.add(parts::on_disk::measure(&dir, &scale, &options.disk_rows, with_hiqlite).await?)?;
     }
     report.end(options)?;
     // Closes the directory explicitly, so that an error is reported.

@@ -7,9 +7,11 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::limits::{EchoOptions, ProbeOptions};
 use crate::parts::feeds::FeedsRow;
 use crate::parts::groups::GroupsRow;
+use crate::parts::on_disk::DiskRow;
 use crate::scale::Scale;
 use crate::system::is_named;
 use crate::systems::feeds::FeedOptions;
+use crate::systems::on_disk::DiskNodeOptions;
 use crate::systems::{GroupNodeOptions, NodeOptions};
 
 /// A part of the benchmark that can be selected.
@@ -51,6 +53,8 @@ pub(crate) enum PartName {
     Groups,
     /// Feeds, links, and readers that never read.
     Feeds,
+    /// States in SQLite and redb. Needs seven times the largest `--store-mb` of free disk space.
+    OnDisk,
 }
 
 /// Measures a cluster of three nodes, compares it with other systems and with the machine's limits, and prints Markdown.
@@ -72,6 +76,14 @@ pub(crate) struct Options {
     /// Measures only these rows of the part `feeds`, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) feed_rows: Vec<FeedsRow>,
+
+    /// Measures only these rows of the part `on-disk`, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) disk_rows: Vec<DiskRow>,
+
+    /// Sizes of the stores of the part `on-disk`, separated by commas [default: 50,500,5000].
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
+    store_mb: Vec<u64>,
 
     /// Measures only these systems, separated by commas. Use the first word of each name.
     #[arg(long, value_delimiter = ',')]
@@ -120,6 +132,10 @@ pub(crate) enum Child {
     #[command(hide = true)]
     GroupNode(GroupNodeOptions),
 
+    /// A Lovebird node whose state is on disk.
+    #[command(hide = true)]
+    DiskNode(DiskNodeOptions),
+
     /// A feed in a process that is no node.
     #[command(hide = true)]
     Feed(FeedOptions),
@@ -167,6 +183,10 @@ impl Options {
         }
         if let Some(seconds) = self.seconds {
             scale.slice = std::time::Duration::from_secs_f64(seconds);
+        }
+        if !self.store_mb.is_empty() {
+            scale.on_disk.sizes_mb.clone_from(&self.store_mb);
+            scale.on_disk.sizes_mb.sort_unstable();
         }
         if !self.callers.is_empty() {
             let all = [

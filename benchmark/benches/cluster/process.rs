@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -10,6 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use lovebird_benchmark::lock;
+use tokio::net::UnixStream;
 
 use crate::system::Outcome;
 
@@ -28,12 +30,24 @@ impl Process {
     /// If the child runs our own program, the child then stops.
     pub(crate) fn start(name: &str, mut command: Command, log: &Path) -> Outcome<Process> {
         let log = File::create(log)?;
-        let child = command
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .map_err(|error| format!("{name} cannot be started: {error}"))?;
+        Process::spawn(name, command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log))
+    }
+
+    /// Like [`Process::start`], but the returned socket is the child's standard input and output.
+    pub(crate) fn start_connected(
+        name: &str,
+        mut command: Command,
+        log: &Path,
+    ) -> Outcome<(Process, UnixStream)> {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        let theirs = OwnedFd::from(theirs);
+        command.stdin(theirs.try_clone()?).stdout(theirs).stderr(File::create(log)?);
+        Ok((Process::spawn(name, &mut command)?, UnixStream::from_std(ours)?))
+    }
+
+    fn spawn(name: &str, command: &mut Command) -> Outcome<Process> {
+        let child = command.spawn().map_err(|error| format!("{name} cannot be started: {error}"))?;
         Ok(Process { child, name: name.to_owned() })
     }
 
@@ -138,6 +152,12 @@ impl Usage {
             switches: self.switches.saturating_sub(earlier.switches),
         }
     }
+}
+
+/// The highest resident memory of a process since its start.
+pub(crate) fn peak_bytes(process: u32) -> Outcome<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
+    Ok(field(&status, "VmHWM:").ok_or_else(|| format!("process {process} has ended"))? << 10)
 }
 
 /// Bytes written so far to the device that holds `dir`, by any process. `None` if the system does not report them. The kernel also counts

@@ -26,7 +26,7 @@ pub(crate) struct Scale {
     pub(crate) log_records: u64,
     /// Numbers of commands after which memory is measured.
     pub(crate) memory_commands: Vec<u64>,
-    /// Number of times that a leader is killed.
+    /// Number of times that a node is killed.
     pub(crate) kills: usize,
     /// Number of groups for writes and for limits.
     pub(crate) few_groups: u32,
@@ -36,7 +36,7 @@ pub(crate) struct Scale {
     pub(crate) many_groups: u32,
     /// Commands a second that a limited name may write.
     pub(crate) group_limit: u64,
-    /// Number of rows of the parts `groups` and `feeds` that run at the same time. They mostly wait for elections, but disturb each other.
+    /// Number of rows of the parts `groups`, `feeds` and `on-disk` that run at once. They mostly wait for elections, but disturb each other.
     pub(crate) rows_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
@@ -47,6 +47,22 @@ pub(crate) struct Scale {
     /// Duration of each measurement in a round.
     pub(crate) slice: Duration,
     pub(crate) feeds: FeedsScale,
+    pub(crate) on_disk: DiskScale,
+}
+
+/// The sizes of the part `on-disk`.
+#[derive(Clone, Debug)]
+pub(crate) struct DiskScale {
+    /// The data in the stores, the smallest first.
+    pub(crate) sizes_mb: Vec<u64>,
+    /// Number of single inserts between a checkpoint and a kill.
+    pub(crate) tail_rows: u64,
+    /// Number of single inserts before memory and disk space are measured. They make the nodes purge their logs.
+    pub(crate) single_rows: u64,
+    /// The rate of inserts while a new node is filled.
+    pub(crate) writes_per_second: f64,
+    /// Time for the stores to sync their last commits.
+    pub(crate) rest: Duration,
 }
 
 /// The sizes of the part `feeds`.
@@ -111,6 +127,13 @@ impl Scale {
                 awaits_sleep: true,
                 batches_have_session: false,
             },
+            on_disk: DiskScale {
+                sizes_mb: vec![50, 500, 5_000],
+                tail_rows: 5_000,
+                single_rows: 200_000,
+                writes_per_second: 1_000.0,
+                rest: Duration::from_millis(1_200),
+            },
         }
     }
 
@@ -149,6 +172,13 @@ impl Scale {
                 idle: Duration::from_millis(100),
                 awaits_sleep: false,
                 batches_have_session: true,
+            },
+            on_disk: DiskScale {
+                sizes_mb: vec![1],
+                tail_rows: 50,
+                single_rows: 50,
+                writes_per_second: 50.0,
+                rest: Duration::ZERO,
             },
         }
     }

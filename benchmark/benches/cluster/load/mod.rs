@@ -6,4 +6,4 @@ mod open_loop;
 
 pub(crate) use caller::{Mix, Value};
 pub(crate) use closed_loop::{ClosedLoop, Measurement, closed};
-pub(crate) use open_loop::{OpenLoop, paced};
+pub(crate) use open_loop::{OpenLoop, paced, paced_during};

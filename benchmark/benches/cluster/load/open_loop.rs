@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use lovebird_benchmark::Latencies;
+use tokio::sync::watch;
 
 use super::caller::{Caller, Mix, Value, check_all};
 use crate::system::{Client, Outcome};
@@ -31,6 +32,30 @@ pub(crate) async fn paced<C: Client>(
     load: OpenLoop,
     acknowledged: &mut Vec<Value>,
 ) -> Outcome<Latencies> {
+    run(client, load, acknowledged, None).await
+}
+
+/// Like [`paced`], but also ends when `work` is done. Adds the result of `work`.
+pub(crate) async fn paced_during<C: Client, T>(
+    client: &C,
+    load: OpenLoop,
+    acknowledged: &mut Vec<Value>,
+    work: impl Future<Output = Outcome<T>>,
+) -> Outcome<(Latencies, T)> {
+    let (end, ended) = watch::channel(None);
+    let work = async { work.await.inspect(|_| _ = end.send(Some(Instant::now()))) };
+    tokio::try_join!(run(client, load, acknowledged, Some(ended)), work)
+}
+
+/// The time at which an open loop was told to end. Calls that were planned before it are still made.
+type Ended = watch::Receiver<Option<Instant>>;
+
+async fn run<C: Client>(
+    client: &C,
+    load: OpenLoop,
+    acknowledged: &mut Vec<Value>,
+    ended: Option<Ended>,
+) -> Outcome<Latencies> {
     acknowledged.resize(acknowledged.len().max(LANES as usize), Value(0));
     let begins = Instant::now() + Duration::from_millis(20);
     let mut lanes = Vec::with_capacity(LANES as usize);
@@ -38,7 +63,7 @@ pub(crate) async fn paced<C: Client>(
     let calls = (load.rate * (load.warm_up + load.time).as_secs_f64()).ceil() as u64;
     for lane in 0..LANES.min(calls) {
         let caller = Caller::new(client.clone(), lane as u32, load.mix, acknowledged[lane as usize]);
-        lanes.push(tokio::spawn(call(caller, lane, begins, load)));
+        lanes.push(tokio::spawn(call(caller, lane, begins, load, ended.clone())));
     }
     let mut all = Latencies::new();
     let mut callers = Vec::with_capacity(lanes.len());
@@ -59,6 +84,7 @@ async fn call<C: Client>(
     lane: u64,
     begins: Instant,
     load: OpenLoop,
+    mut ended: Option<Ended>,
 ) -> Outcome<(Caller<C>, Vec<Duration>)> {
     let mut took = Vec::new();
     for turn in 0.. {
@@ -67,7 +93,15 @@ async fn call<C: Client>(
         if should >= load.warm_up + load.time {
             break;
         }
-        tokio::time::sleep_until((begins + should).into()).await;
+        let planned = begins + should;
+        if let Some(ended) = &mut ended {
+            let ends_earlier = ended.wait_for(|end| end.is_some_and(|end| end < planned));
+            if tokio::time::timeout_at(planned.into(), ends_earlier).await.is_ok() {
+                break;
+            }
+        } else {
+            tokio::time::sleep_until(planned.into()).await;
+        }
         caller.call().await?;
         if should >= load.warm_up {
             took.push(begins.elapsed().saturating_sub(should));

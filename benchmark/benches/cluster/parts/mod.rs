@@ -11,6 +11,7 @@ pub(crate) mod scrub;
 pub(crate) mod encoding;
 pub(crate) mod limits;
 pub(crate) mod log;
+pub(crate) mod on_disk;
 pub(crate) mod overload;
 pub(crate) mod paced;
 pub(crate) mod payloads;

@@ -1,0 +1,47 @@
+//! States on disk. Each row starts its own clusters, so `--only on-disk --disk-rows inserts` measures one alone.
+
+mod inserts;
+mod sizes;
+mod footprint;
+mod fill;
+
+use std::path::Path;
+
+use clap::ValueEnum;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::parts::Part;
+use crate::scale::Scale;
+use crate::system::Outcome;
+use crate::systems::on_disk::{Redb, Sqlite};
+
+/// A measurement of the part `on-disk`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum DiskRow {
+    /// Single inserts. The feature `peers` builds and adds hiqlite.
+    Inserts,
+    /// Restart, memory, disk space and a new node, with SQLite stores of several sizes.
+    Sqlite,
+    /// The same with redb.
+    Redb,
+}
+
+/// Measures these rows, or all rows if `rows` is empty.
+pub(crate) async fn measure(
+    dir: &Path,
+    scale: &Scale,
+    rows: &[DiskRow],
+    with_hiqlite: bool,
+) -> Outcome<Part> {
+    let wanted = DiskRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
+    let parts = stream::iter(wanted).map(|row| async move {
+        let dir = dir.join(format!("{row:?}"));
+        let part = match row {
+            DiskRow::Inserts => inserts::measure(&dir, scale, with_hiqlite).await,
+            DiskRow::Sqlite => sizes::measure::<Sqlite>(&dir, scale).await,
+            DiskRow::Redb => sizes::measure::<Redb>(&dir, scale).await,
+        };
+        part.map_err(|error| format!("on disk, {row:?}: {error}"))
+    });
+    Ok(Part::of_rows("on_disk", parts.buffered(scale.rows_at_once).try_collect().await?))
+}
