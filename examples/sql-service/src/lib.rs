@@ -1,6 +1,7 @@
 //! A replicated SQL database with the HTTP API of rqlite.
 
 mod messages;
+mod script;
 mod service;
 pub mod load;
 pub mod http;

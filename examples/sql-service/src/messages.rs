@@ -20,7 +20,7 @@ pub enum Command {
 /// Statements that run together, with no others between them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// Each gives one [`Outcome`].
+    /// Each gives one [`Outcome`], unless an error ends the request.
     pub statements: Vec<Statement>,
     /// Whether the first error ends the request and undoes it. Otherwise an error undoes only its statement.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -46,7 +46,7 @@ impl From<Statement> for Request {
 /// SQL with its parameters.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Statement {
-    /// One statement. In a command, SQL without parameters may have several.
+    /// One statement. In a command, SQL without `values` may have several.
     pub sql: String,
     /// The values of the parameters that `named` lacks, in their order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -7,10 +7,11 @@ use lovebird::store::{Error, Result};
 use lovebird::{Context, DiskStateMachine};
 use lovebird_sqlite::rusqlite::types::ValueRef;
 use lovebird_sqlite::rusqlite::{self, params_from_iter};
-use lovebird_sqlite::{Connection, SqliteStore, Transaction, View};
+use lovebird_sqlite::{Connection, SqliteStore, Transaction, View, split_statements};
 
 use crate::load;
 use crate::messages::{Command, Outcome, Request, Rows, Statement, Value, counted_bytes};
+use crate::script::{self, Control};
 
 /// The steps of SQLite's virtual machine that a request may take. All replicas must have the same limits, so they are not flags.
 pub const MAX_STEPS: u64 = 100_000_000;
@@ -51,7 +52,7 @@ impl DiskStateMachine for Database {
         Ok(request
             .statements
             .iter()
-            .map(|statement| run(view, statement, &mut room).unwrap_or_else(failed))
+            .map(|statement| run(view, &statement.sql, statement, &mut room).unwrap_or_else(failed))
             .collect())
     }
 }
@@ -79,16 +80,21 @@ fn failed(error: Error) -> Outcome {
 }
 
 fn execute(transaction: &Transaction, request: &Request) -> Vec<Outcome> {
-    let (mut outcomes, mut room) = (Vec::new(), Room(MAX_RESULT_BYTES));
-    for unit in request.statements.chunks(if request.transaction { usize::MAX } else { 1 }) {
+    let is_transaction = match script::is_transaction(request) {
+        Ok(is_transaction) => is_transaction,
+        Err(refusal) => return vec![failed(refusal)],
+    };
+    let (mut outcomes, mut room, mut foreign_keys) = (Vec::new(), Room(MAX_RESULT_BYTES), true);
+    for unit in request.statements.chunks(if is_transaction { usize::MAX } else { 1 }) {
         let result = transaction.atomically(|| {
             unit.iter().try_for_each(|statement| {
-                run_script(transaction, statement, &mut room).map(|outcome| outcomes.push(outcome))
+                run_script(transaction, statement, &mut room, &mut foreign_keys)
+                    .map(|outcome| outcomes.push(outcome))
             })
         });
         outcomes.extend(result.err().map(failed));
     }
-    if transaction.is_rolled_back() && !request.transaction {
+    if transaction.is_rolled_back() && !is_transaction {
         for outcome in outcomes.iter_mut().filter(|outcome| !matches!(outcome, Outcome::Error(_))) {
             *outcome = Outcome::Error("a later statement has rolled this request back".to_owned());
         }
@@ -108,22 +114,32 @@ impl Room {
     }
 }
 
-/// Like [`run`], but also accepts SQL with several statements, or none.
-fn run_script(connection: &Connection, statement: &Statement, room: &mut Room) -> Result<Outcome> {
-    run(connection, statement, room).or_else(|error| match error.downcast_ref() {
-        Some(rusqlite::Error::Empty) => Ok(Outcome::Changed { rowid: 0, rows: 0 }),
-        Some(rusqlite::Error::MultipleStatement)
-            if statement.values.is_empty() && statement.named.is_empty() =>
-        {
-            connection.execute_batch(&statement.sql)?;
-            Ok(Outcome::Changed { rowid: connection.last_insert_rowid(), rows: connection.changes() })
+/// Runs SQL that may have several statements, and returns the outcome of the last one that is no [`Control`].
+fn run_script(
+    transaction: &Transaction,
+    statement: &Statement,
+    room: &mut Room,
+    foreign_keys: &mut bool,
+) -> Result<Outcome> {
+    let (mut parts, mut outcome) =
+        (split_statements(&statement.sql).peekable(), Outcome::Changed { rowid: 0, rows: 0 });
+    parts.peek().ok_or("the SQL has no statement: a -- comment ends only at a line feed")?;
+    while let Some(sql) = parts.next() {
+        if !statement.values.is_empty() && parts.peek().is_some() {
+            return Err("SQL with positional parameters must be one statement".into());
         }
-        _ => Err(error),
-    })
+        match Control::of(sql) {
+            Some(Control::ForeignKeys(is_on)) => *foreign_keys = is_on,
+            Some(_) => {}
+            None if *foreign_keys => outcome = run(transaction, sql, statement, room)?,
+            None => outcome = transaction.without_foreign_keys(|| run(transaction, sql, statement, room))?,
+        }
+    }
+    Ok(outcome)
 }
 
-fn run(connection: &Connection, statement: &Statement, room: &mut Room) -> Result<Outcome> {
-    let mut compiled = connection.prepare_cached(&statement.sql)?;
+fn run(connection: &Connection, sql: &str, statement: &Statement, room: &mut Room) -> Result<Outcome> {
+    let mut compiled = connection.prepare_cached(sql)?;
     let parameters = params_from_iter(parameters(&compiled, statement)?);
     let (columns, types): (Vec<_>, Vec<_>) = compiled
         .columns()

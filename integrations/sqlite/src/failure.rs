@@ -28,6 +28,9 @@ pub(crate) fn kind_of(error: &Error) -> Option<ErrorKind> {
 pub(crate) fn to_io(error: Error) -> io::Error {
     let otherwise = match error.sqlite_error_code() {
         None | Some(ErrorCode::Unknown) => ErrorKind::InvalidData,
+        Some(ErrorCode::CannotOpen) => {
+            return io::Error::other(format!("{error}: check the permissions, or raise `ulimit -n`"));
+        }
         Some(_) => ErrorKind::Other,
     };
     io::Error::new(kind_of(&error).unwrap_or(otherwise), error)

@@ -9,6 +9,9 @@
 //!
 //! A body is `["SQL", ["SQL", 1, "two"], ["SQL", {"name": 3}]]`, or plain SQL as `text/plain`. A blob is `[1, 255]` or `"x'01ff'"`.
 //!
+//! `BEGIN` and `COMMIT` make their whole request a transaction. `PRAGMA foreign_keys = OFF` holds for the rest of its request. A request
+//! with `ROLLBACK`, a savepoint or a lone `BEGIN` does not run at all.
+//!
 //! | parameter | effect |
 //! |---|---|
 //! | `transaction` | the first error ends the request, and undoes it |

@@ -74,6 +74,8 @@ fn open(path: &Path) -> Result<Connection> {
     let source = Connection::open(path)?;
     source
         .execute_batch("PRAGMA trusted_schema = OFF; PRAGMA cell_size_check = ON; PRAGMA query_only = ON")?;
+    // The replicas evaluate these, with functions that this connection lacks.
+    source.pragma_update(None, "ignore_check_constraints", true)?;
     // SQLite would read the missing end of the last page as zeros.
     let page_bytes: u32 = source.pragma_query_value(None, "page_size", |row| row.get(0))?;
     if !path.metadata()?.len().is_multiple_of(page_bytes.into()) {

@@ -107,3 +107,13 @@ fn the_counters_of_a_connection_begin_at_zero_in_each_call() {
     assert_eq!(replicas.query("SELECT id FROM seen"), "1; 2; 3");
     assert_eq!(replicas.query(counters), "0|0|0");
 }
+
+#[test]
+fn the_exact_mathematical_functions_work() {
+    let mut replicas = Replicas::with("CREATE TABLE t (a CHECK (floor(a) = 1)); INSERT INTO t VALUES (1.5)");
+    assert_eq!(
+        replicas.ok("SELECT floor(-1.5), ceil('1.5'), trunc(7), sqrt(4), mod(7, 4)"),
+        "Real(-2.0)|Real(2.0)|7|Real(2.0)|Real(3.0)"
+    );
+    assert_eq!(replicas.ok("SELECT coalesce(floor('1x'), ceiling(NULL), sqrt(-1), mod(1, 0))"), "Null");
+}

@@ -13,10 +13,11 @@ fn an_endless_read_stops_at_the_same_row_whatever_is_cached() {
         replicas.call(|transaction| {
             let (mut select, mut rows) =
                 (transaction.prepare(&format!("{ENDLESS} SELECT i FROM n LIMIT ?")).unwrap(), 0);
-            select.execute([17]).unwrap();
             transaction.limit_steps(5000);
             let stopped = select.for_each([-1], |row| row.get(0).map(|last| rows = last)).unwrap_err();
             assert_eq!(stopped.sqlite_error_code(), Some(rusqlite::ErrorCode::OperationInterrupted));
+            transaction.limit_steps(5000);
+            select.execute([17]).unwrap();
             rows
         })
     });

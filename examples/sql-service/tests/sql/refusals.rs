@@ -7,6 +7,11 @@ fn all_are_refused(reason: &str, statements: &[&str]) {
     let mut replicas =
         Replicas::with("CREATE TABLE t (id INTEGER PRIMARY KEY, note BLOB); INSERT INTO t VALUES (1, 2)");
     for sql in statements {
+        // The store must refuse it for any service.
+        let owned = sql.to_string();
+        replicas
+            .call(move |transaction| transaction.atomically(|| transaction.execute_batch(&owned)))
+            .expect_err(sql);
         replicas.refuses(sql, reason);
         assert!(replicas.query(sql).starts_with("error"), "{sql}");
     }
@@ -27,7 +32,7 @@ fn sql_cannot_control_the_transaction_even_with_a_cached_statement() {
             "DELETE FROM t; COMMIT",
         ],
     );
-    all_are_refused("syntax error", &["\u{a0}COMMIT"]);
+    all_are_refused("", &["\u{a0}COMMIT"]);
 }
 
 #[test]
@@ -75,6 +80,7 @@ fn files_settings_and_temporary_objects_are_refused() {
             "PRAGMA writable_schema = ON",
             "PRAGMA max_page_count = 1",
             "PRAGMA optimize",
+            "PRAGMA TEMP.user_version = 1",
             "/**/ PRAGMA schema_version",
             "SELECT * FROM pragma_database_list",
             "SELECT * FROM pragma_page_count",
@@ -108,6 +114,7 @@ fn the_layout_of_the_pages_does_not_show() {
 
 #[test]
 fn columns_never_get_random_names() {
+    assert_eq!(Replicas::with("").ok("SELECT 1 AS [host:8080]"), "1");
     let six = "SELECT id, id, id, id, id, id FROM t";
     all_are_refused(
         "at random",

@@ -78,7 +78,9 @@ impl Replicas {
         let (steady, restarting, batching) = (Replica::new(), Some(Replica::new()), Replica::new());
         let mut replicas =
             Replicas { index: 0, steady, restarting, batch: None, batched_calls: Vec::new(), batching };
-        replicas.ok(schema);
+        if !schema.is_empty() {
+            replicas.ok(schema);
+        }
         replicas
     }
 

@@ -36,6 +36,11 @@ fn a_rollback_undoes_its_whole_request_and_no_other() {
 }
 
 #[test]
+fn a_statement_that_a_comment_has_swallowed_is_an_error() {
+    Replicas::with(TABLE).refuses("-- all rows\rDELETE FROM t", "no statement");
+}
+
+#[test]
 fn an_undone_table_is_forgotten() {
     let mut replicas = Replicas::with(TABLE);
     for conflict in ["ABORT", "ROLLBACK"] {
@@ -69,4 +74,27 @@ fn a_service_may_read_but_not_write_while_it_visits_rows() {
         });
         assert_eq!(result.is_ok(), is_allowed);
     }
+}
+
+#[test]
+fn statements_after_begin_take_effect_only_with_their_commit() {
+    let mut replicas = Replicas::with(TABLE);
+    for end in ["ROLLBACK", "SELECT 1", "SELECT missing; COMMIT", "COMMIT SELECT 1"] {
+        assert!(
+            replicas.request(&["BEGIN", "DELETE FROM t", end], false).last().unwrap().starts_with("error")
+        );
+        assert_eq!(replicas.query("SELECT * FROM t"), "1");
+    }
+    assert_eq!(replicas.ok("-- empties t\nbegin transaction; DELETE FROM t; COMMIT;"), "1 rows, id 0");
+}
+
+#[test]
+fn a_parent_table_is_rebuilt_without_losing_its_children() {
+    let mut replicas = Replicas::with(TABLE);
+    replicas.ok("CREATE TABLE child (id REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1)");
+    let copy = "CREATE TABLE new (id INTEGER PRIMARY KEY, b); INSERT INTO new SELECT id, 2 FROM t";
+    replicas
+        .request(&["PRAGMA foreign_keys=OFF", copy, "DROP TABLE t", "ALTER TABLE new RENAME TO t"], false);
+    assert_eq!(replicas.query("SELECT * FROM child JOIN t USING (id)"), "1|2");
+    replicas.refuses("INSERT INTO child VALUES (5)", "FOREIGN KEY");
 }

@@ -44,6 +44,29 @@ pub(super) fn install(raw: &Connection, shared: &Arc<Shared>) -> Result<()> {
     add("random", 0, varying, Box::new(|shared, _| random(shared)))?;
     add("randomblob", 1, varying, Box::new(random_blob))?;
     add("zeroblob", 1, pure, Box::new(|shared, context| Ok(zeros(shared, context, 0)?.into())))?;
+    // The bundled SQLite has no mathematical functions. These are exact on each system. `varying` keeps them out of indexes and
+    // generated columns, so that a plain connection can check the file.
+    for (name, round) in [
+        ("floor", f64::floor as fn(f64) -> f64),
+        ("ceil", f64::ceil),
+        ("ceiling", f64::ceil),
+        ("trunc", f64::trunc),
+    ] {
+        add(
+            name,
+            1,
+            varying,
+            Box::new(move |_, context| {
+                Ok(match numeric(context.get_raw(0))? {
+                    Value::Real(number) => round(number).into(),
+                    other => other,
+                })
+            }),
+        )?;
+    }
+    add("sqrt", 1, varying, Box::new(|_, context| Ok(real(context, 0)?.sqrt().into())))?;
+    add("mod", 2, varying, Box::new(|_, context| Ok((real(context, 0)? % real(context, 1)?).into())))?;
+    add("pi", 0, varying, Box::new(|_, _| Ok(std::f64::consts::PI.into())))?;
     for (name, format) in [("current_date", "%F"), ("current_time", "%T"), ("current_timestamp", "%F %T")] {
         add(name, 0, varying, Box::new(move |shared, _| now(shared, format)))?;
     }
@@ -64,6 +87,24 @@ fn original(sql: &str, arguments: &[ValueRef<'_>]) -> Result<Value> {
         };
         plain.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
         plain.prepare_cached(sql)?.query_row(params_from_iter(arguments), |row| row.get(0))
+    })
+}
+
+/// A number, or `NULL` if the value does not look like one.
+fn numeric(value: ValueRef<'_>) -> Result<Value> {
+    match value {
+        ValueRef::Integer(number) => Ok(number.into()),
+        ValueRef::Real(number) => Ok(number.into()),
+        other => original("SELECT iif(CAST(?1 AS NUMERIC) = ?1, ?1 + 0, NULL)", &[other]),
+    }
+}
+
+fn real(context: &Context<'_>, index: usize) -> Result<f64> {
+    Ok(match numeric(context.get_raw(index))? {
+        Value::Integer(number) => number as f64,
+        Value::Real(number) => number,
+        // SQLite turns this result into `NULL`.
+        _ => f64::NAN,
     })
 }
 

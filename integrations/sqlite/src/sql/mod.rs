@@ -32,6 +32,7 @@ use std::fmt;
 use rusqlite::{Params, Result, Row};
 pub(crate) use session::Session;
 pub use statement::Statement;
+pub use tokens::split_statements;
 
 const MAX_VALUE_BYTES: i32 = 16 << 20;
 const CACHED_STATEMENTS: usize = 64;
@@ -57,6 +58,8 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | temporary objects, `CREATE VIRTUAL TABLE` (FTS, R-tree), `ATTACH`, `VACUUM`, `dbstat`, `lovebird_notes` | refused |
 /// | `sqlite_schema.rootpage` | is `NULL` |
 /// | `EXPLAIN QUERY PLAN`, `sqlite_version()` | only in queries |
+/// | `floor`, `ceil`, `ceiling`, `trunc`, `sqrt`, `mod`, `pi` | work, but not in indexes or generated columns |
+/// | `pow`, `ln`, `sin` and the other mathematical functions | missing: their last digits depend on the system |
 /// | a value or a row | has at most 16 MiB |
 ///
 /// Plans never depend on parameters, so `LIKE ?` uses no index.
@@ -80,7 +83,7 @@ impl Connection {
 
     /// Runs statements that are separated by semicolons, up to the first error.
     pub fn execute_batch(&self, sql: &str) -> Result<()> {
-        tokens::statements(sql).try_for_each(|sql| self.execute(sql, []).map(drop))
+        split_statements(sql).try_for_each(|sql| self.execute(sql, []).map(drop))
     }
 
     /// See [`Statement::query_row`].

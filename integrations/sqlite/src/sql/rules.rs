@@ -23,7 +23,7 @@ const FUNCTIONS: &str = "-> ->> abs avg changes char coalesce concat concat_ws c
     current_timestamp dense_rank first_value format glob group_concat hex if ifnull iif instr lag last_insert_rowid last_value lead \
     length like likelihood likely lower ltrim max min nth_value ntile nullif octet_length percent_rank printf quote random randomblob \
     rank replace round row_number rtrim sign soundex string_agg substr substring sum total total_changes trim typeof unhex unicode \
-    unistr unistr_quote unlikely upper zeroblob";
+    unistr unistr_quote unlikely upper zeroblob ceil ceiling floor mod pi sqrt trunc";
 
 /// SQLite calls these in its own code for `ALTER TABLE`, and hides them from other SQL.
 const ALTER_FUNCTIONS: &[&str] =
@@ -65,7 +65,9 @@ pub(super) fn classify(sql: &str, is_writer: bool) -> Result<Kind> {
         }
         Kind::QueryPlan
     } else if first.is_any(&["BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"]) {
-        return Err(refusal("SQL cannot control transactions: send the statements in one request"));
+        return Err(refusal(
+            "SQL cannot control transactions: each command and each query runs in one already",
+        ));
     } else if first.is_any(&["ATTACH", "DETACH", "VACUUM"]) {
         return Err(refusal(
             "ATTACH, DETACH and VACUUM are not allowed: they work on the files of one replica",
@@ -156,6 +158,12 @@ pub(super) fn authorize(context: &AuthContext<'_>, kind: Kind, is_writer: bool) 
         Function { function_name } if !allows_function(function_name, kind, is_writer) => {
             format!("{function_name}() is not allowed: it could differ between replicas")
         }
+        Pragma { pragma_name, .. }
+            if context.database_name == Some("temp")
+                && is_among(pragma_name, &["user_version", "application_id"]) =>
+        {
+            format!("PRAGMA temp.{pragma_name} is not allowed, because a restart loses it")
+        }
         Pragma { pragma_name, pragma_value } if !allows_pragma(pragma_name, pragma_value, kind) => {
             format!("this PRAGMA {pragma_name} is not allowed: it could differ between replicas")
         }
@@ -189,12 +197,17 @@ pub(super) fn authorize(context: &AuthContext<'_>, kind: Kind, is_writer: bool) 
     Err(refusal(reason))
 }
 
-/// SQLite renames equal columns of a subquery to `a:1` up to `a:4`, and then draws 32-bit numbers at random.
-pub(super) fn check_column_names(statement: &rusqlite::Statement<'_>) -> Result<()> {
+/// SQLite renames equal columns of a subquery to `a:1` up to `a:4`, and then draws 32-bit numbers at random. A name in `sql` is not drawn.
+pub(super) fn check_column_names(statement: &rusqlite::Statement<'_>, sql: &str) -> Result<()> {
     let number = |name: &str| name.rsplit_once(':')?.1.parse::<u32>().ok();
     let has_fifth = statement.column_names().any(|name| number(name) == Some(4));
     // `SELECT *` can leave the fifth column out, after a join with `USING`. Small numbers stay usable, as in `"12:30"`.
-    match statement.column_names().filter_map(number).any(|number| number > if has_fifth { 4 } else { 999 }) {
+    match statement
+        .column_names()
+        .filter(|name| name.contains(':') && !sql.contains(name))
+        .filter_map(number)
+        .any(|number| number > if has_fifth { 4 } else { 999 })
+    {
         true => Err(refusal(
             "SQLite names columns like `name:12345` at random if six have the same name: rename them with AS",
         )),

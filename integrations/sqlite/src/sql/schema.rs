@@ -103,7 +103,7 @@ pub(super) fn check(raw: &Connection) -> Result<()> {
     )?;
     for name in select.query_map([], |row| row.get::<_, String>(0))? {
         match raw.prepare(&format!("SELECT * FROM {}", quoted(&name?))) {
-            Ok(statement) => check_column_names(&statement)?,
+            Ok(statement) => check_column_names(&statement, "")?,
             Err(error) if kind_of(&error).is_some() => return Err(error),
             // A view may name a table that does not exist yet.
             Err(_) => {}

@@ -24,7 +24,7 @@ pub struct Statement<'a> {
 impl<'a> Statement<'a> {
     pub(super) fn new(session: &'a Session, sql: &str) -> Result<Self> {
         session.admit()?;
-        let mut statements = tokens::statements(sql);
+        let mut statements = tokens::split_statements(sql);
         let sql = statements.next().ok_or(Error::Empty)?;
         if statements.next().is_some() {
             return Err(Error::MultipleStatement);
@@ -34,7 +34,7 @@ impl<'a> Statement<'a> {
         let mut statement =
             Statement { session, sql: sql.to_owned(), kind, compiled: None, generation, stored_dates: 0 };
         let compiled = session.during(Activity::Compiling(kind), || {
-            rules::check_column_names(statement.compiled.insert(session.raw.prepare_cached(sql)?))?;
+            rules::check_column_names(statement.compiled.insert(session.raw.prepare_cached(sql)?), sql)?;
             session.schema.borrow_mut().stored_dates(&session.raw, sql, kind)
         });
         statement.stored_dates = compiled.map_err(|error| session.judge(error))?;

@@ -81,8 +81,8 @@ pub(super) fn tokens(sql: &str) -> impl Iterator<Item = Token<'_>> {
     })
 }
 
-/// Each statement, from its first token to its last, without the semicolon.
-pub(super) fn statements(sql: &str) -> impl Iterator<Item = &str> {
+/// Splits SQL into its statements, without the semicolons, spaces and comments between them. A trigger stays whole.
+pub fn split_statements(sql: &str) -> impl Iterator<Item = &str> {
     let mut tokens = tokens(sql);
     std::iter::from_fn(move || {
         let first = tokens.find(|token| !token.is(";"))?;

@@ -10,7 +10,7 @@ use crate::failure::to_io;
 use crate::lock;
 use crate::sql::{Connection, Session};
 
-const IDLE_READERS: usize = 8;
+const IDLE_READERS: usize = 4;
 
 /// What a service writes through. See [`Connection`] for its SQL.
 pub struct Transaction {

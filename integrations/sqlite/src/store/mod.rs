@@ -31,6 +31,7 @@ const PAGE_BYTES: u32 = 4096;
 /// - **Versions.** Plans, messages and counts of steps depend on SQLite's version. Build all nodes from the same `Cargo.lock`.
 /// - **Images** are ordinary database files, with the extra table `lovebird_notes`. An export needs room for a copy of the database.
 /// - **Memory.** The writer caches 4 MiB of pages, and each reader 512 KiB. Large sorts use files in `SQLITE_TMPDIR` or `TMPDIR`.
+/// - **Open files.** A store has 9, and 2 more for each further view at the same time. With many groups, allow 25 for each in `ulimit -n`.
 /// - **Disk.** The file reuses free pages, but never shrinks. Its write-ahead log grows while a view is open. If overlapping views drive
 ///   that log beyond 256 MiB, the writer waits up to two seconds for them.
 /// - **Damage.** SQLite has no checksums. The store notices a broken structure, but not a changed byte within a value.
