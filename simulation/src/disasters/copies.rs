@@ -32,7 +32,7 @@ pub(super) struct Copies {
     entries: Vec<(GroupId, EntryId, Place)>,
     /// Each snapshot, with the raft index of its last entry.
     snapshots: Vec<(GroupId, u64, Place)>,
-    /// The end of each log, from its last frame on. After a power loss, damage there looks like a torn write.
+    /// The end of each log, from the frames of its last sync on. After a power loss, damage there looks like a torn write.
     tails: Vec<Place>,
 }
 
@@ -55,7 +55,8 @@ impl Copies {
             for frame in &segment.frames {
                 let place = |end| Place { file: segment.path.clone(), bytes: frame.offset..end };
                 for operation in frame.operations().flatten() {
-                    tail = Some(place(u64::MAX));
+                    let unproven = frame.offset.saturating_sub(frame.stream - frame.durable);
+                    tail = Some(Place { file: segment.path.clone(), bytes: unproven..u64::MAX });
                     match operation.change {
                         Change::Append(views) | Change::Forward(views) => {
                             entries.extend(views.iter().map(|view| {
