@@ -4,7 +4,7 @@
 //!
 //! | folder | content |
 //! |---|---|
-//! | [`service`] | the traits that users implement: state machines in both models |
+//! | [`service`] | the traits that users implement: state machines in both models, in memory or on disk |
 //! | [`mod@format`] | the data in the log, on the network and on disk: identities, records, entries, versions, the directory of the groups |
 //! | [`session`] | exactly-once commands: the rules and the table of sessions |
 //! | [`ports`] | interfaces to runtime, log, snapshots, metadata and network. A simulator replaces their implementations |

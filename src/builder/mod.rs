@@ -346,7 +346,7 @@ impl<S: Service> NodeBuilder<S> {
         result.unwrap_or_else(|_| Err(StartError::Internal("the start panicked".to_owned())))
     }
 
-    async fn start_here(self) -> Result<Node<S>, StartError> {
+    async fn start_here(self, is_repair_requested: bool) -> Result<Node<S>, StartError> {
         let Settings {
             listen, mut options, rules, data_dir, clock_jump_max, log_bytes, expects_keys, ..
         } = self.settings.clone();
@@ -369,6 +369,9 @@ impl<S: Service> NodeBuilder<S> {
         };
         let node = Node::open_with_extras((self.make)(), parts, options, hosting, extras).await?;
         node.replay_with(move || (self.make)());
+        if is_repair_requested {
+            node.access().note_repair_request();
+        }
         feeds.start(&node.access());
         let endpoint = rules.map_or_else(|| node.endpoint(), |rules| node.endpoint_with(rules));
         let (served, measured) = (node.clone(), node.clone());

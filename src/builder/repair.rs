@@ -34,7 +34,7 @@ impl<S: Service> NodeBuilder<S> {
         let is_requested = runtime::blocking(move || is_requested(&RealDisk, &asked)).await;
         self.settings.repairs |= is_requested;
         let node = loop {
-            match self.clone().start_here().await {
+            match self.clone().start_here(is_requested).await {
                 Err(error) if self.settings.repairs && self.settings.mended.is_none() => {
                     self.settings.mend(error, S::MODEL).await?
                 }

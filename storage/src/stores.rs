@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `NUMBER-RANDOM/` | a whole store. The one with the highest number counts |
 //! | `NUMBER-RANDOM.partial/` | a store that is being created or imported |
+//! | `format-NAME`, in a store | an empty file that names the kind of database |
 //! | `unchecked`, `rescued` or `unusable`, in a store | an empty file for a [`Doubt`] |
 //!
 //! No name is used twice. So a replaced database that is still open cannot touch the files of its successor.
@@ -22,6 +23,7 @@ use crate::disk::{Disk, ScratchFolder, list_own, read_exact_at};
 use crate::snapshot::inspect::{Depth, open_file};
 
 const PARTIAL: &str = "partial";
+const FORMAT_PREFIX: &str = "format-";
 const MARKS: [(Doubt, &str); 3] =
     [(Doubt::Unusable, "unusable"), (Doubt::Rescued, "rescued"), (Doubt::Unchecked, "unchecked")];
 
@@ -133,8 +135,14 @@ impl StoreFolders for GroupStore {
         self.disk.create_dir(&folder).map(|()| folder)
     }
 
-    fn publish(&self, unfinished: &Path) -> io::Result<PathBuf> {
+    fn format(&self, folder: &Path) -> io::Result<Option<String>> {
+        let names = if self.disk.exists(folder)? { self.disk.list(folder)? } else { Vec::new() };
+        Ok(names.iter().find_map(|name| name.strip_prefix(FORMAT_PREFIX)).map(str::to_owned))
+    }
+
+    fn publish(&self, unfinished: &Path, format: &str) -> io::Result<PathBuf> {
         let folder = unfinished.with_extension("");
+        self.disk.create(&unfinished.join(format!("{FORMAT_PREFIX}{format}")))?;
         self.disk.sync_dir(unfinished)?;
         self.disk.relocate(unfinished, &folder).map(|()| folder)
     }

@@ -22,7 +22,7 @@ mod old_copies;
 mod founding;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -85,6 +85,8 @@ pub(crate) struct Formation {
     takes_part: watch::Sender<bool>,
     /// The last entries that leaders have reported as durable.
     leaders: Leaders,
+    /// Whether an operator has asked for a repair of this directory.
+    pub(crate) is_repair_requested: AtomicBool,
     /// Guards the empty log. A request that may write the first entry holds the read lock. While a claim holds the write lock, the log
     /// stays empty.
     entering: Arc<RwLock<()>>,
@@ -114,6 +116,7 @@ impl Formation {
             listen_time,
             takes_part: watch::Sender::new(planted::is(Bug::ForgetLease)),
             leaders,
+            is_repair_requested: AtomicBool::new(false),
             entering,
         }
     }

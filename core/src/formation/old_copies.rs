@@ -23,6 +23,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -153,7 +154,10 @@ impl Formation {
         }
         if let Some(Acknowledged { last, .. }) = self.missing(consensus, answer.held).await {
             // A different process may have reported this entry in this node's name. So do not mark the directory permanently as an older
-            // copy.
+            // copy, unless an operator has given it up. A repair needs the mark.
+            if self.is_repair_requested.load(Ordering::Relaxed) {
+                return Err(self.old_copy(lacks(last)).await);
+            }
             return Err(StartError::OldCopy { node: self.identity.id.node, reason: lacks(last) });
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The node as `lovebird-feeds` sees it.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -96,6 +97,11 @@ impl NodeAccess {
             Some(node) => node.life.tasks.add(task),
             None => task.abort(),
         }
+    }
+
+    /// Says that an operator has asked for a repair. Call this before [`Node::join`](super::Node::join).
+    pub fn note_repair_request(&self) {
+        self.handler.instance.formation.is_repair_requested.store(true, Ordering::Relaxed);
     }
 
     /// The node's id.

@@ -13,7 +13,7 @@ pub enum Doubt {
     Unchecked,
     /// A rescue may have cut the log short. The next start checks the store, and accepts that it has more records.
     Rescued,
-    /// The last start has refused the store.
+    /// A replica has read damage, or has refused the store. A rescue does not use it, but the next start checks it again.
     Unusable,
 }
 
@@ -28,8 +28,11 @@ pub trait StoreFolders: Send + Sync + 'static {
     /// Creates an empty, unfinished folder.
     fn begin(&self) -> io::Result<PathBuf>;
 
+    /// The format with which a folder was published. `None` if the folder does not say, or is gone.
+    fn format(&self, folder: &Path) -> io::Result<Option<String>>;
+
     /// Makes an unfinished folder the current one, atomically and durably. Returns its new path.
-    fn publish(&self, unfinished: &Path) -> io::Result<PathBuf>;
+    fn publish(&self, unfinished: &Path, format: &str) -> io::Result<PathBuf>;
 
     /// Removes all folders but the current one. Those in doubt move aside instead.
     fn tidy(&self) -> io::Result<()>;

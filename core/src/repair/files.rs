@@ -78,7 +78,9 @@ impl ClosedReplica<'_> {
             if Instant::now() >= deadline {
                 let group = self.provenance.group;
                 let text = match mend {
-                    Mend::Store => format!("Group {group} needs a copy of it, but {reason}. {WAYS_OUT}"),
+                    Mend::Store => format!(
+                        "Group {group} needs a copy of it, but {reason}. {WAYS_OUT}. If no directory has a sound store, restore a backup"
+                    ),
                     _ => format!(
                         "a snapshot or an entry of group {group} is damaged or missing, and {reason}. {WAYS_OUT}"
                     ),

@@ -1,5 +1,7 @@
 //! A node with an older copy of its data directory has forgotten votes and entries, so the cluster must refuse it.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -8,9 +10,11 @@ use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
 use lovebird_core::ports::log_store::Vote;
+use lovebird_core::ports::metadata_store::MetadataStore;
 use lovebird_core::ports::metadata_store::Run;
 use lovebird_core::ports::transport::{AppendRequest, Hello, Route, VoteRequest};
 use lovebird_storage::MemoryDisk;
+use lovebird_storage::MetadataFile;
 use lovebird_storage::disk::Space;
 
 use lovebird_tests::fake_node::empty_append;
@@ -99,6 +103,14 @@ async fn copy_of_the_leaders_running_directory_is_refused_by_the_next_leader() {
     increment(&cluster, &[next], 1).await;
     cluster.put_disk(leader, copy);
     assert_refused(cluster.start_again(leader, IfEmpty::Form).await, "which it held");
+
+    // `repair --data` moves only a marked directory aside.
+    let metadata = MetadataFile::new(Arc::new(cluster.disk(leader).clone()), Path::new("metadata"));
+    assert!(!metadata.load().unwrap().is_old_copy);
+    let node = cluster.open(leader, IfEmpty::Form).await.unwrap();
+    node.access().note_repair_request();
+    assert_refused(node.join().await, "which it held");
+    assert!(metadata.load().unwrap().is_old_copy);
 }
 
 /// A node on an older copy of its disk may ask for votes before any other node has refused it. So the voters must refuse this node, too.

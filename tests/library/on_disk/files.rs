@@ -7,7 +7,7 @@ use std::sync::Arc;
 use lovebird::{Model, OnceKey, Options, Read, Stopped, operate, remove_data};
 use lovebird_core::format::identity::ClusterId;
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_storage::rescue::{Import, Join, import, rescue};
+use lovebird_storage::rescue::{Import, Join, import, rescue, survey};
 use lovebird_storage::{ReadOnlyDisk, RealDisk};
 use lovebird_tests::harness::ports::free_address;
 use lovebird_tests::in_memory::{ALL, Cluster, steady, stop_reason};
@@ -95,6 +95,7 @@ async fn a_store_that_is_too_old_foreign_missing_or_damaged_heals_from_a_peer() 
         matches!(stop_reason(cluster.node(3)).await, Stopped::Storage(text) if text.starts_with("the store is damaged"))
     );
     cluster.kill(3).await;
+    assert!(!survey(&ReadOnlyDisk, &cluster.data_dir(3)).unwrap().is_usable());
     cluster.restart(3).await;
     assert_eq!(sales(&cluster.node(3).client()).await, Vec::from_iter(0..20));
     cluster.kill_all().await;
@@ -211,4 +212,27 @@ async fn after_a_rescue_a_store_keeps_the_records_that_its_log_has_lost() {
         assert_eq!(cluster.node(1).status().applied, sold - 7);
         cluster.kill(1).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_of_another_kind_is_left_alone_and_a_deleted_one_gets_no_checkpoint() {
+    let mut cluster = started(1).await;
+    sell(&cluster.node(1).client(), 0..5).await;
+    cluster.kill(1).await;
+    let [own, other] = ["format-sqlite", "format-redb"].map(|name| store(&cluster, 1).join(name));
+    fs::rename(&own, &other).unwrap();
+    let refusal = cluster.start_again(1, IfEmpty::Form).await.unwrap_err().to_string();
+    assert!(refusal.contains("its state in redb, but this one uses sqlite"), "{refusal}");
+    fs::rename(&other, &own).unwrap();
+
+    cluster.restart(1).await;
+    sell(&cluster.node(1).client(), 5..10).await;
+    fs::remove_dir_all(store(&cluster, 1)).unwrap();
+    let operator = operate([cluster.address(1)]);
+    operator.take_snapshot().await.unwrap_err();
+    assert_eq!(operator.export().await.unwrap().next().await.unwrap().unwrap().index, 10);
+    cluster.kill(1).await;
+    cluster.restart(1).await;
+    assert_eq!(sales(&cluster.node(1).client()).await, Vec::from_iter(0..10));
+    cluster.kill_all().await;
 }

@@ -19,6 +19,9 @@ use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::render;
 
+const STORES_NOTICE: &str = "\nOnly your program can read the stores. So first run `lovebird repair --data` on each directory, and start and stop \
+                             its node: a rescue then avoids the damaged stores. Keep all directories until the rescued node serves.\n";
+
 /// Surveys all directories, and shows which data would be lost. After a confirmation, restores the cluster: from the best directory
 /// if that has everything, and otherwise from all of them.
 pub(super) fn run(
@@ -166,8 +169,10 @@ impl Assessment<'_> {
             format!("{}{}\n", text_of(survey), groups(at).map(|groups| groups.text()).unwrap_or_default())
         };
         let lines: String = self.surveys.iter().enumerate().map(describe).collect();
+        let stores =
+            if self.surveys.len() > 1 && self.chosen.join("stores").exists() { STORES_NOTICE } else { "" };
         let mut answer = Answer {
-            text: format!("{lines}\nVerdict: {}.", self.verdict),
+            text: format!("{lines}{stores}\nVerdict: {}.", self.verdict),
             json: json!({
                 "directories": self.surveys.iter().map(json_of).collect::<Vec<_>>(),
                 "verdict": self.verdict,

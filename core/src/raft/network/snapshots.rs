@@ -1,5 +1,6 @@
 //! Sends a snapshot file to a follower.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::{CONGESTED_BYTES_PER_SECOND, Connection};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError,
+    SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, refusal,
 };
 use crate::raft::machine::SnapshotHandle;
 use crate::raft::snapshots::images::Image;
@@ -37,6 +38,9 @@ const CHUNKS_AHEAD: usize = 4;
 /// The receiver reports five times a second while it restores a snapshot. After this many reports, the transfer gives up its turn. So a
 /// service that is stuck cannot stop the transfers of other groups.
 const RESTORE_REPORTS_MAX: u32 = 10;
+
+/// After a peer has refused an image, the next attempt waits this many times as long as a stream may stall.
+const REFUSAL_STALLS: u32 = 5;
 
 impl Connection {
     /// Reads the chunk of a snapshot file that begins at `offset`.
@@ -88,6 +92,24 @@ impl Connection {
         Err(RPCError::Network(NetworkError::new(&error)))
     }
 
+    /// A peer usually refuses an image for lack of room. A new image would help only if this one is damaged.
+    async fn pause_after_refusal(&self, image: SnapshotHandle, error: &TransportError) {
+        let (node, mib) = (self.target.node, (image.id().length + image.content_bytes()).div_ceil(1 << 20));
+        let text = format!(
+            "node {node} refuses the copy of a store, for which it needs about {mib} MiB of room: {}",
+            refusal::text(&error.to_string())
+        );
+        self.machine.replica.telemetry().raise_alarm(
+            &format!("image for {node}"),
+            text,
+            self.stall * REFUSAL_STALLS * 2,
+        );
+        if runtime::blocking(move || io::copy(&mut image.open()?, &mut io::sink())).await.is_err() {
+            self.machine.images.forget();
+        }
+        runtime::sleep(self.stall * REFUSAL_STALLS).await;
+    }
+
     /// Checks the peer's vote at the end of a snapshot transfer, and converts it for openraft.
     fn to_snapshot_response(
         &self,
@@ -113,7 +135,7 @@ impl Connection {
         let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
         let file = self.machine.reopen(file.id()).await.map_err(|error| NetworkError::new(&error))?;
-        let (file, _kept) = self.image_of(file).await?;
+        let (file, kept) = self.image_of(file).await?;
         let offer = SnapshotOffer { vote: from_raft_vote(&vote), id: file.id() };
         let (chunks, outgoing) = mpsc::channel::<SnapshotChunk>(CHUNKS_AHEAD);
         let outgoing = ReceiverStream::new(outgoing);
@@ -143,10 +165,11 @@ impl Connection {
                 Ok(Some(Err(error))) => {
                     if chunks.is_none() {
                         // The peer has received the whole file, but cannot use it.
-                        if matches!(error, TransportError::Refused(_)) {
-                            self.machine.images.forget();
-                        }
                         self.machine.replace_damaged_snapshot().await;
+                    }
+                    if kept.is_some() && matches!(error, TransportError::Refused(_)) {
+                        drop(turn);
+                        self.pause_after_refusal(file, &error).await;
                     }
                     return Err(self.error(error));
                 }

@@ -86,10 +86,14 @@ impl LiveStore {
 
     /// Makes the next start check the whole store. If an image replaces the store, it moves aside.
     pub(crate) fn doubt(&self) {
+        self.mark(Doubt::Unchecked);
+    }
+
+    fn mark(&self, doubt: Doubt) {
         let folders = &self.setting().folders;
-        if let Err(error) = self.change(|| {
-            folders.current()?.map_or(Ok(()), |folder| folders.set_doubt(&folder, Doubt::Unchecked))
-        }) {
+        if let Err(error) =
+            self.change(|| folders.current()?.map_or(Ok(()), |folder| folders.set_doubt(&folder, doubt)))
+        {
             tracing::debug!(%error, "cannot mark a store for a check");
         }
     }
@@ -100,10 +104,8 @@ impl LiveStore {
             return;
         }
         let text = if error.kind() == io::ErrorKind::InvalidData {
-            self.doubt();
-            format!(
-                "the store is damaged: {error}. Start the node again: it then copies the store from another node"
-            )
+            self.mark(Doubt::Unusable);
+            format!("the store is damaged, so the next start replaces it: {error}")
         } else {
             self.has_disk_failed.store(true, Ordering::SeqCst);
             format!("the store has failed: {error}")
@@ -158,8 +160,22 @@ impl LiveStore {
             if !planted::is(Bug::PurgeBeyondSyncedStore) {
                 live.sync()?;
             }
+            live.check_folder()?;
             checkpoint.write(out).map(|()| 0)
         })
+    }
+
+    /// A database goes on with files that somebody has deleted. The log must then not be purged.
+    fn check_folder(&self) -> io::Result<()> {
+        let folder = &self.opened()?.folder;
+        if self.setting().folders.format(folder)?.is_some() || *folder != self.opened()?.folder {
+            return Ok(());
+        }
+        let text = format!(
+            "the store {} was deleted. If no other node has a copy, run `lovebird export`. Then restart this node",
+            folder.display()
+        );
+        Err(io::Error::new(io::ErrorKind::NotFound, text))
     }
 
     /// Reads a checkpoint, and refuses that of another kind of service.
@@ -169,11 +185,15 @@ impl LiveStore {
             Some(checkpoint) => checkpoint.format,
             None => "memory".to_owned(),
         };
+        Err(self.other_format(&found))
+    }
+
+    pub(super) fn other_format(&self, found: &str) -> io::Error {
         let text = format!(
             "the data belongs to a service with its state in {found}, but this one uses {}: start the right program",
             self.service.format
         );
-        Err(io::Error::new(io::ErrorKind::Unsupported, text))
+        io::Error::new(io::ErrorKind::Unsupported, text)
     }
 
     /// Replaces the store by an image, or by an empty one that `fill` prepares. Queries use the old store meanwhile.
@@ -194,7 +214,12 @@ impl LiveStore {
             fill(&new)?;
             new.sync()?;
             drop(new);
-            let opened = Opened::new(&self.service, folders.clone(), folders.publish(&unfinished)?, None)?;
+            let opened = Opened::new(
+                &self.service,
+                folders.clone(),
+                folders.publish(&unfinished, self.service.format)?,
+                None,
+            )?;
             let head = Head::read(&*opened.store.view()?)?;
             let old = lock(&self.current).replace((Arc::new(opened), head));
             drop(old);
@@ -261,7 +286,10 @@ impl View {
             Ok(Err(Failure::Undecodable(error))) => error.to_string(),
             Ok(Err(Failure::Service(text))) => text,
             Ok(Err(Failure::Store(error))) => {
-                self.live.fail(&error);
+                // A large sort may need more room than there is.
+                if !matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::OutOfMemory) {
+                    self.live.fail(&error);
+                }
                 error.to_string()
             }
             Err(panic) => {

@@ -29,9 +29,16 @@ impl LiveStore {
             // The replica will import it.
             (_, Some(Checkpoint { has_image: true, .. })) => return Ok(Ok(())),
             (None, None) if log.state().purged.is_none() => return self.begin_anew().map(Ok),
-            (None, _) => return Ok(Err("the store is missing".to_owned())),
+            (None, _) => return Ok(Err("the store is missing from the folder `stores`".to_owned())),
             (Some(folder), _) => folder,
         };
+        // Without a checkpoint, only the folder can tell that this is the wrong program.
+        let format = folders.format(&folder)?;
+        if let Some(found) =
+            format.as_ref().filter(|found| checkpoint.is_none() && *found != self.service.format)
+        {
+            return Err(self.other_format(found));
+        }
         let synced = checkpoint.map(|checkpoint| checkpoint.head).unwrap_or_default();
         self.change(|| {
             let (doubt, problem) = match without_panic(|| self.open_checked(folder.clone(), covered, synced))
@@ -88,6 +95,9 @@ impl LiveStore {
         synced: Head,
     ) -> io::Result<Option<(Opened, Head)>> {
         let Setting { folders, log, .. } = self.setting();
+        if folders.format(&folder)?.as_deref() != Some(self.service.format) {
+            return Err(damaged(format!("it lacks the empty file `format-{}`", self.service.format)));
+        }
         let doubt = folders.doubt(&folder)?;
         let mut opened = Opened::new(&self.service, folders.clone(), folder, None)?;
         if doubt != Doubt::None {

@@ -31,7 +31,7 @@ pub trait Store: Sized + Send + Sync + 'static {
     /// What a service reads through.
     type View: Send + 'static;
 
-    /// Names the format of the files and of the images, for good.
+    /// Names the format of the files and of the images, for good. It must be fit for a file name.
     const FORMAT: &'static str;
 
     /// Whether the store ignores its folder. Such a store works only on a simulated disk.
