@@ -22,8 +22,9 @@ use crate::lock;
 /// Pause between two looks at the nodes.
 pub(super) const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time limit for a recovery. It allows for several starts that wait for the other nodes in vain.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time limit for a recovery. It allows for several starts that wait for the other nodes in vain. It also allows for a
+/// transfer that a partition has stalled, which a repair gives up only after 90 s.
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// A node that repairs itself gets this long, before the operator follows its alarm.
 const AUTOMATIC_PATIENCE: Duration = Duration::from_secs(5);

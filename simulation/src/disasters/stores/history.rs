@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn lost_repeated_and_rolled_back_rows_are_found() {
-        history().check(&ROWS).unwrap();
+        assert!(history().check(&ROWS).is_ok());
         assert!(history().check(&ROWS[..3]).is_err());
         for effect in [Effect::Command(7), Effect::Timer(7), Effect::Migration(2), Effect::Command(8)] {
             assert!(history().check(&[&ROWS[..], &[(4, effect)]].concat()).is_err(), "{effect:?}");

@@ -18,12 +18,11 @@ use crate::cluster::OPERATOR;
 use crate::disasters::Broken;
 use crate::disasters::any_service::AnyService;
 use crate::disasters::machine::{Machine, State};
+use crate::disasters::operator::RECOVERY_TIMEOUT;
 use crate::disasters::world::{NODES, World};
 
 /// Pause between two looks at the nodes.
 const INTERVAL: Duration = Duration::from_millis(200);
-
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Unlike a node's report, this `sometimes!` mark outlasts a crash right after the repair.
 const REPLACED: &str = "a replica replaces its store at its start";
@@ -130,7 +129,9 @@ impl<'a> Supervisor<'a> {
         }
         if self.has_damaged_files {
             machine.kill(self.world);
-            repair::request(&machine.disk, &machine.path)?;
+            // This fails if an earlier repair has emptied the directory. The node then needs no request.
+            let result = repair::request(&machine.disk, &machine.path);
+            self.world.journal.record("repair commands", format!("node {}: {result:?}", machine.id));
         }
         machine.start(self.world);
         Ok(())
