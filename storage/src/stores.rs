@@ -172,6 +172,10 @@ impl StoreFolders for GroupStore {
         set_doubt(&*self.disk, folder, doubt)
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes(data_of(&self.dir))
+    }
+
     fn is_simulated(&self) -> bool {
         cfg!(madsim) || self.disk.is_simulated()
     }

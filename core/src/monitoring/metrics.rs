@@ -39,6 +39,7 @@ pub(crate) const REPLY_SECONDS: Metric =
     Metric("lovebird_reply_seconds", "Time from the arrival of a message of commands until its reply");
 pub(crate) const SNAPSHOT_SECONDS: Metric =
     Metric("lovebird_snapshot_seconds", "Time to capture, write and check a snapshot");
+pub(crate) const STORE_BYTES: Metric = Metric("lovebird_store_bytes", "Size of all states on disk");
 pub(crate) const SNAPSHOT_BYTES: Metric = Metric("lovebird_snapshot_bytes", "Size of the newest snapshot");
 pub(crate) const SNAPSHOT_FAILURES: Metric =
     Metric("lovebird_snapshot_failures_total", "Snapshots that could not be written");

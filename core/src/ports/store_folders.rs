@@ -43,6 +43,9 @@ pub trait StoreFolders: Send + Sync + 'static {
     /// Marks a folder, durably.
     fn set_doubt(&self, folder: &Path, doubt: Doubt) -> io::Result<()>;
 
+    /// The free space of the disk, if it tells.
+    fn free_bytes(&self) -> Option<u64>;
+
     /// Whether the folders are on a simulated disk. Only then are the following methods needed. Never waits.
     fn is_simulated(&self) -> bool;
 

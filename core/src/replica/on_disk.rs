@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::pace::Paced;
 use super::{JobSize, Replica};
 use crate::error::Stopped;
+use crate::monitoring::{Telemetry, metrics};
 use crate::ports::runtime::{self, Worker};
 use crate::ports::snapshot_store::{SnapshotFile, SnapshotMeta, encode_sessions};
 use crate::service::context::Context;
@@ -73,10 +74,11 @@ impl Replica {
 
     /// Syncs and measures the store after its commits, until that fails.
     pub(crate) async fn keep_syncing(self: Arc<Self>, store: Arc<LiveStore>) {
+        let size = StoreSize(self.telemetry());
         loop {
             let (measured, synced) = (store.clone(), store.clone());
             if let Ok(bytes) = runtime::blocking(move || measured.bytes()).await {
-                self.telemetry().store_bytes.store(bytes, Ordering::Relaxed);
+                size.set(bytes);
             }
             store.committed.notified().await;
             runtime::sleep(SYNC_DELAY).await;
@@ -147,6 +149,22 @@ impl Replica {
             drop(done.send(result.and_then(|()| out.flush()).map(|()| out)));
         });
         copied.await.map_err(io::Error::other)?
+    }
+}
+
+/// A group's part in the size of all stores of its node.
+struct StoreSize<'a>(&'a Telemetry);
+
+impl StoreSize<'_> {
+    fn set(&self, bytes: u64) {
+        let before = self.0.store_bytes.swap(bytes, Ordering::Relaxed);
+        self.0.labels.gauge(metrics::STORE_BYTES).increment(bytes as f64 - before as f64);
+    }
+}
+
+impl Drop for StoreSize<'_> {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 

@@ -119,6 +119,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns `WouldBlock` if the file is already locked.
     fn lock(&self, path: &Path) -> io::Result<DiskLock>;
 
+    /// The free space for the files of a directory. Unknown by default.
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
+
     /// Whether the operating system does not know these files, so that a database cannot open them.
     fn is_simulated(&self) -> bool {
         false

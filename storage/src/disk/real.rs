@@ -65,6 +65,14 @@ impl Disk for RealDisk {
         with_reserve(|| File::open(dir)).and_then(|file| file.sync_all()).map_err(|e| at(dir, e))
     }
 
+    #[cfg(target_os = "linux")]
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        rustix::fs::statvfs(dir)
+            .ok()
+            .filter(|disk| disk.f_blocks > 0)
+            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
     fn lock(&self, path: &Path) -> io::Result<DiskLock> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);

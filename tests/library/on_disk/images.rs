@@ -5,9 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, events};
 use lovebird::{Arrangement, Change, Standing};
+use lovebird_core::format::entry::EntryId;
+use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
+use lovebird_core::ports::log_store::Vote;
+use lovebird_core::ports::snapshot_store::SnapshotId;
+use lovebird_core::ports::transport::{Route, SnapshotOffer, SnapshotReply};
 use lovebird_storage::Disk;
 use lovebird_tests::in_memory::{ALL, Cluster, restart_all, until};
 use lovebird_tests::network::{Fault, faulty_network};
@@ -106,5 +112,26 @@ async fn groups_take_their_stores_along_when_they_move() {
     for number in 0..3 {
         assert_eq!(sales(&groups.group(number)).await, Vec::from_iter(0..30 + u64::from(number)));
     }
+    cluster.assert_equal_states().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_does_not_take_an_image_that_it_has_applied() {
+    let cluster = tills(3, &Till::default()).started().await;
+    sell(&cluster.client(), 0..25).await;
+    until_purged(&cluster, 5).await;
+    let leader = cluster.leader().await;
+    let (status, follower) = (cluster.node(leader).status(), cluster.others(leader)[0]);
+    let [from, to] = [leader, follower].map(|id| RaftId::new(id, id));
+    let route = Route { cluster: status.cluster.id, cluster_key: status.cluster.key, group: 0, from, to };
+    let vote = Vote { term: status.term, node: from, committed: true };
+    let offer = SnapshotOffer {
+        vote,
+        id: SnapshotId { last: EntryId::new(status.term, 10), length: 1 << 30, checksum: 0 },
+    };
+    let mut replies =
+        cluster.node(follower).endpoint().snapshot(route, offer, stream::empty().boxed()).await.unwrap();
+    assert!(matches!(replies.next().await, Some(Ok(SnapshotReply::Done(own))) if own == vote));
+    sell(&cluster.client(), 25..30).await;
     cluster.assert_equal_states().await;
 }

@@ -39,7 +39,7 @@ const CHUNKS_AHEAD: usize = 4;
 /// service that is stuck cannot stop the transfers of other groups.
 const RESTORE_REPORTS_MAX: u32 = 10;
 
-/// After a peer has refused an image, the next attempt waits this many times as long as a stream may stall.
+/// If an image cannot be made or is refused, the next attempt waits this many times as long as a stream may stall.
 const REFUSAL_STALLS: u32 = 5;
 
 impl Connection {
@@ -86,10 +86,21 @@ impl Connection {
             Ok(file) => return Ok((file, Some(image))),
             Err(error) => error,
         };
-        crate::throttled!(error, %error, "cannot copy the store for node {}; trying again", self.target.node);
+        crate::throttled!(error, %error, "cannot copy the store");
+        let reason = if error.kind() == io::ErrorKind::StorageFull {
+            "free space for two copies, or make another node the leader"
+        } else {
+            "this node's log says why"
+        };
+        self.raise_alarm(format!("cannot copy a store for node {}: {reason}", self.target.node));
         self.distrust_file().await;
-        runtime::sleep(self.stall).await;
+        runtime::sleep(self.stall * REFUSAL_STALLS).await;
         Err(RPCError::Network(NetworkError::new(&error)))
+    }
+
+    fn raise_alarm(&self, text: String) {
+        let subject = format!("image for {}", self.target.node);
+        self.machine.replica.telemetry().raise_alarm(&subject, text, self.stall * REFUSAL_STALLS * 2);
     }
 
     /// A peer usually refuses an image for lack of room. A new image would help only if this one is damaged.
@@ -99,11 +110,7 @@ impl Connection {
             "node {node} refuses the copy of a store, for which it needs about {mib} MiB of room: {}",
             refusal::text(&error.to_string())
         );
-        self.machine.replica.telemetry().raise_alarm(
-            &format!("image for {node}"),
-            text,
-            self.stall * REFUSAL_STALLS * 2,
-        );
+        self.raise_alarm(text);
         if runtime::blocking(move || io::copy(&mut image.open()?, &mut io::sink())).await.is_err() {
             self.machine.images.forget();
         }

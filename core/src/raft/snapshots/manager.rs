@@ -411,7 +411,11 @@ impl SnapshotManagerHandle {
 }
 
 fn no_image(error: io::Error) -> TransportError {
-    TransportError::refused("the store cannot be copied", &error)
+    let is_full = error.kind() == io::ErrorKind::StorageFull;
+    TransportError::refused(
+        if is_full { "this node has no room for a copy of the store" } else { "the store cannot be copied" },
+        &error,
+    )
 }
 
 fn refused(reason: &str) -> TransportError {

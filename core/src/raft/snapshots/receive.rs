@@ -11,11 +11,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::provenance::Provenance;
 use crate::ports::runtime;
-use crate::ports::snapshot_store::{SnapshotReceiver, SnapshotStore};
+use crate::ports::snapshot_store::{SnapshotFile, SnapshotReceiver, SnapshotStore};
 use crate::ports::transport::{
     Replies, SnapshotChunk, SnapshotOffer, SnapshotReply, TransportError, TransportResult,
 };
 use crate::raft::Consensus;
+use crate::service::on_disk::room;
 
 /// While a follower verifies and restores a snapshot, it tells the leader at this interval that the work continues.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,6 +48,19 @@ impl SnapshotInstaller {
         ReceiverStream::new(outgoing).boxed()
     }
 
+    /// This replica's newest file, if it makes the offered image needless. That happens when a connection breaks during an import.
+    async fn in_place_of(&self, offer: SnapshotOffer) -> std::io::Result<Option<Arc<dyn SnapshotFile>>> {
+        let (replica, snapshots) = (&self.provenance.replica, self.snapshots.clone());
+        if replica.store().is_none() {
+            return Ok(None);
+        }
+        let newest = runtime::blocking(move || snapshots.latest()).await?;
+        Ok(newest.filter(|own| {
+            own.id().last == offer.id.last
+                || Some(own.id().last.max(offer.id.last)) <= replica.position().last
+        }))
+    }
+
     async fn take(
         &self,
         consensus: &Consensus,
@@ -58,9 +72,20 @@ impl SnapshotInstaller {
         if let Some(own) = consensus.overruling_vote(offer.vote) {
             return send_reply(replies, SnapshotReply::Done(own)).await;
         }
+        if let Some(own) = self.in_place_of(offer).await.map_err(storage)? {
+            let vote = consensus.install(offer.vote, own).await.map_err(TransportError::Refused)?;
+            return send_reply(replies, SnapshotReply::Done(vote)).await;
+        }
         let turn = self.transfers.fetch_add(1, Ordering::SeqCst) + 1;
         let snapshots = self.snapshots.clone();
         let mut receiver = runtime::blocking(move || snapshots.receive(offer.id)).await.map_err(storage)?;
+        if let Some(store) = self.provenance.replica.store().cloned() {
+            // The rest of the image, and the new store.
+            let bytes = offer.id.length.saturating_mul(2).saturating_sub(receiver.offset());
+            runtime::blocking(move || room::check(store.setting().folders.free_bytes(), bytes))
+                .await
+                .map_err(storage)?;
+        }
         send_reply(replies, SnapshotReply::Received(receiver.offset())).await?;
         while receiver.offset() < offer.id.length {
             let Some(chunk) = chunks.next().await else {

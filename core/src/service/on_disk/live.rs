@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::notes::{Checkpoint, Head, damaged, open_state};
 use super::opened::Opened;
+use super::room::LeavingRoom;
 use super::untyped::{AnyService, AnyView, Failure};
 use crate::error::Stopped;
 use crate::format::identity::ClusterId;
@@ -307,6 +308,8 @@ impl View {
     }
 
     pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
+        let free_bytes = || self.live.setting().folders.free_bytes();
+        let out = LeavingRoom::new(out, &free_bytes, self.live.bytes()?)?;
         without_panic(|| self.inner.export(&mut UntilClosed(out, &self.live)))
             .inspect_err(|error| self.live.fail_if_damaged(error))
     }

@@ -21,6 +21,7 @@
 //! | `live` | one replica's store: views, syncs, replacement, failure and end |
 //! | `opened` | one open store, on a real or on a simulated disk |
 //! | `start` | decides whether a store continues its log |
+//! | `room` | keeps an image from filling the disk |
 //! | `machine` | applies records, or repeats their stored outputs |
 //!
 //! # Invariants
@@ -37,6 +38,7 @@ pub(crate) mod notes;
 pub(crate) mod live;
 mod opened;
 mod start;
+pub(crate) mod room;
 mod machine;
 
 use std::io::{self, Read, Write};
