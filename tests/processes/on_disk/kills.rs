@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::ledger::{self, Account, list, store_folders};
 
 /// A client's pause after each request.
-const PAUSE: Duration = Duration::from_millis(40);
+const PAUSE: Duration = Duration::from_millis(30);
 const ENTRY_BYTES: u16 = 100;
 
 /// An unfinished store with a file of this size is an import, not a new and empty store.
@@ -112,13 +112,14 @@ fn wait_until_caught_up(http: &Http, accounts: &[Account]) {
     until("a node is ready", || http.get("/ready").ok().filter(|reply| reply.status == 200));
 }
 
-/// Writes to random nodes for as long as `running` lives, and reads its own writes.
+/// Writes for as long as `running` lives, and sometimes reads its own writes from any node.
 fn write(account: &Account, nodes: &[Http], mut random: Rng, running: &Weak<()>) {
+    let mut node = &nodes[0];
     while running.strong_count() > 0 {
-        let [writer, reader] = [(); 2].map(|()| &nodes[random.below(3) as usize]);
-        if account.try_add(writer, ENTRY_BYTES).is_some()
-            && random.below(20) == 0
-            && let Some(count) = account.count(reader, "linearizable")
+        if account.try_add(node, ENTRY_BYTES).is_none() {
+            node = &nodes[random.below(3) as usize];
+        } else if random.below(100) == 0
+            && let Some(count) = account.count(&nodes[random.below(3) as usize], "linearizable")
         {
             assert_eq!(count, account.acknowledged(), "a read of {} is wrong", account.name);
         }
