@@ -64,7 +64,9 @@ pub(super) fn statements(headers: &HeaderMap, body: &[u8]) -> Result<Vec<Stateme
 }
 
 fn statement(json: Json) -> Result<Statement, &'static str> {
-    let mut parts = if let Json::Array(parts) = json { parts } else { vec![json] }.into_iter();
+    let mut parts = if let Json::Array(parts) = json { parts } else { vec![json] }.into_iter().peekable();
+    // Clients may announce `RETURNING` with a leading `true`.
+    parts.next_if(Json::is_boolean);
     let Some(Json::String(sql)) = parts.next() else {
         return Err("expected SQL as a string, or an array of SQL and its parameters");
     };

@@ -58,7 +58,7 @@ class Api(unittest.TestCase):
             ],
         )
         self.assertEqual(
-            results(3, "/db/query?associative&blob_array", [["SELECT b FROM p WHERE a = ?", 1]]),
+            results(3, "/db/query?associative&blob_array", [[True, "SELECT b FROM p WHERE a = ?", 1]]),
             [{"types": {"b": "blob"}, "rows": [{"b": [1, 255]}]}],
         )
         self.assertIn("time", json.loads(self.cluster.send(1, "/db/query?pretty&timings&q=SELECT+1")[1]))

@@ -32,7 +32,7 @@ fn all_replicas_count_the_same_steps() {
     for sql in [
         "INSERT INTO t VALUES (random())",
         "DROP TABLE IF EXISTS missing",
-        "SELECT * FROM pragma_table_list, v",
+        "SELECT * FROM pragma_table_info('v'), v",
         "PRAGMA table_info(v)",
         "ANALYZE",
         "ALTER TABLE t ADD b CHECK (b > 0); ALTER TABLE t DROP b",

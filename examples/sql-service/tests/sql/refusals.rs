@@ -145,7 +145,7 @@ fn the_schema_can_be_changed_and_read() {
         "REINDEX",
         "PRAGMA foreign_keys = ON",
         "PRAGMA user_version = 7",
-        "PRAGMA table_list",
+        "PRAGMA table_info(lovebird_notes)",
         "PRAGMA foreign_key_check",
     ] {
         replicas.ok(sql);
@@ -192,4 +192,13 @@ fn sql_cannot_make_the_store_look_damaged() {
         replicas.ok(&format!("INSERT INTO t VALUES (1, 1); {alter}"));
         assert_eq!(replicas.ok("DELETE FROM t WHERE rowid = 1"), "1 rows, id 0");
     }
+}
+
+#[test]
+fn a_view_that_cannot_run_does_not_change_later_errors() {
+    let mut replicas = Replicas::with("CREATE VIEW v AS SELECT sqlite_version() a");
+    for sql in ["SELECT * FROM pragma_table_list", "PRAGMA table_info(v)", "SELECT * FROM v"].repeat(2) {
+        assert_eq!(replicas.request(&[sql, "SELECT missing"], false)[1], "error: no such column: missing");
+    }
+    assert_eq!(replicas.query("SELECT type FROM pragma_table_list('v')"), "view");
 }

@@ -57,7 +57,7 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | pragmas | only those that describe tables, indexes and foreign keys, and `user_version` and `application_id` |
 /// | temporary objects, `CREATE VIRTUAL TABLE` (FTS, R-tree), `ATTACH`, `VACUUM`, `dbstat`, `lovebird_notes` | refused |
 /// | `sqlite_schema.rootpage` | is `NULL` |
-/// | `EXPLAIN QUERY PLAN`, `sqlite_version()` | only in queries |
+/// | `EXPLAIN QUERY PLAN`, `PRAGMA table_list`, `sqlite_version()` | only in queries |
 /// | `floor`, `ceil`, `ceiling`, `trunc`, `sqrt`, `mod`, `pi` | work, but not in indexes or generated columns |
 /// | `pow`, `ln`, `sin` and the other mathematical functions | missing: their last digits depend on the system |
 /// | a value or a row | has at most 16 MiB |

@@ -80,7 +80,8 @@ pub(super) fn classify(sql: &str, is_writer: bool) -> Result<Kind> {
     }
     let (mut last, mut names_catalog) = (first, false);
     for token in tokens {
-        if is_among(token.name(), HIDDEN_TABLES) {
+        // Tools ask for the columns of each table that the schema lists.
+        if kind != Kind::Pragma && is_among(token.name(), HIDDEN_TABLES) {
             return Err(refusal(format!(
                 "the name {} is reserved: if it is data, pass it as a parameter",
                 token.name()
@@ -163,6 +164,10 @@ pub(super) fn authorize(context: &AuthContext<'_>, kind: Kind, is_writer: bool) 
                 && is_among(pragma_name, &["user_version", "application_id"]) =>
         {
             format!("PRAGMA temp.{pragma_name} is not allowed, because a restart loses it")
+        }
+        // It compiles just those views that the connection has not used yet.
+        Pragma { pragma_name, .. } if is_writer && is_among(pragma_name, &["table_list"]) => {
+            "PRAGMA table_list is not allowed in a command: use a query, or sqlite_schema".to_owned()
         }
         Pragma { pragma_name, pragma_value } if !allows_pragma(pragma_name, pragma_value, kind) => {
             format!("this PRAGMA {pragma_name} is not allowed: it could differ between replicas")

@@ -168,6 +168,8 @@ impl<'a> Statement<'a> {
                 Ok(())
             });
         let mut call = session.shared.call();
+        // SQLite may have ignored a refusal. It must not explain the error of a later statement.
+        call.refusal = None;
         call.steps += u64::from(
             compiled.get_status(StatementStatus::VmStep).cast_unsigned() % u32::from(STEPS_PER_REPORT),
         );
