@@ -48,5 +48,5 @@ impl DiskStateMachine for Shop {
 }
 
 fn main() -> std::process::ExitCode {
-    lovebird::serve::main(|| OnDisk(Shop))
+    lovebird::serve::main(|| OnDisk::new(Shop))
 }

@@ -68,12 +68,17 @@ const DRIVERS: &[Driver] = &[
         reason: "file descriptors that the process reserves for the disk of production",
     },
     Driver {
+        file: "storage/src/disk/scratch.rs",
+        names: &["std::fs"],
+        reason: "gives a database a real folder while its node has a simulated disk",
+    },
+    Driver {
         file: "storage/src/log/write/driver.rs",
         names: &["thread::Builder"],
         reason: "the log's writer thread; a simulator writes in turns",
     },
     Driver {
-        file: "tool/src/online/partial_file.rs",
+        file: "tool/src/partial_file.rs",
         names: &["std::fs"],
         reason: "reads and writes the operator's own files, not a node's",
     },

@@ -17,6 +17,7 @@ use crate::format::reply::{Reply, replies};
 use crate::monitoring::metrics;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{Comparison, Divergence, EntryOutcomes, Probe, Proof, Testimony};
+use crate::service::events::first_bytes;
 
 /// After an inquiry, further differences from the same replica are only counted, for this many election timeouts.
 const PAUSE_ELECTIONS: u32 = 10;
@@ -298,24 +299,13 @@ fn command_text(audited: &Audited, index: u64) -> Option<String> {
     (entry.header.kind != EntryKind::Wake).then(|| (audited.replica.describer.command)(record.payload))
 }
 
-/// The node does not know the type of the events, so it shows their first bytes.
 fn outcome_text(audited: &Audited, (reply, events): &Outcome) -> String {
     let reply = match reply {
         Some(Reply::Reply(bytes)) => (audited.replica.describer.reply)(bytes),
         Some(Reply::Undecodable(text)) => format!("({text})"),
         None => "(a wake)".to_owned(),
     };
-    let bytes = |event| {
-        if let Reply::Reply(bytes) = event {
-            bytes[..bytes.len().min(64)].escape_ascii().to_string()
-        } else {
-            "?".to_owned()
-        }
-    };
-    replies(events.clone())
-        .take(8)
-        .map(bytes)
-        .fold(reply, |text, event| format!("{text}, event b\"{event}\""))
+    first_bytes(events.clone()).fold(reply, |text, event| format!("{text}, event {event}"))
 }
 
 /// Remembers a divergence, tells the operator, and stops the replica if it must. Texts for the log contain no user data.

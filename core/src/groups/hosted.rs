@@ -29,9 +29,6 @@ use crate::write::door::Door;
 /// The directory takes a snapshot after at most this many records.
 const DIRECTORY_SNAPSHOT_RECORDS: u64 = 200;
 
-/// Lowest value of [`Options::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
-const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
-
 /// The parts that all further groups of a node share.
 #[derive(Clone)]
 pub(crate) struct SharedParts {
@@ -119,7 +116,7 @@ impl SharedParts {
         SharedParts {
             liveness: Arc::new(Liveness::new(first.identity.id)),
             workers: WorkerPool::new("lovebird-apply"),
-            shares: Arc::new(NodeShares::new(options.move_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
+            shares: Arc::new(NodeShares::new(options.move_bytes_per_second)),
             not_running: Arc::new(NotRunning::new(listed)),
             log_bytes: log_bytes.unwrap_or_else(|| default_log_bytes(&options)),
             leaderships: Arc::default(),

@@ -9,7 +9,7 @@ use super::replay::ReplayError;
 use crate::format::reply::first_reply;
 use crate::ports::transport::{HistoryReply, Question, RecordText};
 use crate::replica::digests::Hasher;
-use crate::service::events::audited;
+use crate::service::events::{audited, first_bytes};
 use crate::service::machine::Capture;
 use crate::service::text::state_text;
 
@@ -79,10 +79,17 @@ fn record(explorer: &mut Explorer) -> Result<HistoryReply, ReplayError> {
             let reply = first_reply(output.reply)
                 .map(|reply| reply.map_or_else(|text| format!("({text})"), describer.reply));
             let command = reply.as_ref().map(|_| (describer.command)(output.command));
-            RecordText { index: output.index, time: output.time, command, reply, events: Vec::new() }
+            RecordText {
+                index: output.index,
+                time: output.time,
+                command,
+                reply,
+                events: first_bytes(Bytes::copy_from_slice(output.events)).collect(),
+            }
         })
     });
-    Ok(HistoryReply::Record(RecordText { events, ..record? }))
+    // A store has only the bytes of its events.
+    Ok(HistoryReply::Record(if events.is_empty() { record? } else { RecordText { events, ..record? } }))
 }
 
 fn digest(mut at: u64, last: u64) -> Job<HistoryReply> {

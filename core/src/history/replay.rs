@@ -52,7 +52,7 @@ pub(crate) enum ReplayError {
 }
 
 impl ReplayError {
-    pub(super) fn failed(summary: impl Into<String>) -> Self {
+    pub(crate) fn failed(summary: impl Into<String>) -> Self {
         ReplayError::Failed { summary: summary.into(), cause: None }
     }
 

@@ -138,8 +138,10 @@ impl Foundation {
         let (peers, if_empty, door) = match kind {
             GroupKind::First { if_empty, transport, members, contacts } => {
                 let cluster = Cluster::new(identity.cluster, replica.clone(), metadata.clone());
+                let peers =
+                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts);
                 (
-                    Peers::new(transport, group, &identity, cluster, metadata.clone(), members, contacts),
+                    peers.sending_at(replica.store().map_or(u64::MAX, |_| options.move_bytes_per_second)),
                     if_empty,
                     None,
                 )

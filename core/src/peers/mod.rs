@@ -113,6 +113,11 @@ impl Peers {
         }
     }
 
+    /// Limits the rate at which the first group sends its snapshots.
+    pub(crate) fn sending_at(self, bytes_per_second: u64) -> Self {
+        Peers { shares: NodeShares::new(bytes_per_second).of_lone_group(), ..self }
+    }
+
     /// Creates the peers of one of this node's further groups. `identity` names the replica of that group.
     pub(crate) fn for_group(
         self: &Arc<Self>,

@@ -16,6 +16,9 @@ use crate::format::identity::NodeId;
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, lock};
 
+/// Lowest value of [`Options::move_bytes_per_second`]. At a lower rate, a transfer would seem to be stuck.
+const MOVE_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+
 /// Number of groups of one name that begin a snapshot at the same time.
 const SNAPSHOTS_AT_ONCE: usize = 4;
 
@@ -48,7 +51,7 @@ pub(crate) struct NodeShares {
 impl NodeShares {
     pub(crate) fn new(sent_bytes_per_second: u64) -> Self {
         NodeShares {
-            rate: Arc::new(SendRate::new(sent_bytes_per_second)),
+            rate: Arc::new(SendRate::new(sent_bytes_per_second.max(MOVE_BYTES_PER_SECOND_MIN))),
             transfers: Arc::default(),
             names: Mutex::default(),
         }

@@ -18,6 +18,7 @@ use crate::ports::transport::{HistoryReply, Question, Replies, TransportError, T
 use crate::replica::JobSize;
 use crate::service::context::Context;
 use crate::service::machine::Machine;
+use crate::service::on_disk::NO_PAST;
 
 /// Interval between two reports of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -89,7 +90,10 @@ async fn answer(
 ) -> TransportResult<HistoryReply> {
     let Source { replica, history, others, .. } = source;
     let replayed = match (jobs::of(&question), question) {
-        (Some((needed, job)), _) => {
+        (_, Question::State { index: Some(index) }) if replica.store().is_some() => {
+            own_state(source, Some(index)).await
+        }
+        (Some((needed, job)), question) => {
             if runtime::timeout(APPLY_TIMEOUT, replica.wait_index(*needed.end())).await.is_err() {
                 let (needed, applied) = (needed.end(), replica.applied_index());
                 return Err(TransportError::Refused(format!(
@@ -97,7 +101,13 @@ async fn answer(
                 )));
             }
             let run = |seat: Seat| seat.run(job, |index| reached.store(index, Ordering::Relaxed));
-            history.replay(account, *needed.start()).and_then(run).await.map(|(reply, _)| reply)
+            let seat = match question {
+                Question::Digest { .. } | Question::Record { .. } => {
+                    history.replay_outputs(account, *needed.start()).await
+                }
+                _ => history.replay(account, *needed.start()).await,
+            };
+            std::future::ready(seat).and_then(run).await.map(|(reply, _)| reply)
         }
         (None, Question::Subscribers) => Ok(HistoryReply::Subscribers(history.node.bookmarks.list(group))),
         (None, Question::Register { name, need, incarnation }) => {
@@ -120,7 +130,7 @@ async fn answer(
                 Vec::new()
             }))
         }
-        (None, _) => own_state(source).await,
+        (None, _) => own_state(source, None).await,
     };
     match replayed {
         Ok(reply) => Ok(reply),
@@ -136,8 +146,8 @@ async fn answer(
     }
 }
 
-/// The state of the live replica. Commands wait only while the service captures it.
-async fn own_state(source: &Source) -> Result<HistoryReply, ReplayError> {
+/// The state of the live replica, unless another log index is `wanted`. Commands wait only while the service captures it.
+async fn own_state(source: &Source, wanted: Option<u64>) -> Result<HistoryReply, ReplayError> {
     let turn = source.history.turn_for_live_state().await?;
     // The turn travels with the job. So a caller that gives up cannot queue one capture after the other.
     let capture = |machine: &dyn Machine, context: &Context| {
@@ -145,6 +155,9 @@ async fn own_state(source: &Source) -> Result<HistoryReply, ReplayError> {
     };
     let (index, captured, turn) =
         source.replica.with_state(JobSize::Large, capture).await.map_err(|_| ReplayError::Interrupted)?;
+    if wanted.is_some_and(|wanted| wanted != index) {
+        return Err(ReplayError::failed(NO_PAST));
+    }
     let worker = Worker::try_start("lovebird-replay")
         .map_err(|error| ReplayError::caused("no thread can be started", error))?;
     let (done, described) = oneshot::channel();

@@ -65,9 +65,24 @@ impl Lender {
                 runtime::sleep(ANSWER_TIMEOUT).await;
             }
         };
+        // But the call itself may have been lost. Each repeat starts the lender's work again, so the timeout grows fast.
+        let asking = async {
+            let mut timeout = PIECE_TIMEOUT;
+            loop {
+                match runtime::timeout(
+                    timeout,
+                    self.endpoint.fetch_snapshot(self.route, EntryId::new(0, raft_index)),
+                )
+                .await
+                {
+                    Ok(pieces) => return pieces,
+                    Err(_) => timeout *= 16,
+                }
+            }
+        };
         let mut pieces = tokio::select! {
             biased;
-            pieces = self.endpoint.fetch_snapshot(self.route, EntryId::new(0, raft_index)) => pieces.map_err(io::Error::other)?,
+            pieces = asking => pieces.map_err(io::Error::other)?,
             () = is_gone => return Err(io::Error::other("it no longer answers")),
         };
         let (mut begun, mut offset): (Option<Box<dyn SnapshotReceiver>>, u64) = (None, 0);

@@ -193,6 +193,8 @@ impl<W: Write, T> Write for WhileAwaited<'_, W, T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.1.is_closed() {
             Err(io::Error::other("nobody waits for the copy"))
+        } else if bytes.is_empty() {
+            Ok(0)
         } else {
             self.0.write(bytes)
         }

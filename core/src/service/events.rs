@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::text::describe;
 use crate::format::codec::{Bincode, Codec, CodecError, Data, Encoding, REMEDY, cbor};
 use crate::format::output::{EVENT_BYTES_MAX, RECORD_EVENT_BYTES_MAX};
-use crate::format::reply::{end_of_reply, push_reply, replies};
+use crate::format::reply::{Reply, end_of_reply, push_reply, replies};
 use crate::ports::runtime::lock;
 
 /// The debugger shows this many events of a record.
@@ -112,6 +112,14 @@ impl Events {
         *lock(&self.texts) = Some(Vec::new());
         (apply(), lock(&self.texts).take().unwrap_or_default())
     }
+}
+
+/// Shows the beginning of a batch of events whose type is unknown.
+pub(crate) fn first_bytes(batch: Bytes) -> impl Iterator<Item = String> {
+    replies(batch).take(8).map(|event| match event {
+        Reply::Reply(bytes) => format!("b\"{}\"", bytes[..bytes.len().min(64)].escape_ascii()),
+        Reply::Undecodable(_) => "b\"?\"".to_owned(),
+    })
 }
 
 fn push_too_many(batch: &mut BytesMut, limit: usize) {

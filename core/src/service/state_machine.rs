@@ -108,7 +108,7 @@ use crate::service::text;
 ///
 /// If only one node stops, look for the cause on that node, for example damaged memory, or code in `apply` that is not deterministic.
 #[diagnostic::on_unimplemented(
-    note = "a `DiskStateMachine` starts as `OnDisk(service)`, and has neither primary-backup nor a workload in the simulator: test it with `testing::Cluster`"
+    note = "a `DiskStateMachine` starts as `OnDisk::new(service)`, and has neither primary-backup nor a workload in the simulator: test it with `testing::Cluster`"
 )]
 pub trait StateMachine: Send + 'static {
     /// A command. Clients propose commands, and the log holds them. A command may take up to 16 MiB when encoded, and have up to 128 levels

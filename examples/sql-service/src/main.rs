@@ -5,5 +5,5 @@ use lovebird::serve::Server;
 use sql_service::{Database, http};
 
 fn main() -> std::process::ExitCode {
-    Server::new(|| OnDisk(Database)).name("sql").routes(http::routes()).query_path("/db/query").main()
+    Server::new(|| OnDisk::new(Database)).name("sql").routes(http::routes()).query_path("/db/query").main()
 }

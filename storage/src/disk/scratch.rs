@@ -1,9 +1,10 @@
 //! Temporary folders on the real disk, for databases whose node has a simulated one.
 
+use std::fs::{DirBuilder, remove_dir_all};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{env, fs, io, process};
+use std::{env, io, process};
 
 /// Dropping this value removes the folder. Its name is not random, because a simulation's random numbers repeat.
 pub(crate) struct ScratchFolder(PathBuf);
@@ -17,7 +18,7 @@ impl ScratchFolder {
                 process::id(),
                 NEXT.fetch_add(1, Ordering::Relaxed)
             ));
-            match fs::DirBuilder::new().mode(0o700).create(&path) {
+            match DirBuilder::new().mode(0o700).create(&path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 created => return created.map(|()| ScratchFolder(path)),
             }
@@ -33,6 +34,6 @@ impl AsRef<Path> for ScratchFolder {
 
 impl Drop for ScratchFolder {
     fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
+        drop(remove_dir_all(&self.0));
     }
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use lovebird::{Audit, Client, OnceKey, Options, QueryError, Read, Stopped};
-use lovebird_tests::in_memory::{Cluster, LONG, restart_all, stop_reason, until};
+use lovebird_core::ports::transport::{HistoryReply, Question};
+use lovebird_tests::in_memory::{Cluster, LONG, operator, restart_all, stop_reason, until};
 use tokio::time::sleep;
 
 use super::till::*;
@@ -150,6 +151,22 @@ async fn the_audit_finds_a_wrong_row_and_a_repair_replaces_the_store() {
     })
     .await;
     error.store(0, Ordering::SeqCst);
+    // What `lovebird audit` asks.
+    let ask = async |id, question| operator(&cluster, &[id]).history(question, &|_| {}).await;
+    let digest = Question::Digest { after: 30, last: 35 };
+    assert_eq!(ask(1, digest.clone()).await.unwrap(), ask(3, digest).await.unwrap());
+    let Ok(HistoryReply::Record(record)) = ask(3, Question::Record { index: 33 }).await else {
+        panic!("no record")
+    };
+    assert_eq!(
+        (record.command.unwrap(), record.reply.unwrap(), record.events.len()),
+        ("Sell(32)".to_owned(), "33".to_owned(), 1)
+    );
+    let state = |index| Question::State { index: Some(index) };
+    assert!(
+        ask(1, state(35)).await.unwrap() != ask(3, state(35)).await.unwrap()
+            && ask(1, state(34)).await.is_err()
+    );
     let (operator, transport) = (cluster.operator(), cluster.network.transport("operator"));
     tokio::join!(operator.repair(&transport, 3), sell(&client, 35..60)).0.unwrap();
     cluster.assert_equal_states().await;

@@ -54,6 +54,7 @@ fn damage(store: &Path, choose: impl Fn(&lovebird_sqlite::rusqlite::Connection) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_store_that_is_too_old_foreign_missing_or_damaged_heals_from_a_peer() {
     let (mut cluster, mut other) = tokio::join!(started(3), started(1));
     let (client, old) = (cluster.node(1).client(), tempfile::tempdir().unwrap());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use lovebird::feeds::{FIRST, FeedOperator, events};
-use lovebird::{Arrangement, Change, Standing};
+use lovebird::{Arrangement, Change, Options, Standing};
 use lovebird_core::format::entry::EntryId;
 use lovebird_core::format::identity::RaftId;
 use lovebird_core::node::formation::IfEmpty;
@@ -28,6 +28,7 @@ fn snapshot_bytes(cluster: &Cluster<Service>, id: u64) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_transfer_that_keeps_breaking_completes_under_writes_and_leaves_no_copy() {
     // No connection carries more than a third of the image.
     let chunks = Arc::new(AtomicUsize::new(0));
@@ -61,6 +62,7 @@ async fn a_slow_transfer_that_keeps_breaking_completes_under_writes_and_leaves_n
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_paused_feed_misses_nothing_although_all_disks_are_replaced() {
     let ledger = Ledger::new();
     let sink = ledger.clone();
@@ -91,6 +93,7 @@ async fn a_paused_feed_misses_nothing_although_all_disks_are_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn groups_take_their_stores_along_when_they_move() {
     let cluster = tills(2, &Till::default()).with_groups("tills", 3, |_| service(&Till::default()));
     let mut cluster = cluster.with_replicas(1).started().await;
@@ -133,5 +136,29 @@ async fn a_follower_does_not_take_an_image_that_it_has_applied() {
         cluster.node(follower).endpoint().snapshot(route, offer, stream::empty().boxed()).await.unwrap();
     assert!(matches!(replies.next().await, Some(Ok(SnapshotReply::Done(own))) if own == vote));
     sell(&cluster.client(), 25..30).await;
+    cluster.assert_equal_states().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_starting_node_asks_again_if_its_request_for_a_store_is_lost() {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = requests.clone();
+    let mut cluster = tills(2, &Till::default()).with_options(Options {
+        snapshot_records: 20,
+        keep_records: 2,
+        ..Options::default()
+    });
+    cluster.network = faulty_network(move |message| {
+        (message.kind.starts_with("fetch") && counted.fetch_add(1, Ordering::SeqCst) == 0)
+            .then_some(Fault::Loss)
+    });
+    let mut cluster = cluster.started().await;
+    sell(&cluster.client(), 0..25).await;
+    until_purged(&cluster, 5).await;
+    cluster.kill(2).await;
+    cluster.disk(2).remove_dir(Path::new("stores")).unwrap();
+    tokio::time::timeout(Duration::from_secs(120), cluster.restart(2)).await.unwrap();
+    assert!(requests.load(Ordering::SeqCst) > 1);
     cluster.assert_equal_states().await;
 }

@@ -120,7 +120,7 @@ impl DiskStateMachine for Till {
 pub type Service = OfBuild<OnDisk<Till>>;
 
 pub fn service(till: &Till) -> Service {
-    OfBuild { service: OnDisk(till.clone()), newest: 1 }
+    OfBuild { service: OnDisk::new(till.clone()), newest: 1 }
 }
 
 pub fn purging() -> Options {

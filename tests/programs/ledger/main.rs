@@ -55,7 +55,7 @@ fn run<S: Entries>(command_line: CommandLine, flags: Flags) -> ExitCode {
         }
         Value::from(stores).to_string()
     };
-    let mut server = Server::new(|| OnDisk(Ledger::<S>(PhantomData)))
+    let mut server = Server::new(|| OnDisk::new(Ledger::<S>(PhantomData)))
         .groups("accounts", 0)
         .routes(Router::new().route("/stores", get(stores)));
     if let Some(folder) = flags.sink {

@@ -16,7 +16,7 @@ use super::{CONGESTED_BYTES_PER_SECOND, Connection};
 use crate::ports::log_store::Vote;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
-    SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, refusal,
+    Hello, Route, SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, refusal,
 };
 use crate::raft::machine::SnapshotHandle;
 use crate::raft::snapshots::images::Image;
@@ -75,17 +75,25 @@ impl Connection {
         checkpoint: SnapshotHandle,
     ) -> Result<(SnapshotHandle, Option<Arc<Image>>), RPCError<Types>> {
         let replica = &self.machine.replica;
-        if replica.store().is_none() {
-            return Ok((checkpoint, None));
+        let Some(store) = replica.store() else { return Ok((checkpoint, None)) };
+        // A follower that is down or replaced must not cost one image after the other.
+        let (endpoint, Route { cluster, cluster_key, group, from, to }) =
+            (self.endpoint(), self.peers.route(self.target));
+        let hello = Hello { cluster, cluster_key, from, group, model: replica.model(), ..Hello::default() };
+        if self.call(RPCTypes::InstallSnapshot, self.stall, endpoint.hello(hello)).await?.id != to {
+            return Err(self.error(TransportError::Refused("another incarnation answers".to_owned())));
         }
-        // A follower that is down must not cost one image after the other.
-        let endpoint = self.endpoint();
-        self.call(RPCTypes::InstallSnapshot, self.stall, endpoint.status(checkpoint.meta().group)).await?;
+        let index = checkpoint.meta().numbering.last_index;
         let image = self.machine.images.of(replica.clone(), checkpoint);
         let error = match image.file().await {
             Ok(file) => return Ok((file, Some(image))),
             Err(error) => error,
         };
+        if store.head().outputs_after > index {
+            // A purge was under way. The next attempt gets a newer checkpoint.
+            self.machine.images.forget();
+            return Err(RPCError::Network(NetworkError::new(&error)));
+        }
         crate::throttled!(error, %error, "cannot copy the store");
         let reason = if error.kind() == io::ErrorKind::StorageFull {
             "free space for two copies, or make another node the leader"

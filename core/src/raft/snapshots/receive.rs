@@ -49,16 +49,12 @@ impl SnapshotInstaller {
     }
 
     /// This replica's newest file, if it makes the offered image needless. That happens when a connection breaks during an import.
-    async fn in_place_of(&self, offer: SnapshotOffer) -> std::io::Result<Option<Arc<dyn SnapshotFile>>> {
+    async fn in_place_of(&self, offer: SnapshotOffer) -> Option<Arc<dyn SnapshotFile>> {
         let (replica, snapshots) = (&self.provenance.replica, self.snapshots.clone());
-        if replica.store().is_none() {
-            return Ok(None);
-        }
-        let newest = runtime::blocking(move || snapshots.latest()).await?;
-        Ok(newest.filter(|own| {
-            own.id().last == offer.id.last
-                || Some(own.id().last.max(offer.id.last)) <= replica.position().last
-        }))
+        replica.store()?;
+        let own = runtime::blocking(move || snapshots.latest()).await.ok()??;
+        let (last, offered) = (own.id().last, offer.id.last);
+        (last == offered || Some(last.max(offered)) <= replica.position().last).then_some(own)
     }
 
     async fn take(
@@ -72,7 +68,7 @@ impl SnapshotInstaller {
         if let Some(own) = consensus.overruling_vote(offer.vote) {
             return send_reply(replies, SnapshotReply::Done(own)).await;
         }
-        if let Some(own) = self.in_place_of(offer).await.map_err(storage)? {
+        if let Some(own) = self.in_place_of(offer).await {
             let vote = consensus.install(offer.vote, own).await.map_err(TransportError::Refused)?;
             return send_reply(replies, SnapshotReply::Done(vote)).await;
         }

@@ -309,7 +309,7 @@ impl View {
 
     pub(crate) fn export(self, out: &mut dyn Write) -> io::Result<()> {
         let free_bytes = || self.live.setting().folders.free_bytes();
-        let out = LeavingRoom::new(out, &free_bytes, self.live.bytes()?)?;
+        let out = LeavingRoom::new(out, &free_bytes, self.live.bytes().unwrap_or(0))?;
         without_panic(|| self.inner.export(&mut UntilClosed(out, &self.live)))
             .inspect_err(|error| self.live.fail_if_damaged(error))
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::live::{LiveStore, without_panic};
-use super::notes::{Head, Stamp, damaged, read_note, write_note};
+use super::notes::{Head, Stamp, damaged, outputs_from, write_note};
 use super::opened::Opened;
 use super::untyped::{AnyTransaction, Call, Failure};
 use super::{CallEnd, NO_PAST};
@@ -132,7 +132,7 @@ impl DiskMachine {
             return Err(io::Error::other(format!("it does not keep the reply to record {first}")));
         }
         while bytes < READ_BYTES
-            && let Some((last, mut note)) = read_note(&*view.inner, next)?
+            && let Some((last, mut note)) = outputs_from(&*view.inner, next)?
         {
             (next, bytes) = (last + 1, bytes + note.len());
             self.stored

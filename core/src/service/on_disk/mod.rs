@@ -59,14 +59,15 @@ pub(crate) const NO_PAST: &str =
 
 /// A deterministic state machine whose state is in a [`Store`]. Start it with [`OnDisk`].
 ///
-/// **All state belongs into the store.** `self` holds only settings that are equal on all nodes. The library begins and commits the
+/// **All state belongs in the store.** `self` holds only settings that are equal on all nodes. The library begins and commits the
 /// transactions, and copies the store when it must. The rules for determinism, versions, timers and events are those of a
 /// [`StateMachine`](super::state_machine::StateMachine).
 ///
 /// # Errors
 ///
-/// Pass the store's errors on with `?`. **An error from any method but `query` stops the replica**, like a panic. So refuse a command with
-/// a reply, never with an error.
+/// **An error from any method but `query` stops the replica**, like a panic. If the command causes it, all replicas stop. So use `?` only
+/// where nothing but the disk can fail. Turn a duplicate key or a missing row into a reply. The stores for SQLite and redb notice a failed
+/// disk even then.
 pub trait DiskStateMachine: Send + Sync + 'static {
     /// The database.
     type Store: Store;
@@ -95,6 +96,8 @@ pub trait DiskStateMachine: Send + Sync + 'static {
 
     /// Brings the store to `version`: creates or changes its tables. Called with 1 for a new store, and with each later version when that
     /// comes into force. A new replica may make the same calls years later, so never change what a released version does.
+    ///
+    /// In SQL, time and random numbers are those of the record before, or of 1970 in a new store.
     fn migrate(&self, _transaction: &mut <Self::Store as Store>::Transaction, _version: u32) -> Result<()> {
         Ok(())
     }
@@ -128,9 +131,16 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     }
 }
 
-/// Makes a [`Service`] of a [`DiskStateMachine`]: `NodeBuilder::new(|| OnDisk(Shop))`. Its clients are `Client<OnDisk<Shop>>`.
+/// Makes a [`Service`] of a [`DiskStateMachine`]: `NodeBuilder::new(|| OnDisk::new(Shop))`. Its clients are `Client<OnDisk<Shop>>`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct OnDisk<S>(pub S);
+pub struct OnDisk<S>(S);
+
+impl<S: DiskStateMachine> OnDisk<S> {
+    /// Wraps a service. The node opens its store.
+    pub fn new(service: S) -> Self {
+        OnDisk(service)
+    }
+}
 
 impl<S: DiskStateMachine> Service for OnDisk<S> {
     type Proposal = S::Command;

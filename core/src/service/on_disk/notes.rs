@@ -2,7 +2,7 @@
 //!
 //! | place | content |
 //! |---|---|
-//! | the note 0 | a [`Head`], and its CRC-32C |
+//! | the note 2^63 − 1 | a [`Head`], and its CRC-32C |
 //! | the note with the last log index of a transaction | its [outputs](crate::format::output) without the commands, and their CRC-32C |
 //! | the state of a snapshot file | `LBIRDST1`, 4 bytes of length, a [`Checkpoint`], and in an image the export of the store |
 
@@ -19,7 +19,8 @@ use crate::ports::snapshot_store::SnapshotFile;
 use crate::service::context::Context;
 use crate::service::machine::nanos_of;
 
-const HEAD_KEY: u64 = 0;
+/// The greatest key. So the head shares a page with the newest outputs.
+const HEAD_KEY: u64 = (1 << 63) - 1;
 const MAGIC: [u8; 8] = *b"LBIRDST1";
 const CHECKPOINT_BYTES_MAX: u32 = 4 << 10;
 
@@ -59,7 +60,7 @@ impl Head {
     }
 
     pub(super) fn read(view: &dyn AnyView) -> io::Result<Head> {
-        let note = read_note(view, HEAD_KEY)?.filter(|(key, _)| *key == HEAD_KEY);
+        let note = read_note(view, HEAD_KEY)?;
         let (_, bytes) = note.ok_or_else(|| damaged("it is empty, or was not written by Lovebird"))?;
         Bincode::decode(&bytes)
             .map_err(|_| io::Error::new(io::ErrorKind::Unsupported, "a later release has written it"))
@@ -79,8 +80,13 @@ pub(super) fn write_note(
     transaction.put_note(key, &note)
 }
 
+/// The first outputs that end at this log index or later, and the log index at which they end.
+pub(super) fn outputs_from(view: &dyn AnyView, index: u64) -> io::Result<Option<(u64, Bytes)>> {
+    Ok(read_note(view, index)?.filter(|(key, _)| *key != HEAD_KEY))
+}
+
 /// The first note from this key on.
-pub(super) fn read_note(view: &dyn AnyView, key: u64) -> io::Result<Option<(u64, Bytes)>> {
+fn read_note(view: &dyn AnyView, key: u64) -> io::Result<Option<(u64, Bytes)>> {
     let Some((key, mut note)) = view.note_from(key)? else { return Ok(None) };
     let checksum = note.split_off(note.len().saturating_sub(4));
     if checksum != crc32c::crc32c(&note).to_le_bytes() {
@@ -127,6 +133,7 @@ pub(super) fn open_state(
 }
 
 /// What a snapshot file has in place of its state.
+#[doc(hidden)]
 pub enum Contents {
     /// A state in memory.
     State,

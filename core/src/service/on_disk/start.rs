@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::live::{LiveStore, Setting, without_panic};
 use super::machine::migrate;
-use super::notes::{Checkpoint, Head, Stamp, damaged, open_state, read_note};
+use super::notes::{Checkpoint, Head, Stamp, damaged, open_state, outputs_from};
 use super::opened::Opened;
 use super::untyped::{AnyView, Failure};
 use crate::format::fence::FenceState;
@@ -151,7 +151,7 @@ impl LiveStore {
 
 /// The stamp of a record whose outputs the store has.
 fn stored_stamp(view: &dyn AnyView, index: u64) -> io::Result<Option<Stamp>> {
-    let (_, mut note) = read_note(view, index.max(1))?.unwrap_or_default();
+    let (_, mut note) = outputs_from(view, index)?.unwrap_or_default();
     let output = std::iter::from_fn(|| take_output(&mut note)).find(|output| output.index == index);
     Ok(output.map(|output| Stamp { index, term: output.term, time: output.time }))
 }
@@ -161,7 +161,7 @@ fn check_outputs(view: &dyn AnyView) -> io::Result<()> {
     let head = Head::read(view)?;
     let mut next = head.outputs_after + 1;
     while next <= head.last.index {
-        match read_note(view, next)? {
+        match outputs_from(view, next)? {
             Some((last, note)) if take_output(&mut note.clone()).is_some_and(|first| first.index <= next) => {
                 next = last + 1
             }

@@ -62,6 +62,7 @@ pub trait Store: Sized + Send + Sync + 'static {
     fn bytes(&self) -> io::Result<u64>;
 
     /// Writes an *image* of a view, with bounded memory: all data and all notes. Fails if it notices damage. `out` may be slow.
+    /// Even an empty write fails once nobody waits for the image.
     fn export(&self, view: Self::View, out: &mut dyn Write) -> io::Result<()>;
 
     /// Writes the service's data as lines of text, without the notes. Equal data gives equal text, whatever the layout of the files.

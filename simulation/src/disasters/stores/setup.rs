@@ -83,7 +83,7 @@ impl Setup {
 }
 
 fn build(newest: u32) -> OfBuild<OnDisk<Ledger>> {
-    OfBuild { service: OnDisk(Ledger), newest }
+    OfBuild { service: OnDisk::new(Ledger), newest }
 }
 
 impl EventSink {

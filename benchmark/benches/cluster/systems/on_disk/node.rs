@@ -32,7 +32,7 @@ pub(crate) async fn run(options: DiskNodeOptions) -> Outcome<()> {
 
 async fn run_with<D: Database>(options: DiskNodeOptions) -> Outcome<()> {
     let (place, founders) = (usize::try_from(options.id - 1)?, &options.addresses[..FOUNDERS]);
-    let builder = NodeBuilder::new(|| OnDisk(D::default()))
+    let builder = NodeBuilder::new(|| OnDisk::new(D::default()))
         .cluster(CLUSTER)
         .id(options.id)
         .listen(options.addresses[place].clone())
