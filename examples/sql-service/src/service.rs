@@ -21,7 +21,7 @@ pub const MAX_RESULT_BYTES: usize = 8 << 20;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The service. Start it as `OnDisk(Database)`.
+/// The service. Start it as `OnDisk::new(Database)`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Database;
 
@@ -85,6 +85,11 @@ fn execute(transaction: &Transaction, request: &Request) -> Vec<Outcome> {
         Err(refusal) => return vec![failed(refusal)],
     };
     let (mut outcomes, mut room, mut foreign_keys) = (Vec::new(), Room(MAX_RESULT_BYTES), true);
+    // Most requests have one statement, and need no savepoint.
+    if let [statement] = &request.statements[..] {
+        let result = run_script(transaction, statement, &mut room, &mut foreign_keys);
+        return vec![result.inspect_err(|_| transaction.roll_back()).unwrap_or_else(failed)];
+    }
     for unit in request.statements.chunks(if is_transaction { usize::MAX } else { 1 }) {
         let result = transaction.atomically(|| {
             unit.iter().try_for_each(|statement| {

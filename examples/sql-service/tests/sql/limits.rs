@@ -76,7 +76,7 @@ fn large_results_and_values_are_errors() {
             .contains("limit of 8388608 bytes")
     );
     replicas.refuses(
-        &format!("{ENDLESS} SELECT max(length(zeroblob(1000000 + i))) FROM n"),
+        &format!("{ENDLESS} SELECT max(length(zeroblob(100000 + i))) FROM n"),
         "limit of 100000000 steps",
     );
     replicas.refuses("INSERT INTO t VALUES (1) RETURNING zeroblob(9000000)", "limit of 8388608 bytes");
@@ -101,4 +101,15 @@ fn the_end_of_the_rowids_is_an_error_and_no_full_disk() {
     }
     replicas.ok("UPDATE sqlite_sequence SET seq = 9223372036854775807");
     replicas.refuses("INSERT INTO s VALUES (NULL)", "AUTOINCREMENT");
+}
+
+#[test]
+fn a_recursion_that_extends_a_text_stops_early() {
+    let mut replicas = Replicas::with(
+        "CREATE VIEW v AS WITH r(path) AS (SELECT '' UNION ALL SELECT path || hex(zeroblob(5000)) FROM r LIMIT 100) SELECT * FROM r",
+    );
+    for _ in 0..2 {
+        replicas.refuses("SELECT max(length(path)) FROM v", "too big");
+    }
+    assert_eq!(replicas.ok("SELECT length(zeroblob(1000000))"), "1000000");
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lovebird_core::service::context::Random;
-use rusqlite::hooks::{Action, AuthContext, Authorization};
+use rusqlite::hooks::{Action, AuthAction, AuthContext, Authorization};
 use rusqlite::{Error, Result, ffi};
 
 use super::rules::{self, Kind};
@@ -52,6 +52,8 @@ pub(super) struct Call {
     pub(super) total_changes: u64,
     pub(super) has_run_sql: bool,
     pub(super) has_largest_rowid: bool,
+    /// The authorizer has seen a recursive `WITH`.
+    pub(super) has_recursion: bool,
     /// The authorizer's reason. SQLite itself says only "not authorized".
     pub(super) refusal: Option<Error>,
 }
@@ -90,6 +92,7 @@ pub(super) fn install(raw: &mut rusqlite::Connection, shared: &Arc<Shared>, is_w
         let (Activity::Compiling(kind) | Activity::Running { kind, .. }) = call.activity else {
             return Authorization::Allow;
         };
+        call.has_recursion |= context.action == AuthAction::Recursive;
         rules::authorize(&context, kind, is_writer).unwrap_or_else(|refusal| {
             call.refusal.get_or_insert(refusal);
             Authorization::Deny

@@ -60,7 +60,7 @@ const CACHED_SQL_BYTES: usize = 4096;
 /// | `EXPLAIN QUERY PLAN`, `PRAGMA table_list`, `sqlite_version()` | only in queries |
 /// | `floor`, `ceil`, `ceiling`, `trunc`, `sqrt`, `mod`, `pi` | work, but not in indexes or generated columns |
 /// | `pow`, `ln`, `sin` and the other mathematical functions | missing: their last digits depend on the system |
-/// | a value or a row | has at most 16 MiB |
+/// | a value or a row | has at most 16 MiB, or 256 KiB in a recursive statement under a [step limit](Connection::limit_steps) |
 ///
 /// Plans never depend on parameters, so `LIKE ?` uses no index.
 pub struct Connection(pub(crate) Box<Session>);

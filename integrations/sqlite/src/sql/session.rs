@@ -75,6 +75,8 @@ impl Session {
     pub(crate) fn begin(&self) -> io::Result<()> {
         self.check()?;
         *self.shared.call() = Call::default();
+        // A panic may have left a lower limit.
+        self.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES).map_err(to_io)?;
         self.first_generation.set(self.generation.get());
         if self.is_writer { self.run("BEGIN IMMEDIATE") } else { self.begin_reading() }.map_err(to_io)
     }
@@ -119,6 +121,10 @@ impl Session {
     /// Fails if the machine has ever failed this connection.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.shared.failure.check()
+    }
+
+    pub(crate) fn roll_back(&self) {
+        self.is_ruined.set(true);
     }
 
     pub(crate) fn is_rolled_back(&self) -> bool {

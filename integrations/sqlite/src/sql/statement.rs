@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use rusqlite::limits::Limit;
 use rusqlite::{CachedStatement, Column, Error, Params, Result, Row, StatementStatus};
 
 use super::hooks::{Activity, STEPS_PER_REPORT};
@@ -9,6 +10,9 @@ use super::rules::{self, Kind};
 use super::{CACHED_SQL_BYTES, Session, quoted, schema, tokens};
 use crate::failure::refusal;
 use crate::store::notes;
+
+/// A recursion that extends a text in each round takes quadratic time. With larger values, it would need hours to reach a step limit.
+const MAX_RECURSIVE_VALUE_BYTES: i32 = 256 << 10;
 
 /// A compiled statement, from [`Connection::prepare_cached`](super::Connection::prepare_cached).
 pub struct Statement<'a> {
@@ -19,6 +23,8 @@ pub struct Statement<'a> {
     compiled: Option<CachedStatement<'a>>,
     generation: u64,
     stored_dates: u8,
+    /// Only the authorizer tells this, so such a statement is never cached.
+    is_recursive: bool,
 }
 
 impl<'a> Statement<'a> {
@@ -31,12 +37,21 @@ impl<'a> Statement<'a> {
         }
         let kind = rules::classify(sql, session.is_writer)?;
         let generation = session.generation.get();
-        let mut statement =
-            Statement { session, sql: sql.to_owned(), kind, compiled: None, generation, stored_dates: 0 };
+        let mut statement = Statement {
+            session,
+            sql: sql.to_owned(),
+            kind,
+            compiled: None,
+            generation,
+            stored_dates: 0,
+            is_recursive: false,
+        };
+        session.shared.call().has_recursion = false;
         let compiled = session.during(Activity::Compiling(kind), || {
             rules::check_column_names(statement.compiled.insert(session.raw.prepare_cached(sql)?), sql)?;
             session.schema.borrow_mut().stored_dates(&session.raw, sql, kind)
         });
+        statement.is_recursive = session.shared.call().has_recursion;
         statement.stored_dates = compiled.map_err(|error| session.judge(error))?;
         if !session.is_writer && !statement.readonly() {
             return Err(refusal("attempt to change database via query operation"));
@@ -151,6 +166,10 @@ impl<'a> Statement<'a> {
     fn step(&mut self, parameters: impl Params, visit: &mut dyn FnMut(&Row<'_>) -> bool) -> Result<usize> {
         let (session, writes) = (self.session, !self.readonly());
         let compiled = self.compiled.as_mut().expect("only the drop takes the statement");
+        let is_bounded = self.is_recursive && session.shared.call().step_limit.is_some();
+        let earlier_bytes = is_bounded
+            .then(|| session.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_RECURSIVE_VALUE_BYTES))
+            .transpose()?;
         let earlier_changes = session.raw.total_changes();
         // SQLite times its reports by this counter, which would include the earlier runs of a cached statement.
         compiled.reset_status(StatementStatus::VmStep);
@@ -167,6 +186,9 @@ impl<'a> Statement<'a> {
                 }
                 Ok(())
             });
+        if let Some(bytes) = earlier_bytes {
+            session.raw.set_limit(Limit::SQLITE_LIMIT_LENGTH, bytes)?;
+        }
         let mut call = session.shared.call();
         // SQLite may have ignored a refusal. It must not explain the error of a later statement.
         call.refusal = None;
@@ -186,6 +208,7 @@ impl<'a> Statement<'a> {
 impl Drop for Statement<'_> {
     fn drop(&mut self) {
         let is_reusable = self.kind == Kind::Rows
+            && !self.is_recursive
             && self.generation == self.session.generation.get()
             && self.sql.len() <= CACHED_SQL_BYTES;
         if let Some(compiled) = self.compiled.take_if(|_| !is_reusable) {

@@ -46,6 +46,12 @@ impl Transaction {
         self.0.without_foreign_keys(work)
     }
 
+    /// Undoes all changes and events of this call, and refuses its later statements. Unlike [`Transaction::atomically`], this costs
+    /// nothing until it is used. Then it costs a commit.
+    pub fn roll_back(&self) {
+        self.0.roll_back();
+    }
+
     /// Whether a failed statement has undone **all** changes of this call, as `INSERT OR ROLLBACK` does. The later statements of the
     /// call then fail. Its reply is sent all the same, so it must not report the earlier statements as done.
     pub fn is_rolled_back(&self) -> bool {

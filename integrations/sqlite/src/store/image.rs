@@ -9,12 +9,13 @@ use rusqlite::backup::{Backup, StepResult};
 use tempfile::NamedTempFile;
 
 use super::inspect;
+use super::pace::Pace;
 use crate::failure::{damaged, to_io};
 
 const COPY_PREFIX: &str = "export-";
 
 /// A new file is synced in pieces of this size. One large sync would delay those of the log.
-const PIECE_BYTES: u32 = 4 << 20;
+const PIECE_BYTES: u32 = 1 << 20;
 
 const HEADER_BYTES: usize = 100;
 const PAGE_SIZE_OFFSET: usize = 16;
@@ -22,8 +23,8 @@ const PAGE_SIZE_OFFSET: usize = 16;
 const MODE_OFFSET: u64 = 18;
 const PAGE_COUNT_OFFSET: usize = 28;
 
-/// Copies a view at the disk's speed. The WAL grows while a view is open, so the view must not wait for a slow receiver.
-pub(super) fn copy(view: &Connection, folder: &Path) -> io::Result<NamedTempFile> {
+/// Copies a view to a file. The WAL grows while a view is open, so the view must not wait for a slow receiver.
+pub(super) fn copy(view: &Connection, folder: &Path, out: &mut dyn Write) -> io::Result<NamedTempFile> {
     let file = match NamedTempFile::with_prefix_in(COPY_PREFIX, folder) {
         // The library has replaced the store meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound => NamedTempFile::new(),
@@ -32,12 +33,16 @@ pub(super) fn copy(view: &Connection, folder: &Path) -> io::Result<NamedTempFile
     let mut target = Connection::open(file.path()).map_err(to_io)?;
     target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").map_err(to_io)?;
     let backup = Backup::new(view, &mut target).map_err(to_io)?;
+    let mut pace = Pace::new();
     loop {
         match backup.step((PIECE_BYTES / super::PAGE_BYTES).cast_signed()).map_err(to_io)? {
             StepResult::Done => return Ok(file),
             StepResult::More => file.as_file().sync_data()?,
             _ => return Err(io::Error::other("another program has locked the database")),
         }
+        // An empty write fails if the receiver has given up.
+        let _written = out.write(&[])?;
+        pace.rest();
     }
 }
 
@@ -45,7 +50,7 @@ pub(super) fn send(mut copy: NamedTempFile, out: &mut dyn Write) -> io::Result<(
     // Without WAL mode, the image also opens in a read-only place.
     copy.seek(SeekFrom::Start(MODE_OFFSET))?;
     copy.write_all(&[1, 1])?;
-    inspect::check(copy.path(), "quick_check")?;
+    inspect::check(copy.path(), "quick_check", Some(Pace::new()))?;
     copy.rewind()?;
     io::copy(&mut io::BufReader::with_capacity(1 << 16, copy.into_file()), out).map(drop)
 }
@@ -69,9 +74,11 @@ pub(super) fn receive(image: &mut dyn Read, path: &Path) -> io::Result<()> {
     }
     let mut file = io::BufWriter::with_capacity(1 << 16, File::create_new(path)?);
     file.write_all(&header)?;
+    let mut pace = Pace::new();
     while io::copy(&mut image.take(PIECE_BYTES.into()), &mut file)? > 0 {
         file.flush()?;
         file.get_ref().sync_data()?;
+        pace.rest();
     }
     let number = |at: usize, bytes: usize| {
         header[at..at + bytes].iter().fold(0, |sum, &byte| (sum << 8) | u64::from(byte))

@@ -7,6 +7,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Params};
 
 use super::connect;
+use super::pace::Pace;
 use crate::failure::{damaged, kind_of, to_io};
 use crate::sql::quoted;
 
@@ -15,9 +16,16 @@ use crate::sql::quoted;
 const STRUCTURAL: [&str; 5] = ["*** ", "wrong # ", "row ", "rowid ", "non-unique "];
 
 /// Runs `quick_check` or `integrity_check`, on a new connection so that no cache hides the file.
-pub(super) fn check(path: &Path, pragma: &str) -> io::Result<()> {
-    let raw = connect(path).map_err(to_io)?;
+pub(super) fn check(path: &Path, pragma: &str, pace: Option<Pace>) -> io::Result<()> {
+    let mut raw = connect(path).map_err(to_io)?;
     raw.pragma_update(None, "ignore_check_constraints", true).map_err(to_io)?;
+    if let Some(mut pace) = pace {
+        let is_cancelled = move || {
+            pace.rest();
+            false
+        };
+        raw.progress_handler(100, Some(is_cancelled)).map_err(to_io)?;
+    }
     let mut finding = None;
     let result = raw.pragma_query(None, pragma, |row| {
         let text: String = row.get(0)?;

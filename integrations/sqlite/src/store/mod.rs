@@ -4,6 +4,7 @@ mod handles;
 pub(crate) mod notes;
 mod wal;
 mod image;
+mod pace;
 mod inspect;
 
 use std::fmt;
@@ -142,7 +143,7 @@ impl Store for SqliteStore {
     }
 
     fn export(&self, view: View, out: &mut dyn Write) -> io::Result<()> {
-        let copy = image::copy(&view.0.raw, &self.0.folder)?;
+        let copy = image::copy(&view.0.raw, &self.0.folder, out)?;
         drop(view);
         // The WAL has grown behind the view. If the writes have ended, no other sync will shrink it.
         self.sync()?;
@@ -154,7 +155,7 @@ impl Store for SqliteStore {
     }
 
     fn check(&mut self) -> io::Result<()> {
-        inspect::check(&self.0.folder.join(DATABASE), "integrity_check")
+        inspect::check(&self.0.folder.join(DATABASE), "integrity_check", None)
     }
 
     fn put_note(transaction: &mut Transaction, key: u64, note: &[u8]) -> io::Result<()> {
