@@ -134,3 +134,28 @@ fn a_new_cluster_starts_from_an_export() {
     .refused();
     assert!(refused.contains("export the snapshot again or choose another one"), "{refused}");
 }
+
+#[test]
+fn unpack_writes_the_database_of_a_backup_and_overwrites_nothing() {
+    let (folder, fixture) = (
+        tempfile::tempdir().unwrap(),
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/promises/fixtures/format-7"),
+    );
+    let database = folder.path().join("till.db");
+    let unpack = |file: &str| format!("unpack {fixture}/{file} {}", database.display());
+    for (file, reason) in [
+        ("data", "it is a folder"),
+        ("group-1.snapshot", "state in memory"),
+        ("data/identity", "cannot unpack"),
+    ] {
+        assert!(run(&unpack(file)).err.contains(reason) && !database.exists(), "{file}");
+    }
+    assert_eq!(json(&unpack("group-0.snapshot"))["index"], 6);
+    assert!(run(&unpack("group-2.snapshot")).err.contains("already exists"));
+    let sum = rusqlite::Connection::open(&database).unwrap().query_row(
+        "SELECT sum(amount) FROM sales",
+        [],
+        |row| row.get(0),
+    );
+    assert_eq!(sum, Ok(15));
+}
