@@ -26,6 +26,7 @@ macro_rules! page {
             "[feeds]: crate::guide::feeds\n",
             "[upgrades]: crate::guide::upgrades\n",
             "[large-states]: crate::guide::large_states\n",
+            "[on-disk]: crate::guide::on_disk\n",
             "[groups]: crate::guide::groups\n",
             "[members]: crate::guide::members\n",
             "[monitoring]: crate::guide::monitoring\n",
@@ -74,6 +75,8 @@ pub mod feeds {}
 pub mod upgrades {}
 #[doc = page!("large-states.md")]
 pub mod large_states {}
+#[doc = page!("on-disk.md")]
+pub mod on_disk {}
 #[doc = page!("groups.md")]
 pub mod groups {}
 #[doc = page!("members.md")]

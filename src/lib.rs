@@ -69,7 +69,7 @@
 //! | to do this | see |
 //! |---|---|
 //! | write a service | [`StateMachine`], [`Context`]; [`PrimaryBackup`] if a command needs a clock, random numbers or other services |
-//! | keep a large state in SQLite or redb | [`DiskStateMachine`], [`OnDisk`], [`store`] |
+//! | keep a large state in SQLite or redb | [`guide::on_disk`], [`DiskStateMachine`], [`store`] |
 //! | act at a time | [`StateMachine::next_wake`], [`guide::timers`] |
 //! | run it as a server with JSON over HTTP | the module `serve`, with the feature of that name |
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
