@@ -23,6 +23,7 @@ mod errors;
 mod files;
 mod image;
 mod store;
+mod table;
 mod untyped;
 
 pub use access::{Transaction, View};

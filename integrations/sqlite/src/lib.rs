@@ -8,6 +8,7 @@ mod store;
 mod sql;
 mod failure;
 mod sink;
+mod table;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

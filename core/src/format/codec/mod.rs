@@ -21,6 +21,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use cbor::bare::{from_cbor, is_same_cbor, to_cbor};
 use decoder::Input;
 use encoder::Encoder;
 

@@ -15,6 +15,7 @@
 //! The usual mapping of serde to CBOR reads `Some(None)` and `Some(Value::Null)` as `None`. A replica that restores such a state would differ
 //! from the others. For this reason, and for the limit on memory, the mapping is our own. `tests` reads its bytes with `ciborium`.
 
+pub(super) mod bare;
 mod decoder;
 mod encoder;
 #[cfg(all(test, not(madsim)))]
@@ -31,6 +32,9 @@ use encoder::Encoder;
 
 /// A byte with which no number, length or variant of bincode begins, and CBOR's own mark.
 pub(crate) const MARK: [u8; 4] = [0xff, 0xd9, 0xd9, 0xf7];
+
+/// What [`write()`] makes of `()`.
+pub(crate) const UNIT: [u8; 6] = [MARK[0], MARK[1], MARK[2], MARK[3], 1, NULL];
 
 // The major types, as the first three bits of an item.
 const UNSIGNED: u8 = 0x00;
