@@ -53,6 +53,15 @@ pub(crate) async fn ask(
     Err(StartError::NoContact { contacts: contacts.join(", "), reason })
 }
 
+/// Whether a contact's directory has this name. A node with an empty disk has no directory of its own yet.
+pub(crate) async fn have_name(transport: &dyn Transport, contacts: &[String], name: &str) -> bool {
+    let asked = contacts.iter().map(|contact| async move {
+        let node = transport.endpoint(contact);
+        runtime::timeout(ANSWER_TIMEOUT, node.groups(Default::default())).await.ok()?.ok()?.directory
+    });
+    join_all(asked).await.into_iter().flatten().any(|directory| directory.names.contains_key(name))
+}
+
 async fn ask_one(
     transport: &dyn Transport,
     contact: &str,

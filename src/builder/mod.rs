@@ -18,11 +18,11 @@ use std::{fmt, io};
 use futures_util::future::BoxFuture;
 use lovebird_core::client::ClientOptions;
 use lovebird_core::error::StartError;
-use lovebird_core::format::directory::FEEDS_NAME;
+use lovebird_core::format::directory::{FEEDS_NAME, KAFKA_NAME};
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::access::Extras;
 use lovebird_core::node::formation::IfEmpty;
-use lovebird_core::node::groups::Hosting;
+use lovebird_core::node::groups::{GroupDefinition, Hosting};
 use lovebird_core::node::{Node, Options, Parts};
 use lovebird_core::ports::access::{Action, Authorizer, Caller, Denied};
 use lovebird_core::ports::limits::Limits;
@@ -107,6 +107,8 @@ struct Settings {
     options: Options,
     groups: GroupSettings,
     feeds: Plan,
+    /// A group of the library, and whether this node asks for it. If not, the node holds it only in a cluster that has it.
+    optional: Option<(GroupDefinition, bool)>,
     repairs: bool,
     clock_jump_max: Duration,
     log_bytes: Option<u64>,
@@ -354,12 +356,15 @@ impl<S: Service> NodeBuilder<S> {
             options.build = runtime::blocking(history::build_of_executable).await;
         }
         let (security, admits_nodes) = (self.settings.security(), self.settings.admits_nodes);
+        let optional = self.settings.optional.clone();
         let (parts, hosting, feeds, repairs, listener) = self.settings.open(S::MODEL).await?;
-        let names =
-            hosting.iter().flat_map(|hosting| &hosting.definitions).filter(|name| name.name != FEEDS_NAME);
+        let names = hosting
+            .iter()
+            .flat_map(|hosting| &hosting.definitions)
+            .filter(|name| ![FEEDS_NAME, KAFKA_NAME].contains(&&*name.name));
         let groups = names.map(|name| u64::from(name.count.max(1)));
         options.history_log_bytes = history::log_bytes_max(options.keep, groups.sum());
-        let extras = Extras {
+        let mut extras = Extras {
             repairs: Some(repairs),
             clock_jump_max,
             log_bytes,
@@ -367,6 +372,7 @@ impl<S: Service> NodeBuilder<S> {
             admits_nodes,
             ..feeds.extras()
         };
+        extras.spare.extend(optional.map(|(definition, _)| definition));
         let node = Node::open_with_extras((self.make)(), parts, options, hosting, extras).await?;
         node.replay_with(move || (self.make)());
         if is_repair_requested {
@@ -417,7 +423,7 @@ impl Settings {
             let transport = Arc::new(GrpcTransport::with_security(self.security()));
             let Settings { cluster, id, mut members, mut contacts, replaces, listen, data_dir, .. } = self;
             check(&cluster, &data_dir, id, &members, &contacts)?;
-            let definitions = self.groups.definitions()?;
+            let mut definitions = self.groups.definitions()?;
             self.feeds.check_on_node(&definitions)?;
             let mut if_empty = match (replaces, contacts.is_empty()) {
                 (true, _) => IfEmpty::Replace,
@@ -465,6 +471,13 @@ impl Settings {
                 true => Some(contacts::ask(&*transport, &contacts, GROUP).await?),
                 false => None,
             };
+            if let Some((optional, is_wanted)) = self.optional
+                && definitions.iter().all(|definition| definition.name != optional.name)
+                && (is_wanted
+                    || (told.is_some() && contacts::have_name(&*transport, &contacts, &optional.name).await))
+            {
+                definitions.push(optional);
+            }
             let cluster_key = told.as_ref().map_or(0, |info| info.key);
             let origin = match (told, joins) {
                 (Some(info), _) => origin_from_contacts(info, &cluster, model)?,

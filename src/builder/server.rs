@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use lovebird_core::groups::GroupDefinition;
 use lovebird_core::ports::access::{Authorizer, default_rules};
+use lovebird_kafka::Offsets;
 
 use super::NodeBuilder;
 use crate::Tls;
@@ -11,6 +13,13 @@ impl<S> NodeBuilder<S> {
     /// Sets whether a node's certificate is enough to add that node to the members.
     pub(crate) fn admit_nodes(mut self, admits: bool) -> Self {
         self.settings.admits_nodes = admits;
+        self
+    }
+
+    /// Lets the node hold the offsets of Kafka's clients. Without a port, it does so only in a cluster that has them already.
+    pub(crate) fn kafka_offsets(mut self, has_port: bool) -> Self {
+        self.settings.optional =
+            Some((GroupDefinition::new(Offsets::NAME, 1, |_| Offsets::default()), has_port));
         self
     }
 

@@ -25,7 +25,10 @@ pub(super) struct Routing<S: Service> {
     pub(super) count: u32,
     pub(super) is_keyed: bool,
     pub(super) command_key: fn(&S::Proposal) -> Option<&[u8]>,
-    pub(super) query_key: fn(&S::Query) -> Option<&[u8]>,
+    /// Fails unless the command belongs to one of that many groups.
+    pub(super) check_command: fn(&S::Proposal, u32) -> Result<(), ProposeError>,
+    /// Also gets the number of groups.
+    pub(super) query_key: fn(&S::Query, u32) -> Option<&[u8]>,
     pub(super) no_effect: Option<fn() -> S::Proposal>,
 }
 
@@ -36,7 +39,8 @@ impl<S: Service> Default for Routing<S> {
             count: 0,
             is_keyed: false,
             command_key: |_| None,
-            query_key: |_| None,
+            check_command: |_, _| Ok(()),
+            query_key: |_, _| None,
             no_effect: None,
         }
     }
@@ -131,7 +135,7 @@ impl<S: Service> App<S> {
     pub(super) fn would_hide_data(&self) -> bool {
         let report = self.node().groups_report();
         let exists = |name| match &report.directory {
-            Some(directory) => directory.names.contains_key(name),
+            Some(directory) => directory.names.contains_key(name) || directory.is_deleted(name),
             None => report.replicas.iter().any(|replica| replica.group != DIRECTORY_GROUP),
         };
         self.routing().groups().is_some_and(|name| !exists(name)) && self.node().status().last > 0
@@ -146,6 +150,7 @@ impl<S: Service> App<S> {
         if matches!(call.read(), Read::AsOf(_)) {
             return Err(Failure::invalid("a command cannot change the past: leave out at"));
         }
+        (self.routing().check_command)(&proposal, self.routing().count.max(1))?;
         let group = self.choose(call, (self.routing().command_key)(&proposal))?;
         let client = self.client_of(call, group).await;
         let client =
@@ -195,7 +200,7 @@ impl<S: Service> App<S> {
         call: &Call,
         query: S::Query,
     ) -> Result<(Option<u32>, Answered<S::Answer>), Failure> {
-        let group = self.choose(call, (self.routing().query_key)(&query))?;
+        let group = self.choose(call, (self.routing().query_key)(&query, self.routing().count))?;
         self.query_in(call, group, query).await
     }
 

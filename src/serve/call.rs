@@ -90,6 +90,11 @@ impl Call {
         &self.body
     }
 
+    /// Reads the body as JSON, as `POST /commands` does. The failure says where it is wrong.
+    pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, Failure> {
+        super::json::read(&self.body)
+    }
+
     /// The freshness that the parameters ask for.
     pub fn read(&self) -> Read {
         self.read

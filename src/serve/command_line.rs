@@ -1,12 +1,14 @@
 //! Reads the arguments and the environment.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::flags::{GroupFlags, NodeFlags};
+use super::kafka::KafkaFlags;
 use super::launcher::Launcher;
 
 /// These flags have no variable. A forgotten `LOVEBIRD_FRESH` would delete the data at each start.
@@ -22,7 +24,7 @@ pub struct CommandLine {
 }
 
 pub(super) enum Mode {
-    Launcher(Launcher),
+    Launcher(Box<Launcher>),
     Node(Box<NodeFlags>),
 }
 
@@ -49,6 +51,14 @@ impl CommandLine {
         self.mode.groups()
     }
 
+    /// The value of `--data`. Each of the three local nodes is a process with a value of its own.
+    pub fn data_dir(&self) -> &Path {
+        match &self.mode {
+            Mode::Launcher(launcher) => &launcher.data,
+            Mode::Node(flags) => &flags.data,
+        }
+    }
+
     pub(super) fn parse_with_port<F: Args>(name: &str, raft_port: u16) -> (CommandLine, F) {
         let (mode, matches) = read(name.to_owned().leak(), raft_port, F::augment_args);
         (CommandLine { name: name.to_owned(), mode }, flags(&matches))
@@ -60,11 +70,15 @@ fn flags<F: FromArgMatches>(matches: &ArgMatches) -> F {
 }
 
 fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mode, ArgMatches) {
-    let node = own(NodeFlags::augment_args(Command::new("node")))
+    // A program that has one of these flags for a purpose of its own keeps it, and gets no Kafka port.
+    let has_kafka = !overlap(&own(Command::new(name)), &KafkaFlags::augment_args(Command::new(name)));
+    let further = |command| own(if has_kafka { KafkaFlags::augment_args(command) } else { command });
+    let kafka = |matches: &ArgMatches| if has_kafka { flags(matches) } else { KafkaFlags::default() };
+    let node = further(NodeFlags::augment_args(Command::new("node")))
         .mut_arg("cluster", |flag| flag.default_value(name))
         .about("Runs one node")
         .after_help(VARIABLES);
-    let whole = own(Launcher::augment_args(Command::new(name)))
+    let whole = further(Launcher::augment_args(Command::new(name)))
         .mut_arg("raft_port", |flag| flag.default_value(&*raft_port.to_string().leak()))
         .about("A replicated service. Without a command, starts three nodes on this machine")
         .after_help("`history --help` explains the debugger for past states.")
@@ -88,13 +102,22 @@ fn read(name: &'static str, raft_port: u16, own: fn(Command) -> Command) -> (Mod
         error.exit()
     });
     if let Some((_, matches)) = matches.remove_subcommand() {
-        return (Mode::Node(Box::new(flags(&matches))), matches);
+        let mut node: NodeFlags = flags(&matches);
+        node.kafka = kafka(&matches);
+        return (Mode::Node(Box::new(node)), matches);
     }
     let mut launcher: Launcher = flags(&matches);
-    launcher.cluster = name;
+    (launcher.cluster, launcher.kafka) = (name, kafka(&matches));
     launcher.inherited = inherited.get_arguments().flat_map(|flag| as_given(flag, &matches)).collect();
     launcher.variables = node.get_arguments().filter_map(variable).map(|(name, _)| name).collect();
-    (Mode::Launcher(launcher), matches)
+    (Mode::Launcher(Box::new(launcher)), matches)
+}
+
+/// Whether two commands have a flag of the same name.
+fn overlap(one: &Command, other: &Command) -> bool {
+    let is_same =
+        |one: &Arg, other: &Arg| one.get_id() == other.get_id() || one.get_long() == other.get_long();
+    one.get_arguments().any(|one| other.get_arguments().any(|other| is_same(one, other)))
 }
 
 /// The name and the value of a flag's variable, unless it is empty.

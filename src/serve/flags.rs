@@ -8,6 +8,7 @@ use clap::{Args, value_parser};
 
 use super::Outcome;
 use super::discovery::{DnsFlags, Place};
+use super::kafka::KafkaFlags;
 use crate::directory::GROUPS_MAX;
 use crate::security::Identities;
 use crate::{ClientOptions, NodeBuilder, NodeId, Service, Tls};
@@ -115,6 +116,8 @@ pub(super) struct NodeFlags {
     /// launcher is killed.
     #[arg(long, hide = true)]
     pub(super) until_stdin_ends: bool,
+    #[arg(skip)]
+    pub(super) kafka: KafkaFlags,
 }
 
 #[derive(Args, Clone, Copy)]

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Outcome;
 use super::flags::GroupFlags;
+use super::kafka::KafkaFlags;
 use super::signals::shutdown_signal;
 use crate::{Client, NoService};
 
@@ -30,7 +31,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Launcher {
     /// Directory for the nodes' data, in the subdirectories 1, 2 and 3.
     #[arg(long, value_name = "DIR", default_value = "data")]
-    data: PathBuf,
+    pub(super) data: PathBuf,
     /// First of three ports for clients.
     #[arg(long, value_name = "PORT", default_value_t = 8001, value_parser = clap::value_parser!(u16).range(1..=65533))]
     http_port: u16,
@@ -42,6 +43,8 @@ pub(super) struct Launcher {
     /// Delete the old data before the start. Fails if one of the directories is not the data directory of a node.
     #[arg(long)]
     fresh: bool,
+    #[arg(skip)]
+    pub(super) kafka: KafkaFlags,
     #[arg(skip)]
     pub(super) cluster: &'static str,
     /// Further arguments of the nodes.
@@ -93,6 +96,7 @@ impl Launcher {
         for peer in 1..=NODES {
             arguments.extend(["--peer".to_owned(), format!("{peer}={}", self.raft(peer))]);
         }
+        arguments.extend(self.kafka.arguments(id - 1));
         arguments.extend(self.inherited.clone());
         arguments
     }
@@ -202,7 +206,8 @@ fn describe((id, status): (u16, io::Result<ExitStatus>)) -> String {
 /// Checks that all ports are free before any node starts. So the user gets one clear error instead of three.
 fn check_ports(options: &Launcher) -> Outcome {
     for id in 1..=NODES {
-        for (address, flag) in [(options.http(id), "--http-port"), (options.raft(id), "--raft-port")] {
+        let ports = [(options.http(id), "--http-port"), (options.raft(id), "--raft-port")];
+        for (address, flag) in ports.into_iter().chain(options.kafka.address(id - 1).zip(Some("--kafka"))) {
             TcpListener::bind(&address).map_err(|error| {
                 format!(
                     "cannot listen on {address}: {error}; free the port, or choose other ports with {flag}"
@@ -267,6 +272,9 @@ fn welcome(program: &Path, options: &Launcher, process_ids: &[u32], suggestions:
         println!("  {}", suggestion.replace("URL", &format!("http://{}", options.http(id))));
     }
     println!("  curl http://{first}/status");
+    if let Some(address) = options.kafka.address(0) {
+        println!("  kcat -b {address} -L");
+    }
     println!(
         "\nKill a node (kill -9 PROCESS) and continue with the others. This command starts node 1 again:\n"
     );

@@ -33,6 +33,7 @@ mod json;
 mod routes;
 mod events;
 mod monitoring;
+pub mod kafka;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -41,11 +42,15 @@ use axum::Router;
 use axum::routing::{MethodRouter, get};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use lovebird_core::client::group_of_command;
 use lovebird_core::service::encoding::Values;
+use lovebird_kafka::Port;
 
 use crate::feeds::Feed;
 use crate::history::Debugger;
-use crate::{Data, Group, Keyed, Node, NodeBuilder, Service};
+use crate::jobs::JobVersion;
+use crate::topics::{Retention, Topic};
+use crate::{Data, Group, Keyed, Node, NodeBuilder, Service, StateMachine};
 pub use app::App;
 use app::Routing;
 pub use call::Call;
@@ -74,6 +79,8 @@ pub struct Server<S: Service> {
     routes: Router<App<S>>,
     query_paths: Vec<&'static str>,
     events: MethodRouter<App<S>>,
+    kafka_events: Option<kafka::AddEvents>,
+    kafka_topics: Vec<Box<dyn FnOnce(Port) -> Port>>,
     debugger: Option<Debugger>,
     /// Whether plain HTTP beyond loopback is only worth a warning, and the data stays readable for release 0.2.0.
     is_compatible: bool,
@@ -98,6 +105,8 @@ impl<S: Service> Server<S> {
             routes: Router::new(),
             query_paths: Vec::new(),
             events: get(events::stream::<S, events::Untyped>),
+            kafka_events: Values::<S>::DESCRIBES.then_some(kafka::add_events::<S, events::Untyped>),
+            kafka_topics: Vec::new(),
             debugger: Some(Debugger::new(move || make())),
             is_compatible: false,
             suggestions: &[
@@ -125,7 +134,8 @@ impl<S: Service> Server<S> {
     {
         (self.routing.name, self.routing.count, self.routing.is_keyed) = (name.into(), count, true);
         self.routing.command_key = |command| Some(command.key());
-        self.routing.query_key = |query| Some(query.key());
+        self.routing.check_command = |command, count| group_of_command(command, count).map(drop);
+        self.routing.query_key = |query, count| (!query.spans_groups(count)).then(|| query.key());
         self
     }
 
@@ -141,10 +151,31 @@ impl<S: Service> Server<S> {
         self.node(move |builder| builder.groups(name, count, make))
     }
 
-    /// Names the type of the service's events, for `GET /events`. You need this with bincode, and for events with bytes, with integers
-    /// beyond 64 bits, or with maps whose keys are no texts.
+    /// Adds a [topic](NodeBuilder::topic). With `--kafka`, Kafka's clients can read it.
+    pub fn topic<T: Data + Keyed>(self, name: impl Into<String>, count: u32, retention: Retention) -> Self {
+        let name = name.into();
+        self.other_groups(&name, count, |_| Topic::<T>::default())
+            .kafka(kafka::commands::<Topic<T>>(&name).keyed())
+            .node(move |builder| builder.retention(name, retention))
+    }
+
+    /// Adds one version of a [job](NodeBuilder::job).
+    pub fn job<J: StateMachine>(mut self, version: JobVersion<J>) -> Self {
+        let (name, _, make) = version.groups();
+        self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make));
+        self.node(|builder| builder.job(version))
+    }
+
+    /// Shows a further log as a topic on the [port of `--kafka`](crate::guide::kafka), or replaces one of the same name.
+    pub fn kafka<T: Data>(mut self, messages: kafka::Messages<T>) -> Self {
+        self.kafka_topics.push(Box::new(|port| port.topic(messages)));
+        self
+    }
+
+    /// Names the type of the service's events, for `GET /events` and `--kafka`. You need this with bincode, and for events with bytes, with
+    /// integers beyond 64 bits, or with maps whose keys are no texts.
     pub fn events<E: Data>(self) -> Self {
-        Server { events: get(events::stream::<S, E>), ..self }
+        Server { events: get(events::stream::<S, E>), kafka_events: Some(kafka::add_events::<S, E>), ..self }
     }
 
     /// Adds a [feed](NodeBuilder::feed).
@@ -169,6 +200,11 @@ impl<S: Service> Server<S> {
     pub fn query_path(mut self, path: &'static str) -> Self {
         self.query_paths.push(path);
         self
+    }
+
+    /// Replaces the commands that the three local nodes suggest after their start. `URL` stands for a node.
+    pub fn suggestions(self, suggestions: &'static [&'static str]) -> Self {
+        Server { suggestions, ..self }
     }
 
     /// For the arithmetic example, which is older than this module. `no_effect` makes a command with which the first state machine can

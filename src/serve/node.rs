@@ -26,7 +26,7 @@ impl<S: Service> Server<S> {
     /// A builder with the service, its groups and the members.
     pub(super) fn builder(&self, place: &Place) -> NodeBuilder<S> {
         let (make, for_groups) = (self.make.clone(), self.make.clone());
-        let mut builder = place.apply(NodeBuilder::new(move || make()));
+        let mut builder = place.apply(NodeBuilder::new(move || make())).kafka_offsets(false);
         if let Some(name) = self.routing.groups() {
             builder = builder.groups(name, self.routing.count, move |_| for_groups());
             if self.routing.no_effect.is_none() {
@@ -52,6 +52,8 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
     let builder = server.finish(if server.is_compatible { builder } else { builder.expect_once_keys() });
     let (tls, rules) = builder.checked_access()?;
     tls.clone().map(reload_on_hangup).transpose()?;
+    let kafka = flags.kafka.bind(server.kafka_port(), tls.clone(), rules.clone()).await?;
+    let builder = builder.kafka_offsets(kafka.is_some());
     let router = routes::all(server.routes, server.events);
     let metrics = monitoring::start_metrics();
     // This future exists before the node starts, so a signal can also interrupt the start.
@@ -73,6 +75,9 @@ pub(super) async fn run<S: Service>(mut server: Server<S>, flags: NodeFlags) -> 
             "the data was written without --groups: leave the groups out, or delete the data with --fresh"
                 .into(),
         );
+    }
+    if let Some(port) = kafka {
+        port.serve(&node);
     }
     let joining = node.clone();
     tokio::spawn(place.add_itself(tls, Box::new(move || joining.status())));

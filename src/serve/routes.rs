@@ -65,7 +65,8 @@ async fn command<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Re
 
 async fn query<S: Service>(State(app): State<App<S>>, call: Call) -> Result<Response, Failure> {
     let query = json::read(call.body())?;
-    let group = app.choose(&call, (app.routing().query_key)(&query).filter(|_| call.group.is_none()))?;
+    let key = (app.routing().query_key)(&query, app.routing().count);
+    let group = app.choose(&call, key.filter(|_| call.group.is_none()))?;
     let (group, done) = app.query_in(&call, group, query).await?;
     success(group, done.index, "answer", serde_json::to_string(&done.answer))
 }

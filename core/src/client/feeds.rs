@@ -1,4 +1,4 @@
-//! The calls of a client that only `lovebird-feeds` uses. None of them depends on the service's types.
+//! The calls of a client that only `lovebird-feeds` and `lovebird-kafka` use. None of them depends on the service's types.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::format::record::push_record;
 use crate::ports::extension::Backlog;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::request_stream::no_answer;
-use crate::ports::transport::{Endpoint, Outcome, TransportResult, calls, refusal};
+use crate::ports::transport::{Endpoint, Outcome, Status, TransportResult, calls, refusal};
 use crate::service::Service;
 
 /// Timeout for one node's answer. It is longer than the node waits for its leader.
@@ -21,9 +21,26 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[doc(hidden)]
 impl<S: Service> Client<S> {
+    /// The same handle with the types of another service.
+    pub fn retyped<T: Service>(&self) -> Client<T> {
+        let Client { core, numbering, seen, timeout, .. } = self.clone();
+        Client { core, numbering, seen, timeout, types: std::marker::PhantomData }
+    }
+
     /// Creates a reader that begins with the first record.
     pub fn reader(&self) -> Reader {
         Reader::new(self.core.nodes().clone(), 1)
+    }
+
+    /// Creates a reader that begins with the record at this log index.
+    pub fn reader_from(&self, index: u64) -> Reader {
+        Reader::new(self.core.nodes().clone(), index.max(1))
+    }
+
+    /// The status of the first replica that answers. The error is a sentence.
+    pub async fn replica_status(&self) -> Result<Status, String> {
+        let group = self.core.nodes().group;
+        self.first_answer(|node| async move { node.status(group).await }).await
     }
 
     /// Makes the call [`calls::backlog`]. The error is a sentence.

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | 0 | the first state machine. Its members are the nodes of the cluster |
 //! | 1 | the directory |
-//! | from 2 | the groups of the names, in the order of their creation |
+//! | from 2 | the groups of the names, in the order of their creation. The ids of a deleted name are never used again |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,6 +27,10 @@ pub const DIRECTORY_GROUP: GroupId = 1;
 #[doc(hidden)]
 pub const FEEDS_NAME: &str = "lovebird.feeds";
 
+/// The name of the library's own group for the offsets that Kafka's clients commit.
+#[doc(hidden)]
+pub const KAFKA_NAME: &str = "lovebird.kafka";
+
 /// Maximum number of groups of all names together.
 pub const GROUPS_MAX: u32 = 4096;
 
@@ -35,6 +39,14 @@ pub const NAMES_MAX: usize = 256;
 
 /// Maximum length of a name, in bytes.
 pub const GROUP_NAME_BYTES_MAX: usize = 64;
+
+/// Ends the key of a tombstone in [`Directory::names`]. No valid name ends like this.
+const DELETED: &str = " (deleted)";
+
+/// The key of the tombstone of a name.
+pub(crate) fn tombstone(name: &str) -> String {
+    format!("{name}{DELETED}")
+}
 
 /// Default number of groups that change their members at the same time.
 pub const MOVES_AT_ONCE: u32 = 8;
@@ -89,7 +101,8 @@ pub struct Directory {
     pub members_version: Option<(u64, u64)>,
     /// The members of group 0.
     pub nodes: BTreeMap<NodeId, ClusterNode>,
-    /// The names.
+    /// The names. A deleted name leaves a *tombstone* here, with a key such as `orders (deleted)`. Its `count` is 0, and its `first` is the
+    /// id after its last group. [`Directory::live_names`] leaves the tombstones out.
     pub names: BTreeMap<String, Name>,
     /// The members of each group of each name.
     pub placements: BTreeMap<GroupId, Placement>,
@@ -98,6 +111,35 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Whether an operator has [deleted](crate::client::Operator::delete_groups) this name.
+    pub fn is_deleted(&self, name: &str) -> bool {
+        self.names.contains_key(&tombstone(name))
+    }
+
+    /// The names that are not deleted.
+    pub fn live_names(&self) -> impl Iterator<Item = (&String, &Name)> {
+        self.names.iter().filter(|(_, name)| name.count > 0)
+    }
+
+    /// Each deleted name, with the id after its last group.
+    pub(crate) fn deleted_names(&self) -> impl Iterator<Item = (&str, GroupId)> {
+        self.names.iter().filter_map(|(key, name)| Some((key.strip_suffix(DELETED)?, name.first)))
+    }
+
+    /// The deleted name to which a group belonged.
+    #[doc(hidden)]
+    pub fn deleted_name_of(&self, group: GroupId) -> Option<&str> {
+        if group <= DIRECTORY_GROUP || self.placements.contains_key(&group) {
+            return None;
+        }
+        self.deleted_names().filter(|(_, end)| *end > group).min_by_key(|(_, end)| *end).map(|(name, _)| name)
+    }
+
+    /// The first id that no group has ever had.
+    pub(crate) fn next_group(&self) -> GroupId {
+        self.names.values().map(|name| name.groups().end).max().unwrap_or(DIRECTORY_GROUP + 1)
+    }
+
     /// The name to which a group belongs.
     pub fn name_of(&self, group: GroupId) -> Option<(&String, &Name)> {
         self.names.iter().find(|(_, name)| name.groups().contains(&group))
@@ -299,6 +341,11 @@ impl fmt::Display for Arrangement {
             Arrangement::Recreate { group } => write!(f, "recreate group {group}"),
         }
     }
+}
+
+/// The sentence for a caller who uses a deleted name.
+pub(crate) fn deleted_reason(name: &str) -> String {
+    format!("{name} was deleted with all its groups, and cannot be used again: use another name")
 }
 
 /// Checks a name, and its numbers of groups and of replicas.

@@ -15,6 +15,7 @@
 //! | `steward` | the directory's leader | copies the members of group 0, creates names, and decides on moves (`planner`) |
 //! | `operating` | the node that an operator asks | moves the groups before a node leaves |
 //! | `arranging` | the node that an operator asks | changes the directory |
+//! | `deletion` | the same node | deletes a name |
 //! | `revival` | the same node, or the leader of group 0 | lets a group that has lost its majority continue from its best replica |
 //! | `survey` | each node | checks all replicas regularly, for their leaders' duties, the limits and the metrics |
 //! | `budgets` | each node | limits the log and the audit's memory of all groups together |
@@ -34,7 +35,8 @@
 //!
 //! 1. A replica's id is never used again after the replica was erased ([`replica_id`](crate::format::directory::replica_id)). So no
 //!    member forgets a vote or an entry.
-//! 2. A node erases a replica only after the group has committed a membership without it, or after an operator has given the group up.
+//! 2. A node erases a replica only after the group has committed a membership without it, or after an operator has given the group up or
+//!    deleted its name.
 //! 3. A node never acts on an older directory than the one from which it last took its list of groups.
 //! 4. A cluster founds at most one directory that gets followers (`steward`).
 //! 5. A node leaves the cluster only after the directory shows that it holds no group and will get none.
@@ -42,7 +44,7 @@
 //!
 //! # What is not here
 //!
-//! There is no order and no transaction between groups. The number of groups of a name never changes, and a name cannot be deleted.
+//! There is no order and no transaction between groups. The number of groups of a name never changes. A deleted name cannot be used again.
 
 mod directory;
 mod planner;
@@ -56,6 +58,7 @@ mod steward;
 mod agreement;
 mod operating;
 mod arranging;
+mod deletion;
 mod revival;
 mod survey;
 mod budgets;
@@ -67,8 +70,9 @@ use std::sync::{Arc, Mutex};
 
 use crate::client::{Client, Core};
 use crate::error::StartError;
-use crate::format::directory::{Directory, GROUPS_MAX, GroupLimits, check_name};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, KAFKA_NAME, check_name};
 use crate::format::identity::{GroupId, RaftId};
+use crate::history::Retention;
 use crate::instance::{Instance, Servers, Tasks, spawn_critical};
 use crate::peers::metadata::NodeMetadata;
 use crate::ports::group_stores::GroupStores;
@@ -112,6 +116,8 @@ pub struct GroupDefinition {
     pub replicas: Option<u32>,
     /// The first limits. They count only when the name is created.
     pub limits: GroupLimits,
+    /// How long the groups keep their records. With `None`, a topic keeps them for ever, and any other service as the node's options say.
+    pub retention: Option<Retention>,
     model: Model,
     make: MakeForGroup,
     make_for_replay: MakeForGroup,
@@ -133,6 +139,7 @@ impl GroupDefinition {
             count,
             replicas: None,
             limits: GroupLimits::default(),
+            retention: None,
             model: S::MODEL,
             make_for_replay: make.clone(),
             make,
@@ -229,18 +236,31 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Opens the directory's replica. No further group takes part before [`Groups::start`].
-    /// `spare` counts only if the directory has its name. `connect` creates a client that uses the directory's servers without the network.
+    /// A `spare` counts only if the directory has its name. `connect` creates a client that uses the directory's servers without the network.
     pub(crate) async fn open(
         parts: SharedParts,
         Hosting { mut definitions, rebalances, .. }: Hosting,
-        spare: Option<GroupDefinition>,
+        spare: Vec<GroupDefinition>,
         transport: Arc<dyn Transport>,
         are_ready: Arc<AtomicBool>,
         connect: impl FnOnce(Arc<Servers>) -> Core,
     ) -> Result<Arc<Self>, StartError> {
         let local = Arc::new(LocalDirectory::default());
         let directory = Replicas::open_directory(&parts, &local).await?;
-        definitions.extend(spare.filter(|spare| local.get().names.contains_key(&spare.name)));
+        let known = local.get();
+        let holds_none = parts.metadata.get().replicas.keys().all(|group| *group == DIRECTORY_GROUP);
+        for spare in spare {
+            if known.names.contains_key(&spare.name) {
+                definitions.push(spare);
+            } else if spare.name == KAFKA_NAME
+                && definitions.is_empty()
+                && known.names.is_empty()
+                && holds_none
+            {
+                // The Kafka port was taken away after it had caused a directory, and before this node saw its group.
+                definitions.push(GroupDefinition { count: 0, ..spare });
+            }
+        }
         let definitions = definitions.into_iter().map(|definition| (definition.name.clone(), definition));
         let definitions = Arc::new(BTreeMap::from_iter(definitions));
         let replicas = Arc::new(Replicas::new(parts.clone(), definitions.clone(), local.clone(), directory));
@@ -261,8 +281,7 @@ impl Groups {
             are_ready,
             tasks: Tasks::default(),
         });
-        let lacks_groups = groups.definitions.is_empty().then(|| NEEDS_GROUPS.to_owned());
-        if let Some(contradiction) = lacks_groups.or_else(|| groups.contradiction(&groups.local.get())) {
+        if let Some(contradiction) = groups.reason_not_to_start().await {
             groups.close();
             groups.replicas.end().await;
             return Err(StartError::Config(contradiction));
@@ -320,7 +339,7 @@ impl Groups {
 
     /// Says how the program's definitions contradict the directory, if they do.
     fn contradiction(&self, directory: &Directory) -> Option<String> {
-        directory.names.iter().find_map(|(text, name)| {
+        directory.live_names().find_map(|(text, name)| {
             if *text != name.machine && self.definitions.contains_key(text) {
                 return Some(format!("an operator has created {text} with the state machine of {}: choose another name", name.machine));
             }

@@ -24,8 +24,9 @@ use super::Groups;
 use super::directory::{CANCELLED, Command, changed};
 use super::leading::wanted;
 use super::planner::{Planner, groups};
-use crate::format::directory::{DIRECTORY_GROUP, Directory, FEEDS_NAME, Intent, Placement};
+use crate::format::directory::{DIRECTORY_GROUP, Directory, FEEDS_NAME, Intent, KAFKA_NAME, Placement};
 use crate::format::identity::{GroupId, Membership, NodeId, RaftId};
+use crate::format::versions::DELETION_VERSION;
 use crate::members::changer::to_reply;
 use crate::ports::runtime::{self, Instant, lock};
 use crate::ports::transport::{
@@ -217,10 +218,20 @@ impl Groups {
         }
     }
 
-    /// Refuses a node whose program lacks a state machine that the cluster uses.
+    /// Refuses a node whose program lacks a state machine that the cluster uses, or whose release cannot read the directory.
     async fn check_machines(&self, node: NodeId, address: &str) -> Result<(), Refusal> {
         let request = GroupsRequest { newer_than: u64::MAX, ..GroupsRequest::default() };
         let endpoint = self.transport.endpoint_of(node, address);
+        let peers = &self.first().peers;
+        if self.allows_deletion()
+            && let Ok(Ok(hello)) =
+                peers.patience().timeout(REPLY_TIMEOUT, endpoint.hello(peers.hello())).await
+            && hello.versions.library < DELETION_VERSION
+        {
+            return Err(Refusal::permanent(format!(
+                "node {node} runs an older release of Lovebird, which does not know deleted names: upgrade it first"
+            )));
+        }
         let machines =
             match self.first().peers.patience().timeout(REPLY_TIMEOUT, endpoint.groups(request)).await {
                 Ok(Ok(report)) => report.machines,
@@ -241,12 +252,20 @@ impl Groups {
                 _ => return Ok(()),
             };
         let directory = self.local.get();
+        // Even if all names are deleted, a new node needs a replica of the directory. It gets one only with a definition.
         let mut needed = directory
-            .names
-            .values()
-            .map(|name| &name.machine)
-            .chain(self.definitions.keys().filter(|_| machines.is_empty()));
+            .live_names()
+            .chain(directory.names.iter().filter(|_| machines.is_empty()))
+            .map(|(_, name)| &name.machine)
+            .chain(
+                self.definitions
+                    .keys()
+                    .filter(|name| machines.is_empty() && (*name != KAFKA_NAME || directory.index > 0)),
+            );
         match needed.find(|machine| !machines.contains(machine)) {
+            Some(machine) if machine == KAFKA_NAME => Err(Refusal::permanent(format!(
+                "the cluster stores offsets for Kafka's clients, but node {node} cannot: start it with --kafka"
+            ))),
             Some(machine) if machine == FEEDS_NAME => Err(Refusal::permanent(format!(
                 "the cluster has had feeds, but the program of node {node} has none: give it a feed, or call `NodeBuilder::allow_feeds`"
             ))),

@@ -22,7 +22,7 @@ use super::planner::{Availability, Planner};
 use super::{GroupDefinition, Groups};
 use crate::error::ProposeError;
 use crate::format::directory::{
-    ClusterNode, DIRECTORY_GROUP, Directory, FEEDS_NAME, GroupLimits, MOVES_AT_ONCE,
+    ClusterNode, DIRECTORY_GROUP, Directory, FEEDS_NAME, GroupLimits, KAFKA_NAME, MOVES_AT_ONCE,
 };
 use crate::format::identity::{ClusterId, NodeId, RaftId};
 use crate::members::replace_lost_disk::is_replacing;
@@ -152,10 +152,12 @@ impl Groups {
         if let Some(contradiction) = self.contradiction(&directory) {
             crate::throttled!(warn, "{contradiction}");
         }
-        let is_missing = |one: &&GroupDefinition| one.count > 0 && !directory.names.contains_key(&one.name);
+        let is_missing = |one: &&GroupDefinition| {
+            one.count > 0 && !directory.names.contains_key(&one.name) && !directory.is_deleted(&one.name)
+        };
         let mut missing: Vec<_> = self.definitions.values().filter(is_missing).collect();
-        // The program's names get the same group ids with feeds as without.
-        missing.sort_by_key(|definition| definition.name == FEEDS_NAME);
+        // The program's names get the same group ids with the library's names as without.
+        missing.sort_by_key(|definition| [FEEDS_NAME, KAFKA_NAME].contains(&&*definition.name));
         let is_other = |disk: &RaftId| *disk != self.disk() && self.parts.liveness.is_node_up(*disk);
         for definition in missing {
             let (name, count) = (&definition.name, definition.count);
@@ -282,7 +284,7 @@ impl Groups {
         if wanted(directory, DIRECTORY_GROUP).is_none() {
             return Err(Refusal::temporary("the directory does not know the nodes yet"));
         }
-        let first = DIRECTORY_GROUP + 1 + directory.placements.len() as u32;
+        let first = directory.next_group();
         let choices = Planner::new(directory, &self.availability(directory)).place(first, count, replicas);
         let (name, machine) = (name.to_owned(), machine.to_owned());
         self.propose(Command::Create { name, machine, model, replicas, limits, choices }).await

@@ -1,10 +1,10 @@
-//! The node as `lovebird-feeds` sees it.
+//! The node as `lovebird-feeds` and `lovebird-kafka` see it.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::clients::OwnClients;
 use super::handler::Handler;
@@ -19,7 +19,7 @@ use crate::instance::Instance;
 use crate::monitoring::metrics;
 use crate::ports::extension::{Backlog, Extension};
 use crate::ports::runtime::Task;
-use crate::ports::transport::{Endpoint, Health};
+use crate::ports::transport::{Endpoint, Health, calls};
 use crate::repair::Repairs;
 use crate::service::Service;
 
@@ -31,8 +31,8 @@ const ALARM_TIME: Duration = Duration::from_secs(3);
 pub struct Extras {
     /// The node's feeds.
     pub extension: Option<Arc<dyn Extension>>,
-    /// A definition that counts only if the node's directory has its name already. So a node starts after its last feed was taken out.
-    pub spare: Option<GroupDefinition>,
+    /// Definitions that count only if the node's directory has their names already. So a node starts after its last feed was taken out.
+    pub spare: Vec<GroupDefinition>,
     /// Without this, the node cannot repair itself.
     pub repairs: Option<Repairs>,
     /// Log time follows a jump of the wall clocks up to this length.
@@ -122,6 +122,11 @@ impl NodeAccess {
             .then_some(leadership.term)
     }
 
+    /// The first group's log time now, in nanoseconds since the Unix epoch. Unlike the wall clock, one machine cannot make it wrong.
+    pub fn log_time_ns(&self) -> Option<u64> {
+        self.handler.instance.consensus.clock().reading().log_time_ns
+    }
+
     /// This node's state of the directory. It may be outdated, or still be that of the cluster before a restore.
     pub fn directory(&self) -> Option<Arc<Directory>> {
         Some(self.further()?.local_directory())
@@ -170,6 +175,39 @@ impl NodeAccess {
             Some(text) => telemetry.raise_alarm(&subject, text, ALARM_TIME),
             None => telemetry.end_alarm(&subject),
         }
+    }
+
+    /// See [`Node::health`](super::Node::health).
+    pub fn health(&self) -> Health {
+        self.handler.health()
+    }
+
+    /// The address at which the other nodes reach this one.
+    pub fn address(&self) -> String {
+        self.handler.instance.peers.own_address()
+    }
+
+    /// The leader of the first group, as far as this node knows.
+    pub fn leader(&self) -> Option<NodeId> {
+        Some(self.handler.instance.consensus.leadership().leader?.node)
+    }
+
+    /// Sets this node's answer to [`calls::kafka_port`]. Only the first call counts.
+    pub fn announce_kafka_port(&self, host: String, port: u16) {
+        self.handler.kafka_address.get_or_init(|| (host, port));
+    }
+
+    /// Makes the call [`calls::kafka_port`] to all other members. One that fails to answer has `None`, too.
+    pub async fn kafka_ports(&self, timeout: Duration) -> Vec<(NodeId, Option<(String, u16, bool)>)> {
+        let (peers, membership) =
+            (&self.handler.instance.peers, &self.handler.instance.consensus.membership());
+        let others = membership.members.keys().filter(|id| id.node != self.id());
+        join_all(others.map(|&id| async move {
+            let node = peers.endpoint_of(id, membership);
+            let answer = peers.in_time(id, timeout, calls::kafka_port(&*node, peers.route(id))).await;
+            (id.node, answer.ok().and_then(Result::ok).flatten())
+        }))
+        .await
     }
 
     fn further(&self) -> Option<Arc<Groups>> {

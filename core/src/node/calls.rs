@@ -11,13 +11,14 @@ use super::handler::Handler;
 use super::mender::Mender;
 use super::permissions::Origin;
 use crate::format::codec::{Bincode, Codec, Data};
+use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, NodeId, RaftId};
 use crate::format::link::{LinkCursor, LinkId};
 use crate::format::model::Model;
 use crate::ports::access::Action;
 use crate::ports::extension::{Backlog, Extension};
-use crate::ports::runtime::lock;
-use crate::ports::transport::calls::{LogEnd, encode, unknown_call};
+use crate::ports::runtime::{self, lock};
+use crate::ports::transport::calls::{LogEnd, Retained, encode, unknown_call};
 use crate::ports::transport::{Health, Probe, Replies, Route, TransportError, TransportResult};
 
 /// Time in which a replica must catch up for a call.
@@ -66,6 +67,13 @@ impl Handler {
 
     async fn export_feeds(&self, _: GroupId, request: Bytes) -> TransportResult<Bytes> {
         self.feeds()?.export(request).await.map_err(TransportError::Refused)
+    }
+
+    async fn export_records(&self, _: GroupId, from: u64, last: u64) -> TransportResult<Retained> {
+        self.running()?;
+        let history = self.instance.history.clone();
+        let read = runtime::blocking(move || history.export_records(from, last)).await;
+        read.map_err(|error| TransportError::refused("the log cannot be read", &error))
     }
 
     async fn lend_entry(&self, _: Route, group: GroupId, raft_index: u64) -> TransportResult<Option<Bytes>> {
@@ -142,6 +150,30 @@ impl Handler {
 
     async fn catch_up_time(&self, _: Route) -> TransportResult<Result<u64, String>> {
         Ok(clock_jumps::catch_up(&self.instance, &self.groups, Duration::MAX).await)
+    }
+
+    async fn delete_groups(&self, _: GroupId, name: String) -> TransportResult<Result<(), (String, bool)>> {
+        self.running()?;
+        Ok(match self.groups.upgrade() {
+            Some(groups) => groups.delete(name).await.map_err(|refusal| (refusal.reason, refusal.retry)),
+            None => Err(("the cluster has only one group, and no names".to_owned(), false)),
+        })
+    }
+
+    async fn allow_deletion(&self, route: Route) -> TransportResult<()> {
+        if route.group != DIRECTORY_GROUP {
+            return Err(TransportError::Refused("only the directory's group deletes names".to_owned()));
+        }
+        self.instance
+            .changer
+            .allow_deletion()
+            .await
+            .map_err(|refusal| TransportError::Refused(refusal.reason))
+    }
+
+    async fn kafka_port(&self, _: Route) -> TransportResult<Option<(String, u16, bool)>> {
+        let has_leader = self.has_majority(0).await?;
+        Ok(self.kafka_address.get().map(|(host, port)| (host.clone(), *port, has_leader)))
     }
 
     fn feeds(&self) -> TransportResult<Arc<dyn Extension>> {

@@ -46,6 +46,8 @@ pub(super) struct Handler {
     pub(super) states: watch::Receiver<NodeState>,
     /// The node's further groups. The router sets them for a named call.
     pub(super) groups: Weak<Groups>,
+    /// The host and the port at which Kafka's clients reach this node.
+    pub(super) kafka_address: Arc<std::sync::OnceLock<(String, u16)>>,
 }
 
 impl Handler {
@@ -64,6 +66,7 @@ impl Handler {
             permissions,
             states,
             groups: Weak::new(),
+            kafka_address: Arc::default(),
         }
     }
 

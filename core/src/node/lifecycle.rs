@@ -271,7 +271,7 @@ async fn open(
     // From here on, each error drops `storage`, and so closes the files.
     check(&identity, model, &members)?;
     begin_run(&metadata, &identity).await?;
-    groups::check(hosting.as_ref(), spare.is_some(), group, &metadata)?;
+    groups::check(hosting.as_ref(), !spare.is_empty(), group, &metadata)?;
     let mended = repairs.as_ref().and_then(|repairs| repairs.mended.clone());
     let mend = if mended.is_some() { Mend::Files } else { Mend::Nothing };
     let upkeep = OptionFuture::from(repairs.map(Upkeep::open)).await;

@@ -98,7 +98,8 @@ impl Account {
     }
 
     /// Like [`Account::hold`], but only while half of the budget stays free. Use this for a reader that can do with less.
-    pub(crate) fn hold_spare(&self, bytes: usize) -> Option<Reservation> {
+    #[doc(hidden)]
+    pub fn hold_spare(&self, bytes: usize) -> Option<Reservation> {
         let is_spare = self.0.free() >= self.0.total.bytes_max / 2 + bytes || self.is_trusted();
         is_spare.then(|| self.hold(bytes))?
     }

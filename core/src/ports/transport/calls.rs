@@ -161,9 +161,38 @@ macro_rules! table_of_calls {
                 /// One member's part of that. It reads the clocks itself, so no message can set a time. Returns the longest step in seconds.
                 catch_up_time(route: Route) -> Reply<Result<u64, String>>,
                     Replicate, ONCE, "catch up time";
+                /// For a backup: the first piece of the records `from` to `last` that this replica has applied, and still keeps.
+                export_records(group: GroupId, from: u64, last: u64) -> Reply<Retained>,
+                    Export, ONCE, "export records";
+                /// The host and the port at which Kafka's clients reach a member, if any, and whether the member has a leader.
+                kafka_port(route: Route) -> Reply<Option<(String, u16, bool)>>,
+                    Replicate, REPEATABLE, "kafka port";
+                /// Deletes a name. The error is a sentence, and whether a later call may succeed. A late call could hit a new name.
+                delete_groups(first: GroupId, name: String) -> Reply<Result<(), (String, bool)>>,
+                    ChangeMembers, ONCE, "delete groups";
+                /// Asks the directory's leader to put the version for deletions into force.
+                allow_deletion(route: Route) -> Reply<()>,
+                    Replicate, ONCE, "allow deletion";
             }
         }
     };
+}
+
+/// What a group keeps beside its snapshot.
+#[doc(hidden)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub enum Retained {
+    /// The group has no retention.
+    Nothing,
+    /// It has a retention and a state. A backup cannot carry such records.
+    BesideState,
+    /// It is a topic.
+    Topic {
+        /// The log index with which the replica's log begins.
+        first: u64,
+        /// Encoded entries with valid records.
+        entries: Bytes,
+    },
 }
 
 /// The end of a replica's log.

@@ -1,0 +1,190 @@
+//! What all connections of a port share: the node, its topics, and the ports of the other nodes.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use lovebird_core::client::Client;
+use lovebird_core::client::subscription::reader::Reader;
+use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::node::access::NodeAccess;
+use lovebird_core::ports::access::Rejection;
+use lovebird_core::ports::extension::Backlog;
+use lovebird_core::ports::transport::{Endpoint, Health};
+use lovebird_core::service::NoService;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use crate::Port;
+use crate::topic::Topic;
+use crate::wire::{Code, Each, PartitionId};
+
+/// Time in which the other nodes must name their ports.
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Their answers count for this time.
+const PEERS_AGE_MAX: Duration = Duration::from_millis(100);
+
+/// Time for the look-ups of one request. It is below the timeouts of Kafka's clients, which then try again.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Broker {
+    pub(crate) settings: Port,
+    pub(crate) node: NodeAccess,
+    pub(crate) endpoint: Arc<dyn Endpoint>,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// One permit for each connection.
+    pub(crate) places: Semaphore,
+    /// One response at a time may exceed its caller's share of the memory. Otherwise a large message could never be read.
+    pub(crate) overdraft: Semaphore,
+    peers: Mutex<(Peers, Option<Instant>)>,
+}
+
+/// The members that have had a port. A silent one stays: clients forget all others, and may need it when it is back.
+#[derive(Clone, Default)]
+pub(crate) struct Peers {
+    pub(crate) addresses: BTreeMap<NodeId, (String, u16)>,
+    /// Those that answer and have a leader, in ascending order.
+    pub(crate) serving: Vec<NodeId>,
+    pub(crate) are_all_members: bool,
+}
+
+impl Broker {
+    pub(crate) fn new(
+        settings: Port,
+        node: NodeAccess,
+        endpoint: Arc<dyn Endpoint>,
+        host: String,
+        port: u16,
+    ) -> Arc<Self> {
+        node.announce_kafka_port(host.clone(), port);
+        let places = Semaphore::new(settings.connections.min(lovebird_transport::files_max() / 8));
+        let (overdraft, peers) = (Semaphore::new(1), Mutex::default());
+        Arc::new(Broker { settings, node, endpoint, host, port, places, overdraft, peers })
+    }
+
+    pub(crate) fn reject(&self, reason: Rejection, text: &str) {
+        self.endpoint.count_rejection(reason, &format!("on the Kafka port, {text}"));
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        matches!(self.node.health(), Health::Ready | Health::CatchingUp)
+    }
+
+    /// Includes this node.
+    pub(crate) async fn peers(&self) -> Peers {
+        let (peers, asked) = &mut *self.peers.lock().await;
+        if asked.is_none_or(|asked| asked.elapsed() > PEERS_AGE_MAX) {
+            let mut answers = self.node.kafka_ports(PEER_TIMEOUT).await;
+            answers.push((self.node.id(), Some((self.host.clone(), self.port, self.has_leader()))));
+            answers.sort();
+            peers.addresses.retain(|known, _| answers.iter().any(|(id, _)| id == known));
+            peers.are_all_members = answers.iter().all(|(_, answer)| answer.is_some());
+            peers.serving.clear();
+            for (id, answer) in answers {
+                let Some((host, port, has_leader)) = answer else { continue };
+                peers.addresses.insert(id, (host, port));
+                peers.serving.extend(has_leader.then_some(id));
+            }
+            *asked = Some(Instant::now());
+        }
+        peers.clone()
+    }
+
+    /// The ids of a name's groups.
+    pub(crate) fn groups(&self, name: &str) -> Result<Range<GroupId>, Code> {
+        if name.is_empty() {
+            return Ok(0..1);
+        }
+        let directory = self.node.directory().filter(|directory| !directory.is_deleted(name));
+        let directory = directory.ok_or(Code::UnknownTopicOrPartition)?;
+        // The cluster may be about to create the name.
+        Ok(directory.names.get(name).ok_or(Code::LeaderNotAvailable)?.groups())
+    }
+}
+
+/// The broker as one request may see it.
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a> {
+    pub(crate) broker: &'a Broker,
+    pub(crate) may_read: bool,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn topic(self, name: &str) -> Result<(&'a Arc<Topic>, Range<GroupId>), Code> {
+        self.may_read.then_some(()).ok_or(Code::TopicAuthorizationFailed)?;
+        let topic = self.broker.settings.topics.get(name).ok_or(Code::UnknownTopicOrPartition)?;
+        Ok((topic, self.broker.groups(&topic.groups)?))
+    }
+
+    async fn partition(self, (name, number): PartitionId<'_>) -> Result<Partition, Code> {
+        // Not all clients retry a fetch after `LeaderNotAvailable`.
+        let retried = |code| if code == Code::LeaderNotAvailable { Code::NotLeaderOrFollower } else { code };
+        let (topic, groups) = self.topic(name).map_err(retried)?;
+        let number = u32::try_from(number).ok().filter(|number| (*number as usize) < groups.len());
+        let number = number.ok_or(Code::UnknownTopicOrPartition)?;
+        let client = match &*topic.groups {
+            "" => self.broker.node.client(),
+            name => self.broker.node.groups(name).await.map_err(unavailable)?.group(number),
+        };
+        Ok(Partition { topic: topic.clone(), number, group: groups.start + number, client })
+    }
+
+    /// Runs `work` for each partition that exists, for some at once. Keeps their order.
+    pub(crate) async fn each<'r, T: Send, U: Send, F: Future<Output = Result<U, Code>> + Send>(
+        self,
+        asked: Each<'r, T>,
+        at_once: usize,
+        work: impl Fn(Partition, T) -> F + Sync,
+    ) -> Each<'r, Result<U, Code>> {
+        let (deadline, work) = (Instant::now() + REQUEST_TIMEOUT, &work);
+        let (mut asked, mut done) = (asked.into_iter(), Vec::new());
+        let mut running = stream::FuturesOrdered::new();
+        loop {
+            for (id, value) in asked.by_ref().take(at_once - running.len()) {
+                running.push_back(async move {
+                    let result =
+                        timeout_at(deadline, async { work(self.partition(id).await?, value).await }).await;
+                    (id, result.map_err(unavailable).flatten())
+                });
+            }
+            let Some(next) = running.next().await else { return done };
+            done.push(next);
+        }
+    }
+}
+
+/// One group of a topic. Its client prefers this node's replica, and otherwise asks other nodes.
+pub(crate) struct Partition {
+    pub(crate) topic: Arc<Topic>,
+    pub(crate) number: u32,
+    pub(crate) group: GroupId,
+    client: Client<NoService>,
+}
+
+impl Partition {
+    /// With `is_fresh`, the replica first catches up with its leader.
+    pub(crate) async fn backlog(&self, after: u64, is_fresh: bool) -> Result<Backlog, Code> {
+        self.client.backlog(after, is_fresh).await.map_err(unavailable)
+    }
+
+    /// The first record that the nearest replica can send. Others may reach back further.
+    pub(crate) async fn first_index(&self) -> Result<u64, Code> {
+        let status = self.client.replica_status().await.map_err(unavailable)?;
+        let history = status.history.filter(|_| self.topic.has_events);
+        Ok(history.map_or(status.first, |history| history.first + 1).max(1))
+    }
+
+    pub(crate) fn reader(&self, index: u64) -> Reader {
+        let reader = self.client.reader_from(index);
+        if self.topic.has_events { reader.with_outputs() } else { reader }
+    }
+}
+
+pub(crate) fn unavailable(reason: impl std::fmt::Display) -> Code {
+    tracing::debug!(%reason, "a client of the Kafka port must try again");
+    Code::NotLeaderOrFollower
+}

@@ -1,0 +1,216 @@
+//! Answers the requests of one connection, one after the other. Its memory counts in the node's budget for clients.
+//!
+//! The protocol has no error for a whole request. So a caller that breaks a rule loses its connection, and the node's log says why.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lovebird_core::ports::access::{Action, Caller, CallerRole, Rejection};
+use lovebird_core::ports::budget::{Account, BUSY, Reservation};
+use lovebird_core::ports::transport::Endpoint;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::broker::{Broker, View};
+use crate::fetch::Fetcher;
+use crate::wire::request::{self, Request};
+use crate::wire::{Code, Response};
+use crate::{commits, metadata, refusals, seek};
+
+/// Twice the default of Kafka's producers, so that they still get their refusal.
+const REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// Time for a request to arrive once it has begun, and for the caller to take each piece of a response.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+const PIECE_BYTES: usize = 256 << 10;
+
+/// A connection without requests closes after this time, as with Kafka.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+
+/// The same while all places are taken. Requests of a caller that may not read do not count.
+const CROWDED_IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// Interval at which a waiting connection is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+type Stream = BufReader<Box<dyn Socket>>;
+
+enum End {
+    Closed,
+    Rejected(Rejection, &'static str),
+}
+
+impl From<io::Error> for End {
+    fn from(_: io::Error) -> End {
+        End::Closed
+    }
+}
+
+impl From<Elapsed> for End {
+    fn from(_: Elapsed) -> End {
+        End::Rejected(Rejection::Timeout, "the caller is too slow")
+    }
+}
+
+struct Connection<'a> {
+    broker: &'a Broker,
+    stream: Stream,
+    /// The node, as this caller sees it.
+    endpoint: Arc<dyn Endpoint>,
+    role: CallerRole,
+    account: Account,
+    fetcher: Fetcher,
+    used: Instant,
+}
+
+pub(crate) async fn serve(broker: Arc<Broker>, stream: Box<dyn Socket>, caller: Caller) {
+    let Ok(_place) = broker.places.try_acquire() else {
+        return broker.reject(Rejection::Connections, "all connections are taken");
+    };
+    let Some((endpoint, account)) = broker.endpoint.connected(caller.clone()) else { return };
+    let (stream, fetcher) = (BufReader::new(stream), Fetcher::new(account.clone()));
+    let mut connection = Connection {
+        broker: &broker,
+        stream,
+        endpoint,
+        role: caller.role,
+        account,
+        fetcher,
+        used: Instant::now(),
+    };
+    loop {
+        match connection.exchange().await {
+            Ok(()) => connection.fetcher.read_ahead().await,
+            Err(End::Closed) => return,
+            Err(End::Rejected(reason, text)) => {
+                let address = caller.address.map(|address| format!(" at {address}")).unwrap_or_default();
+                return broker.reject(reason, &format!("{text} ({caller}{address})"));
+            }
+        }
+    }
+}
+
+impl Connection<'_> {
+    async fn exchange(&mut self) -> Result<(), End> {
+        self.wait_for_request().await?;
+        // The node counts its denials itself.
+        self.endpoint.authorize(Action::Status).map_err(|_| End::Closed)?;
+        // The program's rules never see a node, so a node's certificate would get around them.
+        let may_read = self.role != CallerRole::Node && self.endpoint.authorize(Action::Subscribe).is_ok();
+        let response = {
+            let (frame, _held) = timeout(TRANSFER_TIMEOUT, self.receive()).await??;
+            let (request, mut response) = request::decode(&frame).ok_or(End::Rejected(
+                Rejection::Malformed,
+                "a request is invalid, or of an unknown kind or version",
+            ))?;
+            let view = View { broker: self.broker, may_read };
+            tokio::select! {
+                biased;
+                answered = answer(view, &mut self.fetcher, request, &mut response) => answered?,
+                () = until_closed(&mut self.stream) => return Err(End::Closed),
+            }
+            response.finish()
+        };
+        self.send(&response).await?;
+        if may_read {
+            self.used = Instant::now();
+        }
+        Ok(())
+    }
+
+    async fn wait_for_request(&mut self) -> Result<(), End> {
+        loop {
+            self.fetcher.close_unused();
+            let is_crowded = self.broker.places.available_permits() == 0;
+            if self.used.elapsed() > if is_crowded { CROWDED_IDLE_MAX } else { IDLE_MAX } {
+                return Err(End::Closed);
+            }
+            if let Ok(arrived) = timeout(CHECK_INTERVAL, self.stream.fill_buf()).await {
+                return if arrived?.is_empty() { Err(End::Closed) } else { Ok(()) };
+            }
+        }
+    }
+
+    /// The buffer grows with the bytes that arrive, not with the length that the caller claims.
+    async fn receive(&mut self) -> Result<(Vec<u8>, Reservation), End> {
+        let length = self.stream.read_u32().await? as usize;
+        if length > REQUEST_BYTES_MAX {
+            return Err(End::Rejected(
+                Rejection::Malformed,
+                "a request has more than 2 MiB, or uses another protocol",
+            ));
+        }
+        let (mut frame, mut held) = (Vec::new(), self.account.hold_unchecked(0));
+        while frame.len() < length {
+            let arrived = self.stream.fill_buf().await?;
+            let count = arrived.len().min(length - frame.len());
+            if count == 0 {
+                return Err(End::Closed);
+            }
+            if !held.grow(count) {
+                self.fetcher.close_all();
+                held.grow(count).then_some(()).ok_or(End::Rejected(Rejection::Memory, BUSY))?;
+            }
+            frame.extend_from_slice(&arrived[..count]);
+            self.stream.consume(count);
+        }
+        Ok((frame, held))
+    }
+
+    async fn send(&mut self, response: &[u8]) -> Result<(), End> {
+        let held = self.account.hold(response.len()).or_else(|| {
+            self.fetcher.close_all();
+            self.account.hold(response.len())
+        });
+        let _overdraft = match held {
+            Some(_) => None,
+            None => Some(
+                self.broker.overdraft.try_acquire().map_err(|_| End::Rejected(Rejection::Memory, BUSY))?,
+            ),
+        };
+        for piece in response.chunks(PIECE_BYTES) {
+            timeout(TRANSFER_TIMEOUT, self.stream.write_all(piece)).await??;
+        }
+        Ok(timeout(TRANSFER_TIMEOUT, self.stream.flush()).await??)
+    }
+}
+
+/// Notices that the caller has left during a long request.
+async fn until_closed(stream: &mut Stream) {
+    sleep(CHECK_INTERVAL).await;
+    if stream.fill_buf().await.is_ok_and(|next| !next.is_empty()) {
+        std::future::pending().await
+    }
+}
+
+async fn answer(
+    view: View<'_>,
+    fetcher: &mut Fetcher,
+    request: Request<'_>,
+    out: &mut Response,
+) -> Result<(), End> {
+    match request {
+        Request::ApiVersions(code) => metadata::versions(code, out),
+        Request::Metadata(topics) => metadata::topics(view, topics, out).await,
+        Request::FindCoordinator { is_for_group } => metadata::coordinator(view, is_for_group, out),
+        Request::ListOffsets(times) => seek::answer(view, times, out).await,
+        Request::Fetch(fetch) => fetcher.answer(view, fetch, out).await,
+        Request::OffsetCommit { group, offsets } => commits::commit(view, group, offsets, out).await,
+        Request::OffsetFetch { group, partitions } => commits::look_up(view, group, partitions, out).await,
+        Request::DeleteGroups(groups) => commits::delete(view, groups, out).await,
+        // This producer reads no response. Kafka, too, tells it of a failure by closing the connection.
+        Request::Produce { acks: 0, .. } => {
+            return Err(End::Rejected(Rejection::Denied, refusals::ONLY_READING));
+        }
+        Request::Produce { partitions, .. } => refusals::produce(partitions, out),
+        Request::InitProducerId => _ = out.throttle(0).code(Code::ClusterAuthorizationFailed).i64(-1).i16(-1),
+        Request::Membership(api) => refusals::membership(api, out),
+    }
+    Ok(())
+}

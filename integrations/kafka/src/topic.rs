@@ -1,0 +1,154 @@
+//! Says which log a topic shows, and how its records become messages.
+
+use std::fmt;
+
+use bytes::Bytes;
+use lovebird_core::client::Keyed;
+use lovebird_core::client::subscription::reader::RawRecord;
+use lovebird_core::format::codec::{CodecError, Data};
+use lovebird_core::format::entry::EntryKind;
+use lovebird_core::format::reply::{Reply, replies};
+use lovebird_core::service::Service;
+use lovebird_core::service::encoding::Values;
+
+/// In a topic of events, each record has this many offsets. Clients store offsets, so it never changes.
+const OFFSETS_PER_RECORD: i64 = 1_000_000;
+
+/// Kafka's own limit.
+const NAME_BYTES_MAX: usize = 249;
+
+type WriteKey<T> = Box<dyn Fn(&T, &mut Vec<u8>) + Send + Sync>;
+type Render = Box<dyn Fn(Reply, &mut Message) -> Result<(), CodecError> + Send + Sync>;
+
+/// The commands or the events of a service, as the messages of a topic. They have no key unless you choose one.
+#[must_use = "no client sees these messages until a port has them"]
+pub struct Messages<T> {
+    name: String,
+    groups: String,
+    has_events: bool,
+    decode: fn(Reply) -> Result<T, CodecError>,
+    key: Option<WriteKey<T>>,
+}
+
+/// The commands of the groups of `name`, as the topic `name`. A message's offset is its log index.
+///
+/// The empty name, `feeds::FIRST`, stands for the first state machine. Its topic needs [`Messages::named`].
+pub fn commands<S: Service>(name: impl Into<String>) -> Messages<S::Command> {
+    let decode = |item| match item {
+        Reply::Reply(bytes) => Values::<S>::decode(&bytes),
+        Reply::Undecodable(reason) => Err(CodecError(reason)),
+    };
+    let groups = name.into();
+    Messages { name: groups.clone(), groups, has_events: false, decode, key: None }
+}
+
+/// Like [`commands`], for the events, as the topic `name.events`. All of them must have the type `E`. The events of record 17 have the
+/// offsets from 17,000,000 on.
+pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Messages<E> {
+    let groups = name.into();
+    let name = if groups.is_empty() { String::new() } else { format!("{groups}.events") };
+    Messages { name, groups, has_events: true, decode: Values::<S>::decode_reply, key: None }
+}
+
+impl<T: Data> Messages<T> {
+    /// Sets the name of the topic: up to 249 letters, digits, `.`, `_` and `-`.
+    pub fn named(self, topic: impl Into<String>) -> Self {
+        Messages { name: topic.into(), ..self }
+    }
+
+    /// Gives each message the key of its value.
+    pub fn keyed(self) -> Self
+    where
+        T: Keyed,
+    {
+        Messages { key: Some(Box::new(|value, out| out.extend_from_slice(value.key()))), ..self }
+    }
+
+    /// Gives each message the key that this function returns.
+    pub fn key<K: AsRef<[u8]>>(self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
+        Messages { key: Some(Box::new(move |value, out| out.extend_from_slice(key(value).as_ref()))), ..self }
+    }
+
+    pub(crate) fn erase(self) -> Topic {
+        let Messages { name, groups, has_events, decode, key } = self;
+        let render = move |item, message: &mut Message| {
+            let value = decode(item)?;
+            if let Some(key) = &key {
+                let out = message.key.get_or_insert_default();
+                out.clear();
+                key(&value, out);
+            }
+            message.value.clear();
+            serde_json::to_writer(&mut message.value, &value).map_err(|error| CodecError(error.to_string()))
+        };
+        Topic { name, groups, has_events, render: Box::new(render) }
+    }
+}
+
+impl<T> fmt::Debug for Messages<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Messages").field("topic", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// Buffers that the messages of one topic use in turn.
+#[derive(Default)]
+pub(crate) struct Message {
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) value: Vec<u8>,
+}
+
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    /// Empty for the first state machine.
+    pub(crate) groups: String,
+    pub(crate) has_events: bool,
+    pub(crate) render: Render,
+}
+
+impl Topic {
+    pub(crate) fn has_valid_name(&self) -> bool {
+        (1..=NAME_BYTES_MAX).contains(&self.name.len())
+            && self.name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    }
+
+    fn stride(&self) -> i64 {
+        if self.has_events { OFFSETS_PER_RECORD } else { 1 }
+    }
+
+    /// The first offset of a record.
+    pub(crate) fn offset_of(&self, index: u64) -> i64 {
+        i64::try_from(index).unwrap_or(i64::MAX).saturating_mul(self.stride())
+    }
+
+    /// The record to which an offset belongs.
+    pub(crate) fn index_of(&self, offset: i64) -> u64 {
+        u64::try_from(offset / self.stride()).unwrap_or(0)
+    }
+
+    /// The values of a record's messages, still encoded.
+    pub(crate) fn items(&self, record: RawRecord) -> Items {
+        match record.kind {
+            _ if self.has_events && !record.events.is_empty() => {
+                Items::Events(Box::new(replies(record.events)))
+            }
+            kind => Items::Command((!self.has_events && kind != EntryKind::Wake).then_some(record.payload)),
+        }
+    }
+}
+
+pub(crate) enum Items {
+    Command(Option<Bytes>),
+    Events(Box<dyn Iterator<Item = Reply> + Send>),
+}
+
+impl Iterator for Items {
+    type Item = Reply;
+
+    fn next(&mut self) -> Option<Reply> {
+        match self {
+            Items::Command(command) => command.take().map(Reply::Reply),
+            Items::Events(events) => events.next(),
+        }
+    }
+}
