@@ -163,9 +163,9 @@ fn open_directory(
 
 /// The group that `--group` names. A cluster with many groups needs that option: its group 0 is often empty.
 fn find(directory: &Directory, label: Option<&str>) -> io::Result<GroupId> {
-    let reason = match (label, directory.names.keys().next()) {
+    let reason = match (label, directory.live_names().next()) {
         (None, None) => return Ok(0),
-        (None, Some(name)) => format!(
+        (None, Some((name, _))) => format!(
             "the cluster has many groups: name one, such as --group {name}/0, or --group 0 for the first state machine"
         ),
         (Some(label), _) => match directory.find(label) {

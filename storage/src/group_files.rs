@@ -10,6 +10,7 @@ use lovebird_core::ports::group_stores::GroupStores;
 use lovebird_core::ports::log_store::{Completion, LogStore};
 use lovebird_core::ports::snapshot_store::SnapshotStore;
 
+use crate::directory::aside;
 use crate::disk::Disk;
 use crate::log::Log;
 use crate::snapshot::{self, SnapshotDirectory, SnapshotOptions};
@@ -56,6 +57,11 @@ impl GroupStores for GroupFiles {
     fn erase_snapshots(&self, group: GroupId) -> io::Result<()> {
         check_group(group)?;
         snapshot::erase(&*self.disk, &self.snapshots_dir, group)
+    }
+
+    fn release(&self, is_deleted: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
+        self.log.compact();
+        aside::erase_groups(&*self.disk, self.snapshots_dir.parent().unwrap_or(Path::new("")), is_deleted)
     }
 }
 

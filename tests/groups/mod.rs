@@ -1,10 +1,11 @@
 //! Tests of many groups on one cluster, with nodes in the test's own process.
 
 mod service;
-mod support;
+pub mod support;
 
 mod builder;
 mod clients;
+mod deletion;
 mod founding;
 mod limits;
 mod moves;

@@ -158,8 +158,9 @@ impl Groups for Cluster {
                     .filter(|(_, placement)| placement.replicas().any(|at| at.node == *id));
                 self.replicas(*id).iter().map(|replica| replica.group).eq(placed.map(|(group, _)| *group))
             };
-            let is_defined =
-                |one: &GroupDefinition| one.count == 0 || directory.names.contains_key(&one.name);
+            let is_defined = |one: &GroupDefinition| {
+                one.count == 0 || directory.names.contains_key(&one.name) || directory.is_deleted(&one.name)
+            };
             (self.define)(1).iter().all(is_defined)
                 && directory.rebalance.is_none()
                 && directory

@@ -43,6 +43,11 @@ pub trait FakeHandler: Send + Sync + 'static {
         unsupported()
     }
 
+    /// Called when a node begins to watch this one.
+    async fn pulses(&self, _: Route) -> TransportResult<Replies<Pulse>> {
+        unsupported()
+    }
+
     /// Called when a leader opens a stream of appends.
     async fn append(&self, _: BoxStream<'static, AppendRequest>) -> TransportResult<Replies<AppendReply>> {
         unsupported()
@@ -105,6 +110,10 @@ impl<P: FakeHandler> Endpoint for FakeNode<P> {
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
         self.0.hello(hello).await
+    }
+
+    async fn pulses(&self, route: Route) -> TransportResult<Replies<Pulse>> {
+        self.0.pulses(route).await
     }
 
     async fn read_index(&self, _: Route, _: Confirm) -> TransportResult<ReadIndex> {

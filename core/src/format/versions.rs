@@ -22,6 +22,7 @@
 //! | 2 | the log may contain wakes; version entries and snapshots may contain a [`VersionEntry::hold`] |
 //! | 3 | records may belong to links, and snapshots have the cursors of the links. Only a cluster whose programs use links switches to it |
 //! | 4 | records may have a plain or timed key, an expired name continues above its last number, and snapshots have both. A group switches to it at its first such key; a group of a name also at its first `Key` |
+//! | 5 | the directory may have deleted names. Only the directory's group switches to it, at the first deletion |
 //!
 //! The library's version also decides which formats a node writes to its log, to its snapshots and to other nodes. A node writes a new
 //! format only when its version is in force. Until then, an older build can read everything that a newer build has written.
@@ -40,6 +41,9 @@ pub(crate) const LINKS_VERSION: u32 = 3;
 
 /// The version that plain and timed keys need. Only a group that uses them switches to it.
 pub(crate) const KEYS_VERSION: u32 = 4;
+
+/// The version that the directory's group needs to delete a name.
+pub(crate) const DELETION_VERSION: u32 = 5;
 
 /// The version of the library's rules, and the version of the service's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -96,7 +100,7 @@ impl Versions {
 
     /// The newest versions that this build can follow, even if it would not switch to them.
     pub(crate) fn followed(service: u32) -> Self {
-        Versions { library: KEYS_VERSION, service }
+        Versions { library: DELETION_VERSION, service }
     }
 
     /// The newest versions that two nodes have in common. One node supports `self`, and the other node supports `others`.

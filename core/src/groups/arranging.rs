@@ -1,14 +1,15 @@
 //! Changes the directory for an operator.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use super::Groups;
-use super::directory::{Command, Move, NO_GROUP};
+use super::directory::{Command, Move, NO_GROUP, no_such_name};
 use super::operating::REPLY_TIMEOUT;
 use super::planner::Planner;
-use crate::format::directory::{Arrangement, Directory, Placement, check_name, is_on_disk};
+use crate::format::directory::{Arrangement, Directory, Placement, check_name, deleted_reason, is_on_disk};
 use crate::format::identity::{GroupId, RaftId, Standing};
 use crate::ports::transport::{ArrangeReply, Status};
 use crate::raft::Refusal;
@@ -22,7 +23,8 @@ impl Groups {
         }
     }
 
-    async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
+    /// The directory with all changes that were acknowledged before this call.
+    pub(super) async fn fresh_directory(&self) -> Result<Arc<Directory>, Refusal> {
         let unavailable =
             |reason: &str| Refusal::temporary(format!("the directory is unavailable: {reason}"));
         self.replicas
@@ -31,19 +33,25 @@ impl Groups {
             .catch_up(REPLY_TIMEOUT)
             .await
             .map_err(|reason| unavailable(&reason))?;
-        let directory = self.directory().ok_or_else(|| unavailable("it is still empty"))?;
+        self.directory().ok_or_else(|| unavailable("it is still empty"))
+    }
+
+    async fn try_to_arrange(&self, arrangement: Arrangement) -> Result<u64, Refusal> {
+        let directory = self.fresh_directory().await?;
         let command = match arrangement {
+            Arrangement::Create { name, .. } | Arrangement::Limit { name, .. }
+                if directory.is_deleted(&name) =>
+            {
+                return Err(Refusal::permanent(deleted_reason(&name)));
+            }
             Arrangement::Create { name, machine, count, replicas, limits } => {
                 check_name(&name, count, replicas)
                     .and(check_name(&machine, 1, None))
                     .map_err(Refusal::permanent)?;
                 return self.create(&directory, &name, &machine, count, replicas, limits).await;
             }
-            Arrangement::Limit { name, .. } if !directory.names.contains_key(&name) => {
-                let known: Vec<&String> = directory.names.keys().collect();
-                return Err(Refusal::permanent(format!(
-                    "the cluster has no such name; its names are {known:?}"
-                )));
+            Arrangement::Limit { name, .. } if !directory.live_names().any(|(text, _)| *text == name) => {
+                return Err(Refusal::permanent(no_such_name(&directory)));
             }
             Arrangement::Limit { name, limits } => Command::Limit { name, limits },
             Arrangement::Rebalance { at_once } => Command::Rebalance { at_once },

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::directory::{
     ClusterNode, DIRECTORY_GROUP, Directory, GROUPS_MAX, GroupLimits, Intent, NAMES_MAX, Name, Placement,
-    check_name, replica_id,
+    check_name, deleted_reason, replica_id, tombstone,
 };
 use crate::format::identity::{ClusterId, GroupId, NodeId, RaftId};
 use crate::format::versions::Versions;
@@ -72,6 +72,10 @@ pub(super) enum Command {
     /// Drops all replicas of a group, and founds it again.
     Recreate(Move),
     Settle(Vec<Settled>),
+    /// Replaces a name by its tombstone. Proposed only when the version for deletions is in force.
+    Delete {
+        name: String,
+    },
 }
 
 /// The nodes of one group.
@@ -198,7 +202,7 @@ pub(super) fn changed(before: &Directory, command: Command) -> Result<Directory,
         Command::Intend { intents, is_exclusive, .. } => intend(&mut directory, &intents, is_exclusive)?,
         Command::Drained(nodes) => drained(&mut directory, &nodes)?,
         Command::Create { name, machine, model, replicas, limits, choices } => {
-            let first = DIRECTORY_GROUP + 1 + directory.placements.len() as u32;
+            let first = directory.next_group();
             let new = Name { machine, model, first, count: choices.len() as u32, replicas, limits };
             create(&mut directory, name, new, &choices)?;
         }
@@ -219,6 +223,7 @@ pub(super) fn changed(before: &Directory, command: Command) -> Result<Directory,
         Command::Move(moves) => moves.iter().for_each(|one| replace(&mut directory, one, moved)),
         Command::Recreate(one) => replace(&mut directory, &one, |directory, _, to| founded(directory, to)),
         Command::Settle(reports) => reports.into_iter().for_each(|report| settle(&mut directory, report)),
+        Command::Delete { name } => delete(&mut directory, &name)?,
     }
     Ok(directory)
 }
@@ -315,10 +320,12 @@ fn create(directory: &mut Directory, text: String, name: Name, choices: &[Choice
                 "{text} exists already, with {count} groups of {machine}: choose another name"
             ));
         }
+        None if directory.is_deleted(&text) => return Err(deleted_reason(&text)),
         None => {}
     }
+    name.first.checked_add(name.count).ok_or("the cluster has used up its group ids")?;
     let total = directory.placements.len() + choices.len();
-    if total > GROUPS_MAX as usize || directory.names.len() >= NAMES_MAX {
+    if total > GROUPS_MAX as usize || directory.live_names().count() >= NAMES_MAX {
         return Err(format!(
             "a cluster can have at most {NAMES_MAX} names and {GROUPS_MAX} groups; it would have {total} groups"
         ));
@@ -330,6 +337,27 @@ fn create(directory: &mut Directory, text: String, name: Name, choices: &[Choice
     }
     directory.names.insert(text, name);
     Ok(())
+}
+
+/// Begins the names of the library's own groups, such as the one for feeds.
+const LIBRARY_PREFIX: &str = "lovebird.";
+
+fn delete(directory: &mut Directory, text: &str) -> Result<(), String> {
+    check_name(text, 1, None)?;
+    if text.starts_with(LIBRARY_PREFIX) {
+        return Err(format!("{text} belongs to the library, and cannot be deleted"));
+    }
+    if !directory.is_deleted(text) {
+        let name = directory.names.remove(text).ok_or_else(|| no_such_name(directory))?;
+        directory.placements.retain(|group, _| !name.groups().contains(group));
+        directory.names.insert(tombstone(text), Name { first: name.groups().end, count: 0, ..name });
+    }
+    Ok(())
+}
+
+pub(super) fn no_such_name(directory: &Directory) -> String {
+    let known: Vec<&String> = directory.live_names().map(|(text, _)| text).collect();
+    format!("the cluster has no such name; its names are {known:?}")
 }
 
 /// Replaces a placement, if it still has the version on which the move is based.
@@ -376,5 +404,29 @@ fn settle(directory: &mut Directory, Settled { group, version, versions }: Settl
         (placement.is_settled, placement.versions) = (true, placement.versions.latest(versions));
         placement.leaving.clear();
         placement.founders.clear();
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_names_leave_their_limits_to_others_but_not_their_ids() {
+        let node = ClusterNode { disk: RaftId::new(1, 1), address: String::new(), votes: true, intent: None };
+        let mut directory = Directory { nodes: [(1, node)].into(), ..Directory::default() };
+        let choices = vec![Choice { voters: [1].into(), learners: [].into(), leader: 1 }; 20];
+        // Together, these are more names and more groups than a cluster can have.
+        for number in 0..300 {
+            let (text, limits, model) = (format!("v{number}"), GroupLimits::default(), Model::StateMachine);
+            let first = directory.next_group();
+            let name = Name { machine: text.clone(), model, first, count: 20, replicas: None, limits };
+            create(&mut directory, text.clone(), name.clone(), &choices).unwrap();
+            assert_eq!((first, directory.deleted_name_of(first)), (2 + 20 * number, None));
+            delete(&mut directory, &text).unwrap();
+            assert!(create(&mut directory, text, name, &choices).is_err());
+        }
+        let names = [1, 2, 21, 22, 6001, 6002].map(|group| directory.deleted_name_of(group));
+        assert_eq!(names, [None, Some("v0"), Some("v0"), Some("v1"), Some("v299"), None]);
     }
 }

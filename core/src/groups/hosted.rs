@@ -15,6 +15,7 @@ use super::stores::OpenStores;
 use crate::error::{StartError, Stopped};
 use crate::format::directory::DIRECTORY_GROUP;
 use crate::format::identity::{GroupId, Identity, RaftId};
+use crate::history::Retention;
 use crate::instance::{Foundation, GroupKind, Instance, Lifecycle, Options, spawn_critical};
 use crate::monitoring::journal::Severity;
 use crate::peers::liveness::Liveness;
@@ -156,6 +157,7 @@ impl SharedParts {
                     mend: self.mend,
                 },
                 machine.erase(),
+                None,
             )
             .await
     }
@@ -165,6 +167,7 @@ impl SharedParts {
         &self,
         NewReplica { group, id, label, door, shares, first_voters, mend }: NewReplica,
         service: Erased,
+        retention: Option<Retention>,
     ) -> Result<Arc<Hosted>, StartError> {
         let upkeep = self.first.upkeep.clone();
         if let Some(upkeep) = upkeep.as_ref().filter(|_| mend != Mend::Nothing) {
@@ -183,8 +186,15 @@ impl SharedParts {
         let identity = Identity { id, model: service.0.model(), starts, ..first.identity.clone() };
         let (options, metadata, shared_history) =
             (self.options, self.metadata.clone(), first.history.node.clone());
-        let kind =
-            GroupKind::Further { first, label: label.clone(), door: door.clone(), worker, liveness, shares };
+        let kind = GroupKind::Further {
+            first,
+            label: label.clone(),
+            door: door.clone(),
+            worker,
+            liveness,
+            shares,
+            retention,
+        };
         let foundation = Foundation {
             identity,
             group,

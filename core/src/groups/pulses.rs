@@ -13,6 +13,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
 use super::Groups;
+use super::deletion::CAN_DELETE;
 use crate::error::Stopped;
 use crate::format::identity::RaftId;
 use crate::ports::runtime::{self, Task, lock};
@@ -79,7 +80,7 @@ impl Groups {
             has_directory,
             takes_leaders: self.are_ready.load(Ordering::Relaxed)
                 && !self.replicas.is_leaving.load(Ordering::SeqCst),
-            machines: self.definitions.keys().cloned().collect(),
+            machines: self.definitions.keys().cloned().chain([CAN_DELETE.to_owned()]).collect(),
             stopped: self.parts.not_running.list(),
             declined: lock(&self.declined).clone(),
             failed: self.parts.not_running.failed(),

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::directory::{DirectoryMachine, LocalDirectory};
 use super::hosted::{Hosted, NewReplica, SharedParts, damage_subject};
 use super::sleep::Founding;
-use super::{Group, GroupDefinition};
+use super::{Group, GroupDefinition, deletion};
 use crate::error::{StartError, Stopped};
 use crate::format::directory::{DIRECTORY_GROUP, Directory, Name, Placement};
 use crate::format::identity::{GroupId, RaftId};
@@ -61,6 +61,8 @@ struct State {
     is_closed: bool,
     /// The stopped replicas that should open again.
     repairs: BTreeMap<GroupId, Mend>,
+    /// The listed groups that do not open, because another node has shown that they are deleted.
+    skipped: BTreeSet<GroupId>,
 }
 
 #[derive(Default)]
@@ -181,15 +183,27 @@ impl Replicas {
         drop(slots);
     }
 
+    /// Keeps the replicas closed that are deleted in the directory of another node.
+    pub(super) fn skip_deleted(&self, newer: &Directory) {
+        let listed = self.parts.metadata.get().replicas.clone().into_keys();
+        lock(&self.named).skipped = listed.filter(|group| newer.deleted_name_of(*group).is_some()).collect();
+    }
+
     /// Keeps the replicas in line with the directory, until the node stops.
     pub(super) async fn follow_directory(self: Arc<Self>) {
         let turns = Arc::new(Semaphore::new(GROUPS_AT_ONCE));
+        let mut released_names = 0;
         loop {
             let changes = self.local.changes.count();
-            if let Some(directory) = self.local.of_cluster(self.parts.first.identity.cluster)
-                && let Err(error) = self.update_list(&directory).await
-            {
-                return self.parts.first.stop.set(Stopped::Storage(error.to_string()));
+            if let Some(directory) = self.local.of_cluster(self.parts.first.identity.cluster) {
+                if let Err(error) = self.update_list(&directory).await {
+                    return self.parts.first.stop.set(Stopped::Storage(error.to_string()));
+                }
+                let deleted_names = directory.deleted_names().count();
+                if std::mem::replace(&mut released_names, deleted_names) != deleted_names {
+                    lock(&self.named).quotas.retain(|name, _| !directory.is_deleted(name));
+                    deletion::release(&self.parts, directory).await;
+                }
             }
             let repairs = lock(&self.named).repairs.clone();
             for group in repairs.keys() {
@@ -288,7 +302,7 @@ impl Replicas {
         let mut state = lock(&self.named);
         state.repairs.retain(|group, _| !repairs.contains_key(group));
         for (group, incarnation) in listed {
-            if state.is_closed || state.slots.contains_key(&group) {
+            if state.is_closed || state.slots.contains_key(&group) || state.skipped.contains(&group) {
                 continue;
             }
             let Some((text, name)) = directory.name_of(group) else { continue };
@@ -382,7 +396,7 @@ impl Replicas {
             .await
             .map_err(|_| StartError::Internal("a state machine could not be created".to_owned()))?;
         let machine = made.map_err(|panic| StartError::Stopped(Stopped::StateMachine { index: 0, panic }))?;
-        let opened = self.parts.open(new, machine).await;
+        let opened = self.parts.open(new, machine, definition.retention).await;
         opened.inspect(|hosted| hosted.instance.history.replay_with(for_replays))
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
+use crate::format::directory::Directory;
 use crate::format::identity::GroupId;
 use crate::ports::group_stores::GroupStores;
 use crate::ports::log_store::LogStore;
@@ -75,6 +76,11 @@ impl OpenStores {
             groups.into_iter().map(|group| erase_one(stores, open, group)).collect::<io::Result<Vec<_>>>()
         });
         try_join_all(erasing.await?).await.map(drop)
+    }
+
+    /// Frees the space that the erased groups of deleted names still take.
+    pub(super) async fn release(self: &Arc<Self>, directory: Arc<Directory>) -> io::Result<()> {
+        self.run(move |stores, _| stores.release(&|group| directory.deleted_name_of(group).is_some())).await
     }
 
     /// Closes all stores for good. May wait for the disk.

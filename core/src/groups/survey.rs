@@ -10,7 +10,7 @@ use super::hosted::Hosted;
 use super::leading::keep_state_limit;
 use super::readiness::Readiness;
 use super::replicas::STARTING;
-use crate::format::directory::{DIRECTORY_GROUP, Directory};
+use crate::format::directory::{Directory, Name, tombstone};
 use crate::format::identity::GroupId;
 use crate::instance::Instance;
 use crate::monitoring::metrics;
@@ -26,12 +26,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Only this many groups have metrics of their own. All groups count in the metrics of their name.
-const GROUPS_WITH_METRICS: GroupId = 128;
+const GROUPS_WITH_METRICS: usize = 128;
 
 impl Groups {
     /// Runs until the node stops.
     pub(super) async fn survey(self: Arc<Self>) {
         let (mut readiness, mut next_metrics) = (Readiness::default(), Instant::now());
+        // The names that have gauges. Those of a deleted name must fall to 0.
+        let mut measured = BTreeMap::new();
         loop {
             let (changes, leaderships) = (self.local.changes.count(), self.parts.leaderships.count());
             let replicas = self.replicas.all();
@@ -51,7 +53,7 @@ impl Groups {
                 self.update_readiness(&mut readiness, &replicas, &directory);
                 if next_metrics <= Instant::now() {
                     next_metrics = Instant::now() + METRICS_INTERVAL;
-                    if let Err(panic) = contain(|| self.set_gauges(&directory)) {
+                    if let Err(panic) = contain(|| self.set_gauges(&directory, &mut measured)) {
                         crate::throttled!(error, %panic, "cannot update the metrics of the groups");
                     }
                 }
@@ -70,7 +72,7 @@ impl Groups {
 
     /// Gives each name its share of its rates, and closes the doors of groups that are too large.
     fn keep_limits(&self, replicas: &[Arc<Hosted>], directory: &Directory) {
-        for (text, name) in &directory.names {
+        for (text, name) in directory.live_names() {
             let from = replicas.partition_point(|hosted| hosted.instance.group < name.first);
             let of_name =
                 replicas[from..].iter().take_while(|hosted| name.groups().contains(&hosted.instance.group));
@@ -89,7 +91,7 @@ impl Groups {
         let directory = self.directory().filter(|directory| directory.index > request.newer_than);
         GroupsReport {
             node: self.disk().node,
-            machines: self.definitions.keys().cloned().collect(),
+            machines: self.machines(),
             directory: directory.map(Arc::unwrap_or_clone),
             replicas: if request.with_replicas {
                 self.statuses().into_values().collect()
@@ -97,6 +99,21 @@ impl Groups {
                 Vec::new()
             },
         }
+    }
+
+    /// The program's state machines. Leaves out deleted names, because an older client would wait for their creation. If none remains, lists
+    /// the tombstones: an empty list stands for a node without a directory.
+    fn machines(&self) -> Vec<String> {
+        let directory = self.local.get();
+        let is_in_use = |machine: &&String| {
+            !directory.is_deleted(machine)
+                || directory.live_names().any(|(_, name)| name.machine == **machine)
+        };
+        let mut machines: Vec<String> = self.definitions.keys().filter(is_in_use).cloned().collect();
+        if machines.is_empty() {
+            machines.extend(directory.deleted_names().map(|(name, _)| tombstone(name)));
+        }
+        machines
     }
 
     fn statuses(&self) -> BTreeMap<GroupId, ReplicaStatus> {
@@ -108,9 +125,15 @@ impl Groups {
         statuses.map(|status| (status.group, status)).collect()
     }
 
-    fn set_gauges(&self, directory: &Directory) {
-        let statuses = self.statuses();
-        for (text, name) in &directory.names {
+    fn set_gauges(&self, directory: &Directory, measured: &mut BTreeMap<String, Name>) {
+        let mut statuses = self.statuses();
+        statuses.retain(|group, _| directory.placements.contains_key(group));
+        let live = directory.live_names().map(|(text, name)| (text.clone(), name.clone())).collect();
+        let before = std::mem::replace(measured, live);
+        // Deleted groups leave their metrics to later ones.
+        let last_with_metrics = directory.placements.keys().nth(GROUPS_WITH_METRICS - 1).copied();
+        let deleted = before.iter().filter(|(text, _)| directory.is_deleted(text));
+        for (text, name) in directory.live_names().chain(deleted) {
             let labels = self.first().replica.telemetry().labels.and("name", text);
             let count = |is: &dyn Fn(&ReplicaStatus) -> bool| {
                 statuses.range(name.groups()).filter(|(_, status)| is(status)).count() as f64
@@ -127,7 +150,8 @@ impl Groups {
             let moving =
                 directory.placements.range(name.groups()).filter(|(_, placement)| !placement.is_settled);
             labels.gauge(metrics::GROUPS_MOVING).set(moving.count() as f64);
-            for group in name.groups().take_while(|group| *group <= DIRECTORY_GROUP + GROUPS_WITH_METRICS) {
+            let has_metrics = |group: &GroupId| last_with_metrics.is_none_or(|last| *group <= last);
+            for group in name.groups().take(GROUPS_WITH_METRICS).take_while(has_metrics) {
                 let (labels, status) = (labels.and("group", group - name.first), statuses.get(&group));
                 labels
                     .gauge(metrics::GROUP_APPLIED_INDEX)

@@ -104,6 +104,14 @@ impl Bookmarks {
         Ok(is_known != need.is_some())
     }
 
+    /// Removes the subscribers of deleted groups. Nobody could unregister them any more.
+    pub(crate) fn forget(&self, is_deleted: impl Fn(GroupId) -> bool) {
+        let mut all = lock(&self.all);
+        let before = all.len();
+        all.retain(|(group, _), _| !is_deleted(*group));
+        self.changes.fetch_add((before - all.len()) as u64, Ordering::SeqCst);
+    }
+
     /// Returns when all changes so far are on disk. One write covers all callers that wait, and only one write runs at a time.
     pub(crate) async fn save(&self) -> io::Result<()> {
         let wanted = self.changes.load(Ordering::SeqCst);

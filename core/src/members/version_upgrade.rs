@@ -9,7 +9,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::changer::Changer;
 use crate::format::identity::Membership;
-use crate::format::versions::{Versions, unsupported_reason};
+use crate::format::versions::{DELETION_VERSION, Versions, unsupported_reason};
 use crate::planted::{self, Bug};
 use crate::ports::runtime::lock;
 use crate::ports::transport::{Confirm, Role};
@@ -106,6 +106,12 @@ impl Changer {
             crate::sometimes!("a version entry does not get into the log, and is tried again");
             tracing::debug!(reason = refusal.reason, "cannot put newer versions into force yet");
         }
+    }
+
+    /// Puts the version for deletions into force, unless there is a hold. The caller has checked the releases of the members.
+    pub(crate) async fn allow_deletion(&self) -> Result<(), Refusal> {
+        self.write_version_entry(VersionChange::Raise(Versions { library: DELETION_VERSION, service: 0 }))
+            .await
     }
 
     /// Asks the proposer for a version entry, and waits until this node has applied it.

@@ -46,7 +46,7 @@ impl OwnClients {
         own: Arc<dyn Endpoint>,
     ) -> Result<Arc<NameClients>, GroupsError> {
         if let Some(clients) = lock(&self.names).get(name) {
-            return Ok(clients.clone());
+            return clients.check_exists().map(|()| clients.clone());
         }
         let address = first.peers.own_address();
         let transport =

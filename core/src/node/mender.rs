@@ -37,7 +37,7 @@ const REBUILD_ATTEMPTS: u32 = 5;
 pub(super) struct Mender {
     pub(super) first: Arc<Servers>,
     pub(super) upkeep: Arc<Upkeep>,
-    groups: Weak<Groups>,
+    pub(super) groups: Weak<Groups>,
 }
 
 impl Mender {
@@ -140,7 +140,7 @@ impl Mender {
     /// Makes all entries readable, and lets the log leave its damaged segments.
     pub(super) async fn mend_log(&self, damage: &str) -> Result<(), String> {
         let (first, began) = (&self.first.instance, Instant::now());
-        let (mut copied, mut purged) = (0, 0);
+        let (mut copied, mut purged, mut retained) = (0, 0, None);
         let mut groups = self.upkeep.on_disk(|medium| medium.groups()).await;
         loop {
             let nodes = Lenders::nodes(&first.peers).await;
@@ -152,6 +152,12 @@ impl Mender {
                 match (lacking, self.running(group)) {
                     (None, _) => {}
                     (Some(_), _) if !is_certain => groups.push(group),
+                    // A purge would also take all sound records before the damaged entry.
+                    (Some(lacking), Some(servers)) if servers.instance.history.keeper.retains() => {
+                        retained = Some(format!(
+                            "no running node has entry {lacking} of group {group}, whose retention keeps it"
+                        ));
+                    }
                     (Some(lacking), Some(servers))
                         if servers.instance.snapshots.purge_damaged(lacking).await.is_ok() =>
                     {
@@ -169,6 +175,7 @@ impl Mender {
             }
             runtime::sleep(PAUSE).await;
         }
+        retained.map_or(Ok(()), Err)?;
         for _ in 0..LEAVING_CHECKS {
             if self.upkeep.on_disk(|medium| medium.leave_damaged_segments()).await {
                 crate::sometimes!("a running log leaves a damaged segment");

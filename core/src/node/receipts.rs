@@ -32,6 +32,9 @@ pub(super) async fn save(mender: &Mender, saved: &Receipts, syncs: bool) -> Rece
             None => receipts.remove(group),
         };
     }
+    if let Some(directory) = mender.groups.upgrade().map(|groups| groups.local_directory()) {
+        receipts.retain(|group, _| directory.deleted_name_of(*group).is_none());
+    }
     let new = receipts.clone();
     if new != *saved
         && let Err(error) = mender.upkeep.on_disk(move |medium| medium.save_receipts(&new, syncs)).await

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
-use crate::format::directory::{Arrangement, DIRECTORY_GROUP};
+use crate::format::directory::{Arrangement, DIRECTORY_GROUP, deleted_reason};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
 use crate::groups::Groups;
@@ -33,8 +33,16 @@ pub(super) struct Router {
 }
 
 impl Router {
-    /// The handler of a group, for the caller of this connection.
+    /// The handler of a group, for the caller of this connection. A deleted group is denied, because clients of all releases then give up.
     fn handler(&self, group: GroupId) -> TransportResult<Handler> {
+        match self.groups.local_directory().deleted_name_of(group) {
+            Some(name) => Err(TransportError::Denied(deleted_reason(name))),
+            None => self.hosted(group),
+        }
+    }
+
+    /// The handler of a replica on this node. Other members must not get a denial for a deleted group: they would suspect the certificates.
+    fn hosted(&self, group: GroupId) -> TransportResult<Handler> {
         if group == 0 {
             return Ok(self.first.clone());
         }
@@ -44,10 +52,10 @@ impl Router {
         Ok(handler)
     }
 
-    /// Like [`Router::handler`], for a message from another member. An empty replica of the directory listens only to the cluster's present
+    /// Like [`Router::hosted`], for a message from another member. An empty replica of the directory listens only to the cluster's present
     /// nodes. A removed node may have founded a directory of its own (`steward` in [`crate::groups`]).
     fn peer_handler(&self, route: &Route) -> TransportResult<Handler> {
-        let handler = self.handler(route.group)?;
+        let handler = self.hosted(route.group)?;
         if route.group == DIRECTORY_GROUP
             && !handler.instance.formation.is_formed()
             && !self.first.instance.consensus.membership().members.contains_key(&route.from)
@@ -110,7 +118,7 @@ impl Endpoint for Router {
     }
 
     async fn hello(&self, hello: Hello) -> TransportResult<HelloReply> {
-        self.handler(hello.group)?.hello(hello).await
+        self.hosted(hello.group)?.hello(hello).await
     }
 
     async fn read_index(&self, route: Route, confirm: Confirm) -> TransportResult<ReadIndex> {
@@ -148,7 +156,8 @@ impl Endpoint for Router {
         {
             open.group += 1;
         }
-        self.handler(open.group)?.propose(open, requests).await
+        let handler = if open.forwarded { self.hosted(open.group) } else { self.handler(open.group) };
+        handler?.propose(open, requests).await
     }
 
     async fn query(

@@ -37,4 +37,14 @@ pub trait GroupStores: Send + Sync + 'static {
     /// # Errors
     /// Errors of the disk.
     fn erase_snapshots(&self, group: GroupId) -> io::Result<()>;
+
+    /// Frees the space that erased groups still take, because their name is deleted. The node calls this after a deletion, and again after
+    /// each later start. The work may continue in the background.
+    ///
+    /// # Errors
+    /// Errors of the disk. The node continues.
+    #[doc(hidden)]
+    fn release(&self, _is_deleted: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
+        Ok(())
+    }
 }

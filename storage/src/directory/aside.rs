@@ -3,7 +3,7 @@
 //! | name | content |
 //! |---|---|
 //! | `directory-1`, … | all that the data directory held before a rebuild or a rescue. Each is a data directory itself |
-//! | `files` | single files, such as snapshots |
+//! | `files` | single files, such as snapshots. Those of a group are deleted with its name |
 //! | `building`, `new` | the result of a rescue, before and after it is complete |
 //! | `moving` | becomes the next `directory-N`. While it or `new` exists, the next start first finishes the moves |
 //!
@@ -14,8 +14,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use lovebird_core::error::StartError;
+use lovebird_core::format::identity::GroupId;
 
-use super::{IDENTITY, KNOWN_NAMES, LOCK};
+use super::{IDENTITY, KNOWN_NAMES, LOCK, STORES};
 use crate::disk::Disk;
 
 pub(crate) const ASIDE: &str = "aside";
@@ -23,6 +24,7 @@ pub(crate) const REQUESTED: &str = "repair-requested";
 pub(crate) const BUILDING: &str = "aside/building";
 const NEW: &str = "aside/new";
 const MOVING: &str = "aside/moving";
+const FILES: &str = "aside/files";
 const DIRECTORY: &str = "directory-";
 
 /// Moves a file of the data directory `data` aside, unless it is missing.
@@ -31,9 +33,25 @@ pub(crate) fn set_file_aside(disk: &dyn Disk, data: &Path, file: &Path) -> io::R
         return Ok(());
     }
     let name = file.strip_prefix(data).unwrap_or(file).to_string_lossy().replace('/', "-");
-    let folder = data.join(ASIDE).join("files");
+    let folder = data.join(FILES);
     create(disk, &folder)?;
     disk.relocate(file, &unused(disk, |number| folder.join(format!("{number}-{name}")))?)
+}
+
+/// Deletes the snapshots and stores that were set aside for these groups.
+pub(crate) fn erase_groups(disk: &dyn Disk, data: &Path, which: &dyn Fn(GroupId) -> bool) -> io::Result<()> {
+    let folder = data.join(FILES);
+    for name in if disk.exists(&folder)? { disk.list(&folder)? } else { Vec::new() } {
+        if let [_, kind, "group", group, _, ..] = name.split('-').collect::<Vec<_>>()[..]
+            && group.parse().is_ok_and(which)
+        {
+            match kind {
+                STORES => disk.remove_dir(&folder.join(&name))?,
+                _ => disk.remove(&folder.join(&name))?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Creates a folder in `aside`. Both are private.

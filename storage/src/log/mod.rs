@@ -89,6 +89,7 @@ pub mod fuzzing;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use lovebird_core::format::identity::GroupId;
 use lovebird_core::ports::log_store::{Completion, LogState, LogStore};
@@ -269,6 +270,13 @@ impl Log {
     /// Makes the log of a group empty, including its vote. Calls `done` when the change is durable or has failed.
     pub(crate) fn erase(&self, group: GroupId, done: Completion) {
         self.handle(group).erase(done);
+    }
+
+    /// Frees the space of erased entries in the background, even if the usual rule would keep it (`write::forward`).
+    pub(crate) fn compact(&self) {
+        self.0.shared.compact_request.store(true, Ordering::SeqCst);
+        // An append without entries wakes the writer. A failed log stops its node, so the result does not matter here.
+        let _ = self.group(0).append(Vec::new(), Box::new(drop));
     }
 
     /// All groups whose log is not empty.

@@ -16,8 +16,16 @@ pub(crate) struct GroupOption {
 /// Changes of the directory.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupsCommand {
-    /// Creates a name with new groups. A name cannot be deleted, and its number of groups can never change.
+    /// Creates a name with new groups. Its number of groups can never change.
     Create(NewName),
+    /// Deletes a name with all its groups and ALL THEIR DATA. The name can never be used again.
+    Delete {
+        /// The name.
+        name: String,
+        /// Confirm that all data of this name is erased on all nodes.
+        #[arg(long)]
+        destroy_data: bool,
+    },
     /// Changes the limits of a name. The limits that you do not give stay as they are.
     #[command(group(clap::ArgGroup::new("limit").required(true).multiple(true)
         .args(["commands_per_second", "bytes_per_second", "state_bytes", "sessions"])))]

@@ -17,7 +17,7 @@ use futures_util::future::{BoxFuture, join_all};
 use crate::client::nodes::{KnownNode, NameCheck, Nodes, discover};
 use crate::client::{ClientOptions, Core};
 use crate::error::GroupsError;
-use crate::format::directory::{Directory, FEEDS_NAME};
+use crate::format::directory::{Directory, FEEDS_NAME, deleted_reason, tombstone};
 use crate::format::identity::{ClusterId, GroupId, NodeId};
 use crate::peers::pipeline::BusyGroups;
 use crate::ports::runtime::{self, Instant, Spawner, lock};
@@ -116,6 +116,11 @@ impl NameClients {
     /// Call this before the first use.
     pub(crate) fn share_patience(&self, patience: &Arc<runtime::Patience>) {
         self.routes.nodes.patience.get_or_init(|| patience.clone());
+    }
+
+    /// Fails once this client has learned that the name is deleted.
+    pub(crate) fn check_exists(&self) -> Result<(), GroupsError> {
+        check_not_deleted(&self.directory(), &self.name)
     }
 
     pub(super) fn count(&self) -> u32 {
@@ -250,6 +255,9 @@ impl NameCheck for Routes {
                         (Some((cluster.id, cluster.key)), Arc::new(directory));
                     Ok(())
                 }
+                None if directory.is_deleted(&self.name) => {
+                    Err(TransportError::Denied(deleted_reason(&self.name)))
+                }
                 None if directory.name_of(self.groups.start).is_none() => Err(TransportError::Refused(
                     format!("this node does not know the name {:?} yet", self.name),
                 )),
@@ -281,6 +289,15 @@ async fn follow(routes: Weak<Routes>) {
     }
 }
 
+/// The error lists the tombstone among the names. So its text says that the name was deleted.
+fn check_not_deleted(directory: &Directory, name: &str) -> Result<(), GroupsError> {
+    if !directory.is_deleted(name) {
+        return Ok(());
+    }
+    let known = [tombstone(name)].into_iter().chain(directory.live_names().map(|(text, _)| text.clone()));
+    Err(GroupsError::UnknownName { name: name.to_owned(), known: known.collect() })
+}
+
 /// Returns a directory that contains `name`.
 async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
@@ -291,14 +308,16 @@ async fn look_up(nodes: &Nodes, name: &str) -> Result<Directory, GroupsError> {
         let all = nodes.all();
         for (_, node) in &all {
             match nodes.open_timeout.limit(node.groups(request)).await {
-                Ok(GroupsReport { directory: Some(found), .. }) if found.names.contains_key(name) => {
-                    return Ok(found);
+                Ok(GroupsReport { directory: Some(found), .. })
+                    if found.is_deleted(name) || found.live_names().any(|(text, _)| text == name) =>
+                {
+                    return check_not_deleted(&found, name).map(|()| found);
                 }
                 Ok(report) if report.machines.is_empty() => known = Some(Vec::new()),
                 Ok(GroupsReport { directory: Some(found), machines, .. })
                     if !machines.iter().any(|machine| machine == name) =>
                 {
-                    known = Some(found.names.into_keys().collect());
+                    known = Some(found.live_names().map(|(text, _)| text.clone()).collect());
                 }
                 Ok(_) => {
                     reason =

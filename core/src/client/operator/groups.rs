@@ -1,8 +1,8 @@
 //! An operator's calls for the many groups of a cluster.
 
 use super::{DenialCount, Operator, OperatorError};
-use crate::format::directory::{Arrangement, Directory};
-use crate::ports::transport::{ArrangeReply, GroupsReport, GroupsRequest, TransportError};
+use crate::format::directory::{Arrangement, Directory, check_name};
+use crate::ports::transport::{ArrangeReply, GroupsReport, GroupsRequest, TransportError, calls};
 
 impl Operator {
     /// Asks each given node for its replicas and its view of the directory. Asks all nodes at the same time, and waits 5 s at most.
@@ -26,6 +26,22 @@ impl Operator {
         }
         let newest = directories.into_iter().max_by_key(|found| found.as_ref().map(|found| found.index));
         newest.ok_or(OperatorError::Unavailable(reason))
+    }
+
+    /// Deletes a name with all its groups. **Their data is gone for good, and the name can never be used again.** Safe to repeat.
+    ///
+    /// The nodes free the disk space in the background; a node that is down does so when it returns. A program that still defines the name
+    /// does not create it again. After its first deletion, a cluster cannot go back to a release without this call.
+    ///
+    /// Unlike `lovebird groups delete`, this call does not check whether a feed uses the name.
+    ///
+    /// # Errors
+    /// - [`OperatorError::Refused`]: the cluster has never had this name, or the name begins with `lovebird.`. The first deletion is also
+    ///   refused during a hold, and while a member runs an older release.
+    /// - [`OperatorError::Unavailable`]: timed out. The name may have been deleted.
+    pub async fn delete_groups(&self, name: &str) -> Result<(), OperatorError> {
+        check_name(name, 1, None).map_err(OperatorError::Refused)?;
+        self.insist(|node| calls::delete_groups(node, 0, name.to_owned())).await
     }
 
     /// Changes the directory. Returns its [index](Directory::index) after the change. The groups follow in the background.

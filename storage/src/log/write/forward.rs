@@ -10,7 +10,8 @@
 //! The log copies a live entry at most once in each pass over its segments, and at most a third of these segments is live. So on average,
 //! the log copies at most one byte for every two bytes that it writes for other reasons.
 //!
-//! The log also writes forward to leave a damaged segment ([`crate::log::scrub`]), with any number of groups.
+//! The log also writes forward to leave a damaged segment ([`crate::log::scrub`]), with any number of groups. And after a name was
+//! deleted, it makes one pass over all full segments, if that frees at least one segment and a quarter of what it copies.
 //!
 //! # The pace
 //!
@@ -39,6 +40,9 @@ use crate::sync::read;
 /// The full segments may be this many times as large as the live entries.
 const LIVE_FACTOR: u64 = 3;
 
+/// After a deletion, the log copies at most this many bytes to free one.
+const COPIES_PER_FREED_BYTE: u64 = 4;
+
 /// The smallest budget of a frame, in bytes.
 const BUDGET_BYTES_MIN: usize = 256 << 10;
 
@@ -52,24 +56,33 @@ pub(crate) struct Forwarder {
     last_written: u64,
     /// The last segment at the time when a read failed. The next attempt waits for a new segment.
     failed_in: Option<u64>,
-    /// The last segment that is known to be damaged.
-    damaged: u64,
+    /// All segments up to this one must be emptied, because of damage or a deletion.
+    last_to_leave: u64,
 }
 
 impl Forwarder {
     /// `current` is the number of the last segment.
     pub(crate) fn new(segment_bytes: u64, current: u64) -> Forwarder {
-        Forwarder { segment_bytes, last_written: current, failed_in: None, damaged: 0 }
+        Forwarder { segment_bytes, last_written: current, failed_in: None, last_to_leave: 0 }
     }
 
-    /// Empties all segments up to this damaged one. The caller has mended their entries, so an earlier failure no longer counts.
-    pub(crate) fn leave(&mut self, damaged: u64) {
-        (self.damaged, self.failed_in) = (self.damaged.max(damaged), None);
+    /// Empties all segments up to this one. Their damaged entries may be mended or erased now, so an earlier failure no longer counts.
+    pub(crate) fn leave(&mut self, last: u64) {
+        (self.last_to_leave, self.failed_in) = (self.last_to_leave.max(last), None);
     }
 
-    /// Whether this segment must be emptied because of damage.
+    /// Empties all full segments, if that frees enough. The last segment has the number `current`, and holds `current_bytes`.
+    pub(crate) fn compact(&mut self, usage: &mut Usage, current: u64, current_bytes: u64) {
+        let live = usage.live_bytes();
+        let unused = (usage.sealed_bytes() + current_bytes).saturating_sub(live);
+        if unused >= self.segment_bytes.max(live / COPIES_PER_FREED_BYTE) {
+            self.leave(current - 1);
+        }
+    }
+
+    /// Whether this segment must be emptied, whatever the rule says.
     pub(crate) fn leaves(&self, segment: u64) -> bool {
-        segment <= self.damaged
+        segment <= self.last_to_leave
     }
 
     /// Notes that the writer has written an operation of a caller to this segment.

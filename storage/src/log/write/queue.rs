@@ -43,6 +43,8 @@ pub(crate) struct SharedState {
     pub(crate) layout: Mutex<Layout>,
     /// Asks the writer to empty all segments up to this number. The writer sets it back to 0.
     pub(crate) leave_request: AtomicU64,
+    /// Asks the writer to empty all full segments, if that frees enough. The writer resets it.
+    pub(crate) compact_request: AtomicBool,
 }
 
 /// What the writer shows to the scrub.
@@ -97,7 +99,7 @@ impl QueuedOperation {
 
 impl SharedState {
     pub(crate) fn new(groups: BTreeMap<GroupId, Arc<Group>>) -> Self {
-        let (queue, unreadable, layout, leave_request) = Default::default();
+        let (queue, unreadable, layout, leave_request, compact_request) = Default::default();
         SharedState {
             queue,
             wake: Condvar::new(),
@@ -105,6 +107,7 @@ impl SharedState {
             unreadable,
             layout,
             leave_request,
+            compact_request,
         }
     }
 

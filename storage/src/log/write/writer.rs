@@ -175,6 +175,10 @@ impl Writer {
         if let damaged @ 1.. = shared.leave_request.swap(0, Ordering::SeqCst) {
             self.forwarder.leave(damaged);
         }
+        if shared.compact_request.swap(false, Ordering::SeqCst) {
+            let current = self.active_segment().number;
+            self.forwarder.compact(&mut self.usage, current, self.end);
+        }
         let is_due = self.forwarder.is_due(&mut self.usage) || self.forwarder.leaves(self.segments[0].number);
         if !is_due || shared.check_writable().is_err() {
             return Vec::new();

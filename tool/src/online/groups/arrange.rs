@@ -1,5 +1,6 @@
 //! `groups create`, `groups limit`, `groups recreate` and `transfer --group`.
 
+use lovebird::directory::Name;
 use lovebird::{Arrangement, GroupId, GroupLimits, NodeId, OperatorError};
 use serde_json::{Value, json};
 
@@ -16,9 +17,9 @@ pub(crate) async fn create(cluster: &Cluster, new: NewName, output: &mut Output)
     let NewName { name, machine, count, replicas, limits } = new;
     let limits = limits.applied_to(GroupLimits::default());
     let arrangement = Arrangement::Create { name: name.clone(), machine, count, replicas, limits };
-    let pending = |map: &GroupMap| starting(map, map.directory.names[&name].groups());
+    let pending = |map: &GroupMap| starting(map, map.directory.names.get(&name)?.groups());
     let map = arrange_and_wait(cluster, &arrangement.to_string(), [arrangement], output, pending).await?;
-    let found = &map.directory.names[&name];
+    let found = remaining(cluster, &map, &name)?;
     let nodes = found.replicas.map_or("all nodes".to_owned(), |count| render::count(count.into(), "node"));
     let mut text = format!(
         "{name} has {}, each on {nodes}. Limits: {}.",
@@ -45,9 +46,18 @@ pub(crate) async fn limit(
     let limits = change(map.directory.names.get(name).map(|name| name.limits).unwrap_or_default());
     let arrangement = Arrangement::Limit { name: name.to_owned(), limits };
     let map = arrange_and_wait(cluster, &task, [arrangement], output, |_| None).await?;
-    let found = &map.directory.names[name];
+    let found = remaining(cluster, &map, name)?;
     let text = format!("The limits of {name} are now: {}.", limits_text(found.limits));
     Ok(done(cluster, name, text, json!({ "done": "limit", "name": name_json(&map, name, found) })))
+}
+
+/// Finds a name that this command has changed. Another operator may have deleted it since.
+fn remaining<'a>(cluster: &Cluster, map: &'a GroupMap, name: &str) -> Result<&'a Name, Failure> {
+    let deleted = || OperatorError::Refused("it was deleted in the meantime".to_owned());
+    map.directory
+        .names
+        .get(name)
+        .ok_or_else(|| cluster.failure(format!("change {name}"), deleted(), "groups"))
 }
 
 pub(crate) async fn recreate(
@@ -125,6 +135,7 @@ fn successor(map: &GroupMap, group: GroupId, to: Option<NodeId>) -> Result<NodeI
 /// Describes how many of these new groups do not serve yet. `None` if all of them serve.
 fn starting(map: &GroupMap, groups: impl Iterator<Item = GroupId>) -> Option<Answer> {
     let is_founded = |group: &GroupId| map.directory.placements[group].founders.is_empty();
+    let groups = groups.filter(|group| map.directory.placements.contains_key(group));
     let left = groups.filter(|group| !is_founded(group) || map.leader(*group).is_none()).count();
     let text = format!("waiting for a leader in {}", render::count(left as u64, "group"));
     (left > 0).then(|| Answer { text, json: json!({ "groups_left": left }) })

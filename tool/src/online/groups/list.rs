@@ -118,7 +118,7 @@ fn answer(map: &GroupMap, listed: Option<Vec<GroupRow>>) -> Answer {
         rows.sort_by_key(|row| row.state);
         rows
     });
-    let names = || map.directory.names.iter();
+    let names = || map.directory.live_names();
     let name_rows: Vec<_> = names().map(|(text, name)| name_row(map, text, name)).collect();
     let heading = ["name", "machine", "groups", "replicas", "service", "library", "limits"];
     let mut parts = vec![render::table(&heading, &name_rows), spread_table(&spread)];

@@ -143,7 +143,10 @@ impl GroupMap {
     }
 
     fn unknown(&self, text: &str) -> OperatorError {
-        let names = self.directory.names.iter();
+        if let Some(name) = text.split('/').next().filter(|name| self.directory.is_deleted(name)) {
+            return OperatorError::Refused(format!("{name} was deleted with all its groups"));
+        }
+        let names = self.directory.live_names();
         let known: String =
             names.map(|(text, name)| format!(", {text}/0 to {text}/{}", name.count - 1)).collect();
         OperatorError::Refused(format!("there is no group {text:?}: the groups are 0, directory{known}"))

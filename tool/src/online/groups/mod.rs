@@ -7,6 +7,7 @@ mod target;
 mod list;
 mod wait;
 mod arrange;
+mod delete;
 mod rebalance;
 mod holds;
 mod history;
@@ -14,6 +15,7 @@ mod backup;
 
 pub(super) use arrange::{create, lead, limit, recreate};
 pub(super) use backup::{GroupBackup, backup};
+pub(super) use delete::delete;
 pub(super) use history::add_history;
 pub(super) use holds::{Holds, run as holds};
 pub(super) use list::{Overview, run as list};

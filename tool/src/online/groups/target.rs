@@ -56,7 +56,7 @@ impl Target {
 /// Refuses a command without `--group` if the cluster has many groups. The operator could believe that it covers all of them.
 pub(crate) async fn check_only_group(cluster: &Cluster, task: &str, advice: &str) -> Result<(), Failure> {
     let Some(map) = GroupMap::find(cluster, task).await? else { return Ok(()) };
-    let names: Vec<&str> = map.directory.names.keys().map(String::as_str).collect();
+    let names: Vec<&str> = map.directory.live_names().map(|(text, _)| text.as_str()).collect();
     let reason = format!(
         "this command would cover only group 0, but the cluster also has the groups of [{}]: {advice}",
         names.join(", ")

@@ -35,7 +35,7 @@ impl Grid {
         let mut leaders: BTreeMap<NodeId, usize> =
             map.directory.nodes.keys().map(|node| (*node, 0)).collect();
         let mut names = Vec::new();
-        for (text, name) in &map.directory.names {
+        for (text, name) in map.directory.live_names() {
             let rows = name.groups().map(|group| map.row(group));
             let cells: Vec<Cell> =
                 rows.map(|row| Cell { state: row.state, leader: row.leader, voters: row.voters }).collect();
