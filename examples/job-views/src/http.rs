@@ -1,0 +1,119 @@
+//! The HTTP routes. Any node answers each of them.
+
+use lovebird::jobs::JobClient;
+use lovebird::serve::axum::extract::{Path, Query, State};
+use lovebird::serve::axum::http::StatusCode;
+use lovebird::serve::axum::routing::{get, post, put};
+use lovebird::serve::axum::{Extension, Json, Router};
+use lovebird::serve::{App, Call, Failure};
+use lovebird::tables::TableClient;
+use lovebird::topics::Topic;
+use lovebird::{Event, GroupClient, NoService, OnceKey, Read, Service};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::counts::{Counts, Hour};
+use crate::model::{Members, Postings, View, Views, now};
+use crate::sample;
+use crate::search::Search;
+
+type Site = State<App<NoService>>;
+type Reply = Result<Json<Value>, Failure>;
+
+pub fn routes(index: Search) -> Router<App<NoService>> {
+    Router::new()
+        .route("/members/{name}", put(put_member))
+        .route("/postings/{number}", put(put_posting).delete(delete_posting))
+        .route("/views", post(add_view))
+        .route("/sample", post(add_sample))
+        .route("/counts/{posting}", get(counts))
+        .route("/hours", get(hours))
+        .route("/search", get(search).layer(Extension(index)))
+}
+
+async fn groups<S: Service>(site: &Site, call: &Call, name: &str) -> Result<GroupClient<S>, Failure> {
+    Ok(site.node().lazy_groups(name).with_timeout(call.time_left()).connected().await?)
+}
+
+async fn put_member(site: Site, Path(name): Path<String>, call: Call) -> Reply {
+    let members = TableClient::from(groups::<Members>(&site, &call, "members").await?);
+    Ok(Json(json!({ "index": members.put(&name, &call.json()?).await? })))
+}
+
+async fn put_posting(site: Site, Path(number): Path<u32>, call: Call) -> Reply {
+    let postings = TableClient::from(groups::<Postings>(&site, &call, "postings").await?);
+    Ok(Json(json!({ "index": postings.put(&number, &call.json()?).await? })))
+}
+
+async fn delete_posting(site: Site, Path(number): Path<u32>, call: Call) -> Reply {
+    let postings = TableClient::from(groups::<Postings>(&site, &call, "postings").await?);
+    Ok(Json(json!({ "index": postings.delete(&number).await? })))
+}
+
+async fn add_view(site: Site, call: Call) -> Reply {
+    let view: View = call.json()?;
+    if view.id.is_empty() || view.time.saturating_sub(now()) > 3600 {
+        return Err(Failure::invalid("a view needs an id, and its time may be at most an hour ahead"));
+    }
+    let views = groups::<Views>(&site, &call, "views").await?;
+    let key = OnceKey::plain(view.id.clone());
+    Ok(Json(json!({ "index": views.propose_once(&key, view).await?.index })))
+}
+
+async fn add_sample(site: Site, call: Call) -> Reply {
+    let members = TableClient::from(groups::<Members>(&site, &call, "members").await?);
+    for (name, member) in sample::members() {
+        members.put(name, &member).await?;
+    }
+    let postings = TableClient::from(groups::<Postings>(&site, &call, "postings").await?);
+    for (number, posting) in sample::postings() {
+        postings.put(&number, &posting).await?;
+    }
+    let views = sample::views();
+    for outcome in groups::<Views>(&site, &call, "views").await?.propose_all(&views).await {
+        outcome?;
+    }
+    Ok(Json(json!({ "views": views.len() })))
+}
+
+async fn counts(site: Site, Path(posting): Path<u32>, call: Call) -> Reply {
+    let job = JobClient::<Counts>::new(site.node().lazy_groups("counts").with_timeout(call.time_left()));
+    Ok(Json(json!(job.query_all(posting).await?[0])))
+}
+
+#[derive(Deserialize)]
+struct Page {
+    #[serde(default)]
+    after: u64,
+}
+
+async fn hours(site: Site, Query(Page { mut after }): Query<Page>, call: Call) -> Reply {
+    let topic = groups::<Topic<Hour>>(&site, &call, "hours").await?.group(0);
+    let last = topic.query((), Read::Linearizable).await?.answer;
+    let (mut log, mut hours) = (topic.subscribe(after.min(last) + 1), Vec::new());
+    while after < last && hours.len() < 1000 {
+        if let Event::Record(record) = log.next().await? {
+            after = record.index;
+            hours.push(record.command);
+        }
+    }
+    Ok(Json(json!({ "hours": hours, "after": after })))
+}
+
+#[derive(Deserialize)]
+struct Words {
+    q: String,
+}
+
+async fn search(
+    site: Site,
+    Extension(index): Extension<Search>,
+    Query(words): Query<Words>,
+    call: Call,
+) -> Reply {
+    if words.q.len() > 1000 {
+        return Err(Failure::invalid("the search text is too long: at most 1000 bytes are allowed"));
+    }
+    let hits = index.find(groups(&site, &call, "postings").await?, words.q).await;
+    Ok(Json(json!(hits.map_err(|error| Failure::new(StatusCode::SERVICE_UNAVAILABLE, error))?)))
+}

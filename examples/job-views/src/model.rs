@@ -1,0 +1,57 @@
+//! What the site writes: a topic of views, and tables of members and postings.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use lovebird::Keyed;
+use lovebird::tables::Table;
+use lovebird::topics::Topic;
+use serde::{Deserialize, Serialize};
+
+pub type Views = Topic<View>;
+pub type Members = Table<String, Member>;
+pub type Postings = Table<u32, Posting>;
+
+/// A member has looked at a posting.
+#[derive(Serialize, Deserialize)]
+pub struct View {
+    /// The sender chooses it, so that it can repeat a request.
+    pub id: String,
+    pub member: String,
+    pub posting: u32,
+    /// In Unix seconds.
+    #[serde(default = "now")]
+    pub time: u32,
+}
+
+/// A member's profile. Not every member has one.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Member {
+    pub industry: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Posting {
+    pub title: String,
+    #[serde(default)]
+    pub text: String,
+}
+
+impl View {
+    pub fn event_time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_secs(self.time.into())
+    }
+}
+
+impl Keyed for View {
+    fn key(&self) -> &[u8] {
+        self.member.as_bytes()
+    }
+}
+
+pub fn unix_seconds(time: SystemTime) -> u32 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().try_into().unwrap_or(u32::MAX)
+}
+
+pub fn now() -> u32 {
+    unix_seconds(SystemTime::now())
+}
