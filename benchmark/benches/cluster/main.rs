@@ -135,6 +135,10 @@ async fn run(options: &Options) -> Outcome<()> {
     if options.wants(PartName::Feeds) {
         report.add(parts::feeds::measure(&dir.path().join("feeds"), &scale, &options.feed_rows).await?)?;
     }
+    if options.wants(PartName::Streams) {
+        report
+            .add(parts::streams::measure(&dir.path().join("streams"), &scale, &options.stream_rows).await?)?;
+    }
     if options.wants(PartName::OnDisk) {
         let with_hiqlite = cfg!(feature = "peers") && !options.smoke && options.wants_system("hiqlite");
         let dir = dir.path().join("on-disk");

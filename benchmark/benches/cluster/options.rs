@@ -8,6 +8,7 @@ use crate::limits::{EchoOptions, ProbeOptions};
 use crate::parts::feeds::FeedsRow;
 use crate::parts::groups::GroupsRow;
 use crate::parts::on_disk::DiskRow;
+use crate::parts::streams::StreamsRow;
 use crate::scale::Scale;
 use crate::system::is_named;
 use crate::systems::feeds::FeedOptions;
@@ -53,6 +54,8 @@ pub(crate) enum PartName {
     Groups,
     /// Feeds, links, and readers that never read.
     Feeds,
+    /// Topics, tables, reprocessing, and `kcat`. Needs 12 GB of free disk space.
+    Streams,
     /// States in SQLite and redb. Needs seven times the largest `--store-mb` of free disk space.
     OnDisk,
 }
@@ -76,6 +79,10 @@ pub(crate) struct Options {
     /// Measures only these rows of the part `feeds`, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub(crate) feed_rows: Vec<FeedsRow>,
+
+    /// Measures only these rows of the part `streams`, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) stream_rows: Vec<StreamsRow>,
 
     /// Measures only these rows of the part `on-disk`, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -189,6 +196,7 @@ impl Options {
             scale.on_disk.sizes_mb.sort_unstable();
         }
         if !self.callers.is_empty() {
+            scale.streams.live_callers = self.callers[0];
             let all = [
                 &mut scale.callers,
                 &mut scale.connections,

@@ -36,7 +36,7 @@ pub(crate) struct Scale {
     pub(crate) many_groups: u32,
     /// Commands a second that a limited name may write.
     pub(crate) group_limit: u64,
-    /// Number of rows of the parts `groups`, `feeds` and `on-disk` that run at once. They mostly wait for elections, but disturb each other.
+    /// Number of rows of a part that run at once. They mostly wait for elections, but disturb each other.
     pub(crate) rows_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
@@ -47,6 +47,7 @@ pub(crate) struct Scale {
     /// Duration of each measurement in a round.
     pub(crate) slice: Duration,
     pub(crate) feeds: FeedsScale,
+    pub(crate) streams: StreamsScale,
     pub(crate) on_disk: DiskScale,
 }
 
@@ -90,6 +91,18 @@ pub(crate) struct FeedsScale {
     pub(crate) batches_have_session: bool,
 }
 
+/// The sizes of the part `streams`. It shares `rest` and `batches_have_session` with the part `feeds`.
+#[derive(Clone, Debug)]
+pub(crate) struct StreamsScale {
+    /// Number of records that are appended or reprocessed in each turn.
+    pub(crate) records: u64,
+    /// Number of records that `kcat` and a subscription read in each round.
+    pub(crate) read_records: u64,
+    pub(crate) table_keys: u64,
+    /// Number of callers that write during reprocessing.
+    pub(crate) live_callers: usize,
+}
+
 impl Scale {
     /// The sizes for real results.
     pub(crate) fn full() -> Scale {
@@ -126,6 +139,12 @@ impl Scale {
                 idle: Duration::from_secs(35),
                 awaits_sleep: true,
                 batches_have_session: false,
+            },
+            streams: StreamsScale {
+                records: 500_000,
+                read_records: 2_000_000,
+                table_keys: 20_000,
+                live_callers: 1_024,
             },
             on_disk: DiskScale {
                 sizes_mb: vec![50, 500, 5_000],
@@ -173,6 +192,7 @@ impl Scale {
                 awaits_sleep: false,
                 batches_have_session: true,
             },
+            streams: StreamsScale { records: 2_000, read_records: 2_000, table_keys: 10, live_callers: 8 },
             on_disk: DiskScale {
                 sizes_mb: vec![1],
                 tail_rows: 50,

@@ -17,6 +17,7 @@ pub(crate) mod paced;
 pub(crate) mod payloads;
 pub(crate) mod reads;
 pub(crate) mod snapshots;
+pub(crate) mod streams;
 pub(crate) mod tls;
 pub(crate) mod trace;
 pub(crate) mod writes;

@@ -12,6 +12,7 @@ use lovebird::{
     ReplicaStatus, Role, Service, Standing,
 };
 
+use super::streams::{Setup, bind_kafka};
 use super::{feeds, until_input_ends};
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
@@ -23,7 +24,7 @@ pub(super) const CLUSTER: &str = "benchmark";
 pub(crate) const VALUES: &str = "values";
 
 /// Timeout of each call and of each wait. It is far longer than any goal, so that a missed goal is still measured.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Pause between two requests for the nodes' reports. A report of many groups costs the node some time.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -47,6 +48,11 @@ pub(crate) struct GroupNodeOptions {
     /// The names of the feeds.
     #[arg(long = "feed")]
     feeds: Vec<String>,
+    #[arg(long, value_enum)]
+    setup: Option<Setup>,
+    /// The address for Kafka's clients.
+    #[arg(long)]
+    kafka: Option<String>,
 }
 
 /// Three nodes or more. Each group is on three of them.
@@ -55,7 +61,10 @@ pub(crate) struct GroupCluster {
     dir: PathBuf,
     groups: u32,
     feeds: Vec<String>,
+    setup: Option<Setup>,
     addresses: Vec<String>,
+    /// Empty without [`Setup::Kafka`].
+    pub(crate) kafka_addresses: Vec<String>,
     /// The running nodes.
     nodes: BTreeMap<NodeId, Process>,
 }
@@ -68,11 +77,37 @@ impl GroupCluster {
 
     /// Like [`GroupCluster::start`], with the [`feeds`] of these names on each node.
     pub(crate) async fn start_with_feeds(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Self> {
+        Self::start_with(dir, groups, feeds, None).await
+    }
+
+    /// Like [`GroupCluster::start`], with the topics, tables or jobs of `setup`.
+    pub(crate) async fn start_with_setup(dir: &Path, setup: Setup) -> Outcome<Self> {
+        let (mut cluster, names) = (Self::start_with(dir, 1, &[], Some(setup)).await?, setup.names());
+        let has_names = |report: &GroupsReport| {
+            report
+                .directory
+                .as_ref()
+                .is_some_and(|directory| names.iter().all(|name| directory.names.contains_key(name)))
+        };
+        cluster
+            .until("all names have leaders", |reports| reports.iter().all(has_names) && is_settled(reports))
+            .await?;
+        Ok(cluster)
+    }
+
+    async fn start_with(dir: &Path, groups: u32, feeds: &[&str], setup: Option<Setup>) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
         let feeds = feeds.iter().map(ToString::to_string).collect();
         let addresses = free_ports::<{ FOUNDERS as usize }>()?.map(address).to_vec();
-        let mut cluster =
-            GroupCluster { dir: dir.to_owned(), groups, feeds, addresses, nodes: BTreeMap::new() };
+        let mut cluster = GroupCluster {
+            dir: dir.to_owned(),
+            groups,
+            feeds,
+            setup,
+            addresses,
+            kafka_addresses: Vec::new(),
+            nodes: BTreeMap::new(),
+        };
         (1..=FOUNDERS).try_for_each(|id| cluster.start_node(id))?;
         cluster.settle().await?;
         Ok(cluster)
@@ -85,6 +120,12 @@ impl GroupCluster {
         command.arg("--data").arg(self.dir.join(id.to_string()));
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
         command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
+        command.args(self.setup.map(|setup| format!("--setup={setup:?}")));
+        if self.setup == Some(Setup::Kafka) {
+            let [kafka] = free_ports()?.map(address);
+            command.args(["--kafka", &kafka]);
+            self.kafka_addresses.push(kafka);
+        }
         self.nodes.insert(id, Process::start(&format!("node {id}"), command, &self.log(id))?);
         Ok(())
     }
@@ -249,12 +290,22 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
         .data_dir(options.data.clone());
     let dir = options.data.parent().ok_or("the data directory has no parent")?;
     builder = options.feeds.iter().fold(builder, |builder, name| feeds::add(builder, name, dir, options.id));
+    if let Some(setup) = options.setup {
+        builder = setup.add(builder);
+    }
     if options.id > FOUNDERS {
         builder = builder.join(founders);
     } else {
         builder = (1..).zip(founders).fold(builder, |builder, (id, address)| builder.member(id, address));
     }
+    let kafka = match &options.kafka {
+        Some(address) => Some(bind_kafka(address).await?),
+        None => None,
+    };
     let node = builder.start().await?;
+    if let Some(port) = kafka {
+        port.serve(&node);
+    }
     tokio::select! {
         stopped = node.stopped() => Err(format!("the node stopped: {stopped}").into()),
         ended = until_input_ends() => Ok(ended?),

@@ -3,6 +3,7 @@
 mod lovebird;
 mod groups;
 pub(crate) mod feeds;
+pub(crate) mod streams;
 pub(crate) mod on_disk;
 
 // The other measured systems, and the code that starts their processes.

@@ -11,12 +11,12 @@ use crate::systems::GroupCluster;
 use crate::systems::feeds::{Delivery, Journal, Tally};
 
 /// Far longer than any goal, so that a missed goal is still measured.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Calls `probe` until it returns a value.
-pub(super) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Outcome<Option<T>>) -> Outcome<T> {
+pub(crate) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Outcome<Option<T>>) -> Outcome<T> {
     let begun = Instant::now();
     while begun.elapsed() < WAIT_MAX {
         match probe().await? {
@@ -53,7 +53,7 @@ pub(super) async fn start(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Gr
 }
 
 /// Pauses feeds, so that the next writes become their backlog. On a busy machine, a pump may still deliver some of them.
-pub(super) async fn pause(cluster: &GroupCluster, feeds: &[&str], scale: &Scale) -> Outcome<()> {
+pub(crate) async fn pause(cluster: &GroupCluster, feeds: &[&str], scale: &Scale) -> Outcome<()> {
     for feed in feeds {
         FeedOperator::new(&cluster.operator()).pause(feed).await?;
     }
@@ -61,7 +61,7 @@ pub(super) async fn pause(cluster: &GroupCluster, feeds: &[&str], scale: &Scale)
     Ok(())
 }
 
-pub(super) async fn resume(cluster: &GroupCluster, feed: &str) -> Outcome<()> {
+pub(crate) async fn resume(cluster: &GroupCluster, feed: &str) -> Outcome<()> {
     Ok(FeedOperator::new(&cluster.operator()).resume(feed).await?)
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A row fails if a record is lost, repeated or out of order. A slow result is only a missed goal.
 
-mod control;
-mod writer;
+pub(super) mod control;
+pub(super) mod writer;
 
 mod rate;
 mod link;
@@ -62,6 +62,6 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[FeedsRow]) -> Out
     Ok(Part::of_rows("feeds", parts.buffer_unordered(scale.rows_at_once).try_collect().await?))
 }
 
-fn median(rounds: &[f64]) -> f64 {
+pub(super) fn median(rounds: &[f64]) -> f64 {
     Spread::of(rounds).median
 }

@@ -15,7 +15,7 @@ use crate::systems::feeds::Tally;
 use crate::systems::{GroupCluster, VALUES};
 
 /// Size of a value, unless a row says otherwise.
-pub(super) const VALUE_BYTES: usize = 100;
+pub(crate) const VALUE_BYTES: usize = 100;
 
 /// The only writer of a group of `values`.
 pub(super) struct Writer {
@@ -70,7 +70,7 @@ impl Writer {
     }
 }
 
-fn record(value: Value, bytes: usize) -> Put {
+pub(crate) fn record(value: Value, bytes: usize) -> Put {
     Put { key: 0, value: value.bytes(0, bytes) }
 }
 
@@ -81,16 +81,16 @@ async fn write(client: Client<Values>, value: Value) -> Outcome<Reply> {
 }
 
 /// Makes `count` records with the numbers from `first` on. Each batch comes with the number of its first record.
-pub(super) fn batches(first: u64, count: u64, bytes: usize) -> impl Iterator<Item = (u64, Vec<Put>)> {
+pub(crate) fn batches(first: u64, count: u64, bytes: usize) -> impl Iterator<Item = (u64, Vec<Put>)> {
     (first..first + count).step_by(BATCH as usize).map(move |from| {
         (from, (from..(from + BATCH).min(first + count)).map(|number| record(Value(number), bytes)).collect())
     })
 }
 
 /// Writes batches like the producer of the part `log`. Returns their values in the order of the log.
-pub(super) async fn write_batches<S: Service<Proposal = Put>>(
+pub(crate) async fn write_batches<S: Service>(
     client: &Client<S>,
-    batches: impl IntoIterator<Item = (u64, Vec<Put>)>,
+    batches: impl IntoIterator<Item = (u64, Vec<S::Proposal>)>,
     scale: &Scale,
 ) -> Outcome<Vec<Value>> {
     let client = &if scale.feeds.batches_have_session { client.clone() } else { client.without_session() };
