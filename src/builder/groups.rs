@@ -9,12 +9,15 @@ use lovebird_core::service::encoding::Values;
 use lovebird_core::service::{NoService, Service};
 
 use super::NodeBuilder;
+use crate::Data;
+use crate::topics::{Retention, Topic};
 
 #[derive(Clone, Default)]
 pub(super) struct GroupSettings {
     definitions: Vec<GroupDefinition>,
     replicas: Option<u32>,
     limits: BTreeMap<String, GroupLimits>,
+    retentions: BTreeMap<String, Retention>,
     pub(super) rebalances: bool,
 }
 
@@ -22,7 +25,7 @@ impl GroupSettings {
     /// The definitions, with their numbers of replicas and their limits.
     pub(super) fn definitions(&self) -> Result<Vec<GroupDefinition>, StartError> {
         let is_defined = |name: &&String| self.definitions.iter().any(|definition| definition.name == **name);
-        if let Some(name) = self.limits.keys().find(|name| !is_defined(name)) {
+        if let Some(name) = self.limits.keys().chain(self.retentions.keys()).find(|name| !is_defined(name)) {
             return Err(StartError::Config(format!(
                 "there are limits for {name}, but no groups: correct the name"
             )));
@@ -35,6 +38,7 @@ impl GroupSettings {
         let mut definitions = self.definitions.clone();
         for definition in &mut definitions {
             definition.replicas = self.replicas;
+            definition.retention = self.retentions.get(&definition.name).copied().or(definition.retention);
             definition.limits = self.limits.get(&definition.name).copied().unwrap_or_default();
         }
         Ok(definitions)
@@ -66,6 +70,23 @@ impl<S: Service> NodeBuilder<S> {
     ) -> Self {
         self.settings.unfit = self.settings.unfit.or_else(|| Values::<G>::check_types().err());
         self.settings.groups.definitions.push(GroupDefinition::new(name, count, make));
+        self
+    }
+
+    /// Adds a [topic](crate::guide::topics): `count` [groups](Self::groups) that hold a log of `T`, and no state.
+    pub fn topic<T: Data>(self, name: impl Into<String>, count: u32, retention: Retention) -> Self {
+        let name = name.into();
+        self.groups(&name, count, |_| Topic::<T>::default()).retention(name, retention)
+    }
+
+    /// Makes the groups of any name keep their records, also through new disks and moves. For this name, it replaces [`keep`](Self::keep),
+    /// [`keep_records`](Self::keep_records), [`keep_bytes`](Self::keep_bytes) and [`log_budget`](Self::log_budget). Names that an operator
+    /// creates with this state machine get it, too.
+    ///
+    /// Give all nodes the same value. A restart can change it. Each group also keeps about 10 to 30 snapshots, which the limit does not
+    /// count. A backup has the records only of topics.
+    pub fn retention(mut self, name: impl Into<String>, retention: Retention) -> Self {
+        self.settings.groups.retentions.insert(name.into(), retention);
         self
     }
 

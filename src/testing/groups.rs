@@ -11,7 +11,8 @@ use lovebird_core::service::Service;
 use lovebird_core::service::encoding::Values;
 
 use super::{CLIENT, Cluster, POLL_INTERVAL, TIMEOUT, common_state};
-use crate::{ClientOptions, Group, GroupClient, ReplicaStatus, Role};
+use crate::topics::{Retention, Topic};
+use crate::{ClientOptions, Data, Group, GroupClient, ReplicaStatus, Role};
 
 /// Compares the replicas of each group of a name.
 pub(super) type Compare<S> = for<'a> fn(&'a Cluster<S>, &'a str) -> BoxFuture<'a, ()>;
@@ -69,6 +70,29 @@ impl<S: Service> Cluster<S> {
         self
     }
 
+    /// Adds a topic, as [`NodeBuilder::topic`](crate::NodeBuilder::topic) does.
+    #[must_use]
+    pub fn with_topic<T: Data>(self, name: impl Into<String>, count: u32, retention: Retention) -> Self {
+        let name = name.into();
+        self.with_groups(&name, count, |_| Topic::<T>::default()).with_retention(name, retention)
+    }
+
+    /// Gives a name that was added before a retention, as [`NodeBuilder::retention`](crate::NodeBuilder::retention) does. Nodes that run
+    /// already get it at their next start.
+    #[must_use]
+    pub fn with_retention(mut self, name: impl Into<String>, retention: Retention) -> Self {
+        let (name, earlier) = (name.into(), std::mem::replace(&mut self.define, Box::new(|_| Vec::new())));
+        self.define = Box::new(move |id| {
+            let mut definitions = earlier(id);
+            let named = definitions.iter_mut().find(|definition| definition.name == name);
+            named
+                .unwrap_or_else(|| panic!("{name} has no groups: add them before `with_retention`"))
+                .retention = Some(retention);
+            definitions
+        });
+        self
+    }
+
     /// Puts each group on this many nodes. By default, each node holds every group.
     #[must_use]
     pub fn with_replicas(mut self, count: u32) -> Self {
@@ -89,6 +113,7 @@ impl<S: Service> Cluster<S> {
 
     /// Waits until all running replicas of the group `number` of `name` follow the same leader. Returns its id.
     pub async fn group_leader(&self, name: &str, number: u32) -> NodeId {
+        assert!(!self.is_deleted(name), "{name} was deleted, so it has no leader");
         self.until("all replicas of the group follow one leader", || {
             let replicas = self.replicas_of(name, number)?;
             let (leader, _) = replicas.iter().find(|(_, replica)| replica.role == Role::Leader)?;
@@ -99,7 +124,7 @@ impl<S: Service> Cluster<S> {
 
     /// Waits until each group exists, and has enabled timers. Both need an answer from each node, so a test must not cut one off before.
     pub(super) async fn wait_for_groups(&self) {
-        for (name, _) in &self.names {
+        for (name, _) in self.names.iter().filter(|(name, _)| !self.is_deleted(name)) {
             let count =
                 || Some(self.nodes.values().next()?.groups_report().directory?.names.get(name)?.count);
             for number in 0..self.until("the nodes have created the groups", count).await {
@@ -123,8 +148,15 @@ impl<S: Service> Cluster<S> {
         }
     }
 
+    fn is_deleted(&self, name: &str) -> bool {
+        self.nodes.values().filter_map(|node| node.groups_report().directory).any(|one| one.is_deleted(name))
+    }
+
     /// For each group of `name`, waits until all running replicas have applied the same commands, and compares their states.
     async fn compare_groups<G: Service>(&self, name: &str) {
+        if self.is_deleted(name) {
+            return;
+        }
         let client = self.groups::<G>(name).await;
         for number in 0..client.count() {
             let holders = runtime::timeout(TIMEOUT, self.equally_far(name, number)).await;

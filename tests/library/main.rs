@@ -8,6 +8,7 @@ mod clocks;
 mod encodings;
 mod feeds;
 mod history;
+mod jobs;
 mod members;
 mod monitoring;
 mod on_disk;
@@ -17,7 +18,9 @@ mod replication;
 mod restarts;
 mod services;
 mod subscriptions;
+mod tables;
 mod testing_cluster;
+mod topics;
 mod upgrades;
 
 #[path = "../groups/mod.rs"]

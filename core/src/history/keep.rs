@@ -1,7 +1,8 @@
 //! Decides which snapshots and entries a node keeps, and warns before it deletes what a registered subscriber needs.
 //!
 //! The history consists of *stretches*: a snapshot, or the initial state, and the entries up to the next snapshot. The node deletes whole
-//! stretches, the oldest first. It never deletes the newest one, or one that a feed [holds](super::holds).
+//! stretches, the oldest first. It never deletes the newest one, one that a feed [holds](super::holds), or one within its name's
+//! [retention](super::retention).
 //!
 //! A subscriber or a backup can ask for a snapshot at any time. Such files could fill the limit, and push the records out. So the node
 //! joins two stretches if the snapshot between them came early and is larger than the log before it.
@@ -16,6 +17,9 @@
 //! deletes nothing by age for a [short time](GRACE_MAX) after its start. There is one exception, for nodes that restart more often than
 //! that: a snapshot was already too old when a later one was taken, and the later one has outlived that short time, too. One leap of the
 //! clocks cannot fake both.
+//!
+//! A quiet log has no late entry. So under a retention, the node also estimates each age once by the cluster's present log time. That
+//! estimate never ends a stretch sooner than after the same short time.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -24,13 +28,14 @@ use std::time::Duration;
 
 use super::bookmarks::Estimate;
 use super::holds::oldest_held;
-use super::{LivePast, NodeHistory};
+use super::{LivePast, NodeHistory, Retention};
 use crate::format::entry::EntryId;
 use crate::format::identity::GroupId;
 use crate::ports::extension::Hold;
 use crate::ports::metadata_store::Need;
 use crate::ports::past::{Base, Past};
 use crate::ports::runtime::{self, Instant, lock};
+use crate::ports::transport::ClockReading;
 
 /// Shortest time between two checks by the clock.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -41,7 +46,7 @@ const WARNING_TIME: Duration = Duration::from_secs(10);
 /// A snapshot from the leader adds a file at any time. So the node looks at its files at least this often.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
-/// While feeds delay a purge, the node looks at their cursors at this interval.
+/// While feeds delay a purge, the node looks at their cursors at this interval. It measures a growing log with a retention as often.
 const HOLD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a start, no snapshot is too old for this time, or for a quarter of the limit if that is less.
@@ -63,9 +68,9 @@ pub struct Keep {
 
 /// The start of a stretch.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
-    base: Base,
-    age: Duration,
+pub(super) struct Stretch {
+    pub(super) base: Base,
+    pub(super) age: Duration,
 }
 
 impl Keep {
@@ -92,6 +97,10 @@ impl Keep {
     }
 }
 
+fn grace(time: Duration) -> Duration {
+    GRACE_MAX.min(time / 4)
+}
+
 /// The age of a snapshot with the log time `taken` that a node finds at its start; see the module.
 fn age_at_start(taken: u64, wall_clock: u64, last_log_time: u64) -> Duration {
     let by_log = last_log_time.saturating_sub(taken);
@@ -100,7 +109,7 @@ fn age_at_start(taken: u64, wall_clock: u64, last_log_time: u64) -> Duration {
 
 /// The ages that the snapshots with these log times get at a start, if the limit is `time`. `estimate` returns an [`age_at_start`].
 fn ages_at_start(taken: &[u64], time: Duration, estimate: impl Fn(u64) -> Duration) -> Vec<Duration> {
-    let grace = GRACE_MAX.min(time / 4);
+    let grace = grace(time);
     let witness = taken.iter().rfind(|taken| estimate(**taken) >= grace).copied().unwrap_or(0);
     let proven = |taken: u64| Duration::from_nanos(witness.saturating_sub(taken));
     taken.iter().map(|taken| estimate(*taken).min(proven(*taken).max(time - grace))).collect()
@@ -113,7 +122,9 @@ pub(crate) struct KeepSettings {
     pub(crate) label: String,
     /// `None` if the node keeps no history on purpose.
     pub(crate) keep: Option<Keep>,
-    /// A further limit, for the log alone.
+    /// With a retention, `keep` is `None`.
+    pub(crate) retention: Option<Retention>,
+    /// A further limit, for the log alone. It does not shorten a retention.
     pub(crate) log_bytes: u64,
     /// Number of records that the log keeps, unless they exceed a limit for bytes.
     pub(crate) keep_records: u64,
@@ -123,7 +134,7 @@ pub(crate) struct KeepSettings {
 }
 
 /// The history that one replica keeps.
-pub(crate) struct Retention {
+pub(crate) struct Keeper {
     past: Arc<LivePast>,
     node: Arc<NodeHistory>,
     settings: KeepSettings,
@@ -136,15 +147,21 @@ struct State {
     ages: BTreeMap<EntryId, (Instant, Duration)>,
     /// The raft index of the first entry of the oldest stretch that stays.
     first_entry: u64,
-    /// Whether the store keeps more than its newest two snapshots for the sake of feeds alone.
+    /// Whether the store keeps more than its newest two snapshots for the sake of feeds or a retention alone.
     is_holding: bool,
+    /// The newest snapshot whose age was estimated by the present log time.
+    estimated: Option<EntryId>,
+    /// The last applied record at the last check of a retention.
+    checked_index: u64,
 }
 
-impl Retention {
+impl Keeper {
     /// Call this before consensus starts.
     pub(super) fn new(past: Arc<LivePast>, node: Arc<NodeHistory>, settings: KeepSettings) -> Self {
         let mut state = State::default();
-        if let Some(Keep { time, .. }) = settings.keep {
+        if let Some(time) =
+            settings.keep.map(|keep| keep.time).or(settings.retention.map(|limits| limits.time))
+        {
             let (files, last) = (past.snapshots.list(), past.log.state().last);
             let in_log =
                 last.and_then(|last| past.log.numbering_at(last.raft_index)).map(|numbering| numbering.time);
@@ -155,17 +172,72 @@ impl Retention {
             let known = |(file, age): (&Base, Duration)| Some((file.last?, (Instant::now(), age)));
             state.ages = files.iter().zip(ages).filter_map(known).collect();
         }
-        let retention = Retention { past, node, settings, state: Mutex::new(state) };
-        if retention.keeps_old_snapshots() {
-            lock(&retention.state).is_holding = !retention.is_on();
-            retention.past.snapshots.keep_from(0);
+        let keeper = Keeper { past, node, settings, state: Mutex::new(state) };
+        if keeper.keeps_old_snapshots() {
+            lock(&keeper.state).is_holding = !keeper.is_on();
+            keeper.past.snapshots.keep_from(0);
         }
-        retention
+        keeper
     }
 
     /// Whether the node keeps history now, for its own limits or for feeds.
     pub(crate) fn keeps_old_snapshots(&self) -> bool {
-        self.is_on() || !self.holds().is_empty()
+        self.is_on() || self.retains() || !self.holds().is_empty()
+    }
+
+    /// Whether the group has a retention.
+    pub(crate) fn retains(&self) -> bool {
+        self.settings.retention.is_some()
+    }
+
+    /// Size of the applied entries after a base. The later ones may never be committed, so they must not push older ones out.
+    fn applied_bytes(&self, base: &Base) -> u64 {
+        let next = self.past.replica.position().last.map_or(0, |last| last.raft_index + 1);
+        self.past.log.bytes_from(base.next_entry()).saturating_sub(self.past.log.bytes_from(next))
+    }
+
+    /// The start of the oldest stretch within these limits.
+    fn retained(&self, retention: Retention) -> Base {
+        let mut stretches = self.stretches();
+        // Damage or a repair may have taken the oldest snapshot. The records after it stay all the same.
+        let log = self.past.log.state();
+        let start = Base { last: log.purged, index: log.first_index.saturating_sub(1), ..Base::default() };
+        if start.next_entry() >= lock(&self.state).first_entry
+            && stretches.first().is_none_or(|first| first.base.next_entry() > start.next_entry())
+        {
+            stretches.insert(0, Stretch { base: start, age: Duration::MAX });
+        }
+        let oldest = stretches.get(retention.oldest(&stretches, |base| self.applied_bytes(base)));
+        oldest.map_or(start, |oldest| oldest.base)
+    }
+
+    /// Whether the retention needs a snapshot, so that the newest records can go in their time.
+    pub(crate) fn wants_snapshot(&self) -> bool {
+        let newest = self.settings.retention.and_then(|limits| Some((limits, self.stretches().pop()?)));
+        newest.is_some_and(|(retention, newest)| {
+            self.past.last_index() > newest.base.index
+                && retention.is_full(newest, self.applied_bytes(&newest.base))
+        })
+    }
+
+    /// Estimates the ages of new snapshots by the present log time; see the module.
+    pub(crate) fn estimate_ages(&self, clocks: impl FnOnce() -> ClockReading) {
+        let Some(Retention { time, .. }) = self.settings.retention else { return };
+        let ClockReading { wall_ns, log_time_ns: Some(log_time_ns) } = clocks() else { return };
+        for Stretch { base, age } in self.stretches() {
+            let mut state = lock(&self.state);
+            if let Some(last) = base.last.filter(|_| base.last > state.estimated) {
+                let estimate = age_at_start(base.time, wall_ns, log_time_ns).min(time - grace(time));
+                state.ages.insert(last, (Instant::now(), age.max(estimate)));
+                state.estimated = base.last;
+            }
+        }
+    }
+
+    /// The oldest state that feeds or the retention need. A new replica must get it, and the log after it.
+    pub(crate) fn promised(&self) -> Option<Base> {
+        let retained = self.settings.retention.map(|retention| self.retained(retention));
+        retained.into_iter().chain(self.held()).min_by_key(Base::next_entry)
     }
 
     fn holds(&self) -> Vec<Hold> {
@@ -173,7 +245,7 @@ impl Retention {
     }
 
     /// The oldest state that a feed needs. `None` if no feed follows this group.
-    pub(crate) fn held(&self) -> Option<Base> {
+    fn held(&self) -> Option<Base> {
         let holds = Some(self.holds()).filter(|holds| !holds.is_empty())?;
         let bases: Vec<Base> = self.stretches().iter().map(|stretch| stretch.base).collect();
         let place = |hold: Hold| {
@@ -217,13 +289,16 @@ impl Retention {
     /// The state with which the history should begin. `None` if the node keeps no history now.
     fn wanted(&self) -> Option<Base> {
         let kept = |keep| self.oldest(keep, self.settings.log_bytes, &self.stretches()).unwrap_or_default();
-        self.settings.keep.map(kept).into_iter().chain(self.held()).min_by_key(Base::next_entry)
+        self.settings.keep.map(kept).into_iter().chain(self.promised()).min_by_key(Base::next_entry)
     }
 
     /// Deletes the snapshots that the limits and the feeds no longer need. Returns the last entry that the log may purge, if any.
     pub(crate) async fn trim(&self) -> Option<u64> {
         self.warn_of_subscribers();
-        if self.keeps_old_snapshots() {
+        if let Some(retention) = self.settings.retention {
+            let needless = retention.needless(&self.stretches(), |base| self.applied_bytes(base));
+            self.discard(needless.iter().filter_map(|base| base.last).collect()).await;
+        } else if self.keeps_old_snapshots() {
             self.discard_early_snapshots().await;
         }
         let wanted = self.wanted();
@@ -259,15 +334,29 @@ impl Retention {
                 false => before = *base,
             }
         }
+        crate::sometimes!(
+            !early.is_empty(),
+            "a node discards a snapshot that is larger than the log before it"
+        );
+        self.discard(early).await;
+    }
+
+    async fn discard(&self, early: Vec<EntryId>) {
         if !early.is_empty() {
-            crate::sometimes!("a node discards a snapshot that is larger than the log before it");
+            lock(&self.state).ages.retain(|last, _| !early.contains(last));
             let snapshots = self.past.snapshots.clone();
             runtime::blocking(move || early.into_iter().for_each(|last| snapshots.discard(last))).await;
         }
     }
 
-    /// The time after which [`Retention::trim`] has work, even without a new snapshot.
+    /// The time after which [`Keeper::trim`] has work, even without a new snapshot.
     pub(crate) fn next_trim(&self) -> Option<Duration> {
+        if let Some(retention) = self.settings.retention {
+            let applied = self.past.last_index();
+            let grows = std::mem::replace(&mut lock(&self.state).checked_index, applied) != applied;
+            let longest = if grows { HOLD_INTERVAL } else { CHECK_INTERVAL_MAX };
+            return Some(retention.stretch_time().clamp(CHECK_INTERVAL_MIN, longest));
+        }
         let is_holding = lock(&self.state).is_holding;
         let stretches = (self.is_on() || is_holding).then(|| self.stretches())?;
         let (first, next) = (stretches.first().map(|first| first.base), stretches.get(1));
@@ -281,6 +370,9 @@ impl Retention {
 
     /// The log index of the last record that the node will soon delete: at its next snapshot, or when the last quarter of a limit is used.
     fn last_endangered(&self) -> u64 {
+        if let Some(retention) = self.settings.retention {
+            return self.retained(retention.three_quarters()).index;
+        }
         let applied = self.past.last_index();
         let mut by_records = applied.saturating_sub(self.settings.keep_records);
         if self.settings.group != 0 && self.node.is_log_crowded.load(Ordering::Relaxed) {
@@ -309,7 +401,7 @@ impl Retention {
                 // Without `keep`, the next snapshot ends all earlier outputs.
                 has_lost(*need)
                     || need.next <= endangered
-                    || (*is_stalled && need.with_outputs && !self.is_on())
+                    || (*is_stalled && need.with_outputs && !self.is_on() && !self.retains())
             });
             if let Some(Estimate { name, need, .. }) =
                 subscribers.iter().min_by_key(|it| (!has_lost(it.need), it.need.next))

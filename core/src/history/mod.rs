@@ -14,6 +14,8 @@
 //! | `pool` | runs the jobs of a node on a few threads, and keeps their replays warm |
 //! | `keep` | decides which snapshots and entries a node keeps |
 //! | `holds` | finds the history that feeds still need |
+//! | `retention` | the limits of a name whose records are data |
+//! | `export` | reads a topic's records for a backup |
 //! | `bookmarks` | stores the registered subscribers |
 //!
 //! [`Archive`] answers the same questions without a node, from a data directory or from an exported file.
@@ -24,7 +26,7 @@
 //! 2. A record gets the same context in a replay as on the live replica.
 //! 3. A replay never stops its node, whatever the service does. Only its caller gets an error.
 //! 4. A node purges no entry after the oldest snapshot that it keeps on purpose. A snapshot from the leader is the one exception: it
-//!    replaces the whole history of its receiver. While feeds hold the log, the leader sends the oldest snapshot that they need.
+//!    replaces the whole history of its receiver. While feeds or a retention hold the log, the leader sends the oldest snapshot that they need.
 
 mod replay;
 mod explorer;
@@ -34,6 +36,8 @@ mod sharing;
 mod pool;
 mod keep;
 mod holds;
+mod retention;
+mod export;
 pub(crate) mod bookmarks;
 
 use std::io;
@@ -60,11 +64,12 @@ use crate::service::panics::UserValue;
 use bookmarks::Bookmarks;
 use explorer::Explorer;
 pub use keep::Keep;
-pub(crate) use keep::{KeepSettings, Retention};
+pub(crate) use keep::{KeepSettings, Keeper};
 pub use pool::ReplayLimits;
 pub(crate) use pool::{ReplayPool, Seat};
 pub(crate) use replay::ReplayError;
 use replay::Source;
+pub use retention::Retention;
 
 /// Creates a service in its initial state.
 pub type MakeService = Arc<dyn Fn() -> Erased + Send + Sync>;
@@ -92,7 +97,7 @@ pub(crate) struct NodeHistory {
 /// The history of one replica.
 pub(crate) struct History {
     pub(crate) node: Arc<NodeHistory>,
-    pub(crate) retention: Retention,
+    pub(crate) keeper: Keeper,
     pub(crate) past: Arc<LivePast>,
     source: Mutex<Option<Arc<Source>>>,
     shares_state: OnceLock<bool>,
@@ -102,7 +107,7 @@ impl History {
     pub(crate) fn new(node: Arc<NodeHistory>, past: LivePast, keep: KeepSettings) -> Self {
         let past = Arc::new(past);
         History {
-            retention: Retention::new(past.clone(), node.clone(), keep),
+            keeper: Keeper::new(past.clone(), node.clone(), keep),
             node,
             past,
             source: Mutex::default(),

@@ -37,7 +37,8 @@ impl Servers {
         let storing = async {
             replica.check_readable(borrowed.file.clone()).await?;
             self.receiving.provenance.note_received(meta.numbering.last_index).await?;
-            borrowed.keep(store.clone(), true).await
+            // A topic has no state that could be wrong, and needs its oldest snapshot to give its records to a new replica.
+            borrowed.keep(store.clone(), !replica.is_topic).await
         };
         let file = storing
             .await
@@ -47,10 +48,9 @@ impl Servers {
         history.forget_replays();
         self.resume(false).await?;
         crate::sometimes!("a running replica gets the state of another one");
-        let text = format!(
-            "copied the state at log index {} from node {lender}, and moved the old snapshots aside",
-            meta.numbering.last_index
-        );
+        let aside = if replica.is_topic { "" } else { ", and moved the old snapshots aside" };
+        let text =
+            format!("copied the state at log index {} from node {lender}{aside}", meta.numbering.last_index);
         replica.telemetry().repaired(&text);
         Ok(text)
     }

@@ -12,7 +12,7 @@ use crate::error::{StartError, Stopped};
 use crate::format::identity::{GroupId, Identity, NodeId};
 use crate::format::versions::Versions;
 use crate::formation::{Formation, IfEmpty, listen_time};
-use crate::history::{History, KeepSettings, LivePast, NodeHistory, origin_of};
+use crate::history::{History, KeepSettings, LivePast, NodeHistory, Retention, origin_of};
 use crate::members::changer::Changer;
 use crate::members::hand_over::{HandOver, ProposalPause};
 use crate::members::version_upgrade::VersionUpgrade;
@@ -75,6 +75,7 @@ pub(crate) enum GroupKind {
         worker: Worker,
         liveness: Arc<Liveness>,
         shares: Arc<Shares>,
+        retention: Option<Retention>,
     },
 }
 
@@ -96,10 +97,11 @@ impl Foundation {
         let Options { heartbeat, election, wall_clock, keep, keep_records, .. } = options;
         let is_further = matches!(kind, GroupKind::Further { .. });
 
-        let label = match &kind {
-            GroupKind::First { .. } => "0".to_owned(),
-            GroupKind::Further { label, .. } => label.clone(),
+        let (label, retention) = match &kind {
+            GroupKind::First { .. } => ("0".to_owned(), None),
+            GroupKind::Further { label, retention, .. } => (label.clone(), *retention),
         };
+        let retention = retention.or(machine.is_topic().then(Retention::forever));
 
         // The replica and the peers come first, because consensus needs them.
         let (stop, surroundings) = match &kind {
@@ -162,6 +164,7 @@ impl Foundation {
             log: &log,
             snapshots: &snapshots,
             provenance: &provenance,
+            retains: retention.is_some(),
         });
         if let Some(closed) = closed.as_ref().filter(|_| mend != Mend::Nothing) {
             closed.mend(mend).await.map_err(StartError::Storage)?;
@@ -194,7 +197,8 @@ impl Foundation {
         let keep = KeepSettings {
             group,
             label: label.clone(),
-            keep,
+            keep: keep.filter(|_| retention.is_none()),
+            retention,
             log_bytes,
             keep_records,
             snapshot_records,

@@ -73,10 +73,17 @@ impl MachineAdapter {
         }
     }
 
-    /// The last entry of the oldest snapshot that feeds need. A follower gets this one and the log after it. Otherwise the feeds would be
-    /// lost once all disks had been replaced, or all replicas had moved.
-    fn held(&self) -> Option<EntryId> {
-        self.history.get()?.retention.held()?.last.filter(|last| *lock(&self.damaged) != Some(*last))
+    /// The snapshots that feeds or a retention need, oldest first. A follower gets the first one that opens, and the log after it.
+    /// Otherwise their records would be lost once all disks had been replaced, or all replicas had moved.
+    fn held(&self) -> Vec<EntryId> {
+        let Some(oldest) = self.history.get().and_then(|history| history.keeper.promised()?.last) else {
+            return Vec::new();
+        };
+        let (all, damaged) = (self.snapshots.list(), *lock(&self.damaged));
+        all.iter()
+            .filter_map(|base| base.last)
+            .filter(|last| *last >= oldest && Some(*last) > damaged)
+            .collect()
     }
 
     /// Opens a snapshot that openraft has chosen for a follower.
@@ -93,11 +100,11 @@ impl MachineAdapter {
     pub(super) async fn replace_damaged_snapshot(&self) {
         let _checking = self.checking.lock().await;
         let newest = self.snapshots.list().last().and_then(|newest| newest.last);
-        if let Some(last) = self.held().filter(|last| Some(*last) != newest) {
+        if let Some(last) = self.held().first().copied().filter(|last| Some(*last) != newest) {
             let snapshots = self.snapshots.clone();
             let check = move || io::copy(&mut snapshots.open(last)?.open()?, &mut io::sink());
             if let Err(error) = runtime::blocking(check).await {
-                crate::throttled!(error, %error, "a snapshot that feeds need cannot be read: check this disk. Followers get the newest one");
+                crate::throttled!(error, %error, "a snapshot that feeds or a retention need cannot be read: check this disk. Followers get a later one");
                 *lock(&self.damaged) = Some(last);
             }
         }
@@ -242,7 +249,7 @@ impl RaftStateMachine<Types> for MachineAdapter {
         let (snapshots, held, is_for_sending) =
             (self.snapshots.clone(), self.held(), self.history.get().is_some());
         let open = move || {
-            let file = match held.and_then(|last| snapshots.open(last).ok()) {
+            let file = match held.into_iter().find_map(|last| snapshots.open(last).ok()) {
                 None => snapshots.latest()?,
                 held => held,
             };

@@ -64,6 +64,8 @@ pub(crate) struct ClosedReplica<'a> {
     pub(crate) log: &'a Arc<dyn LogStore>,
     pub(crate) snapshots: &'a Arc<dyn SnapshotStore>,
     pub(crate) provenance: &'a Provenance,
+    /// Whether the group has a retention.
+    pub(crate) retains: bool,
 }
 
 impl ClosedReplica<'_> {
@@ -94,7 +96,7 @@ impl ClosedReplica<'_> {
 
     /// The inner error says why the other nodes have not helped.
     async fn attempt(&self, mend: Mend) -> io::Result<Result<(), String>> {
-        let ClosedReplica { upkeep, first, log, snapshots, provenance } = *self;
+        let ClosedReplica { upkeep, first, log, snapshots, provenance, retains } = *self;
         let (group, telemetry, nodes) =
             (provenance.group, provenance.replica.telemetry(), Lenders::nodes(first).await);
         let BorrowedEntries { mended, lacking } = borrow_entries(upkeep, &nodes, group).await;
@@ -104,7 +106,8 @@ impl ClosedReplica<'_> {
         // The snapshot must cover all that the log cannot give.
         let own = snapshots.list().last().and_then(|newest| newest.last).map(|last| last.raft_index);
         let needed = lacking.max(log.state().purged.map(|last| last.raft_index));
-        if own < needed || mend >= Mend::Store {
+        // A borrowed snapshot would replace a log that is behind it. A topic has no state that is worth this.
+        if own < needed || (mend >= Mend::Store && !provenance.replica.is_topic) {
             let lenders =
                 nodes.of_group(group, RaftId::new(first.local().node, provenance.incarnation)).await;
             let borrowed = match lenders.snapshot(snapshots, needed.max(own).unwrap_or(0)).await {
@@ -123,7 +126,8 @@ impl ClosedReplica<'_> {
             }
             telemetry.repaired(&format!("copied the state at log index {index} from node {lender}"));
         }
-        if let Some(lacking) = lacking {
+        // If the replica can start without the damaged entry, the retained records before that entry stay.
+        if let Some(lacking) = lacking.filter(|_| !retains || own <= lacking) {
             self.purge(lacking).await?;
             telemetry.repaired("purged damaged entries that a snapshot covers");
         }

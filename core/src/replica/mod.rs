@@ -194,6 +194,8 @@ pub(crate) struct Replica {
     state_check: StateCheck,
     store: Option<Arc<LiveStore>>,
     pub(crate) describer: Describer,
+    /// Whether the service is a log without a state.
+    pub(crate) is_topic: bool,
     /// Whether the node's program uses links.
     pub(crate) offers_links: bool,
     /// Whether this node, as the leader, has seen a key that needs [`KEYS_VERSION`].
@@ -233,6 +235,7 @@ impl Replica {
             state_check: machine.state_check(),
             store: machine.store().cloned(),
             describer: machine.describer(),
+            is_topic: machine.is_topic(),
             offers_links: false,
             needs_keys: Arc::default(),
             worker: Mutex::new(Some(worker)),

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::format::codec::{Bincode, Codec, CodecError, Encoding};
+use crate::format::codec::{Bincode, Codec, CodecError, Encoding, cbor};
 use crate::format::query_batch::QUERY_BYTES_MAX;
 use crate::format::record::PAYLOAD_BYTES_MAX;
 use crate::format::reply::{push_answer_with, push_reply, push_reply_with};
@@ -124,6 +124,11 @@ pub(crate) trait Machine: Send {
     /// Clones the state for a primary. Returns `None` in the state machine model.
     fn working_copy(&self) -> Option<Box<dyn WorkingCopy>>;
 
+    /// See [`StateMachine::IS_TOPIC`].
+    fn is_topic(&self) -> bool {
+        false
+    }
+
     /// The store of a state on disk.
     fn store(&self) -> Option<&Arc<LiveStore>> {
         None
@@ -219,6 +224,10 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         self.validator
     }
 
+    fn is_topic(&self) -> bool {
+        S::IS_TOPIC
+    }
+
     fn apply(
         &mut self,
         context: &Context,
@@ -226,6 +235,10 @@ impl<S: StateMachine> Machine for TypedMachine<S> {
         payload: &[u8],
         replies: &mut BytesMut,
     ) -> Result<(), CodecError> {
+        if S::IS_TOPIC {
+            push_reply(replies, Ok(&cbor::UNIT));
+            return Ok(());
+        }
         let (command, encoding) = decode_command::<S>(payload, library, context.version())?;
         choose_encoding::<S>(context);
         let reply = self.machine.apply(context, command);

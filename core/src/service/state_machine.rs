@@ -197,6 +197,10 @@ pub trait StateMachine: Send + 'static {
     /// These nodes would stop at the wake.
     const TIMERS_SINCE: u32 = 1;
 
+    /// Whether the service has no state, and replies `()`. Replicas then neither decode nor apply its commands.
+    #[doc(hidden)]
+    const IS_TOPIC: bool = false;
+
     /// Returns the lowest version of the service that knows this command. Return 1 for the commands of the first version.
     ///
     /// - **Called** by the leader for each proposed command, before the command enters the log. If that version is not in force yet, the

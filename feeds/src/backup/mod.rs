@@ -34,6 +34,9 @@ use crate::{FIRST, Kind, Mode, Start};
 use node::{HOLD_TIME, Request, Wanted};
 use tails::{Piece, Tail};
 
+/// A change of a job spans many groups. So the copies fit together only if this name gets no record during the backup.
+pub const JOBS_NAME: &str = crate::jobs::catalog::JOBS_NAME;
+
 /// A restored cluster has the carried records in memory until they are delivered.
 const CARRIED_BYTES_MAX: usize = 256 << 20;
 

@@ -6,7 +6,7 @@
 //! 2. Create and lock the directory. Mark the directory as unfinished in the identity file, so that no node starts from it.
 //! 3. For each file, write a snapshot with the same content. Its metadata has the new cluster's id, and the node as the only member.
 //! 4. For each group, create an empty log that continues after the snapshot's last entry. Write a vote of the node for itself, in a term
-//!    that is higher than the snapshot's term. List the groups of names in the metadata file.
+//!    that is higher than the snapshot's term. Append the [records](super::records) of topics. List the groups of names in the metadata file.
 //! 5. Write the final identity file. The directory is no longer marked as unfinished, and its number of starts is 1. A node creates a new
 //!    log only if this number is 0. So if the log is lost later, the node refuses the directory.
 //!
@@ -29,6 +29,7 @@ use lovebird_core::service::on_disk::{Contents, contents_of};
 use super::error::{RescueError, unusable};
 use super::group_survey::SnapshotPoint;
 use super::log_batch::{self, unchecked};
+use super::records::{self, Restored};
 use super::{FIRST_GROUP, single_node};
 use crate::directory::identity::{self, IDENTITY, IdentityFile, UnfinishedTask};
 use crate::directory::metadata::{METADATA, MetadataFile};
@@ -94,7 +95,8 @@ pub fn import(
 /// Like [`import()`], but takes one snapshot file for each group, in any order. The header of each file says to which group it belongs.
 ///
 /// The files must come from the same cluster, and one of them must belong to group 0. If there are groups of names, the directory of groups
-/// (group 1) is necessary, too. The node becomes the only member of each group. A group without a file is lost.
+/// (group 1) is necessary, too. The node becomes the only member of each group. A group without a file is lost. A topic gets its
+/// records back from the file `group-N.records` beside its snapshot.
 ///
 /// # Errors
 /// Returns the same errors as [`import()`]. Returns [`RescueError::Config`] if the files do not fit together.
@@ -108,6 +110,8 @@ pub fn import_groups(
     let files = verify(from, files)?;
     files.values().try_for_each(|file| check(import, &file.meta))?;
     let old = &files[&FIRST_GROUP].meta;
+    let mut bases = files.clone();
+    let restored = find_records(from, &mut bases).map_err(RescueError::Snapshot)?;
     check_target(&*disk, path)?;
     disk.create_dir(path).map_err(RescueError::Disk)?;
     let _lock = directory::lock(&*disk, path)?;
@@ -126,8 +130,9 @@ pub fn import_groups(
     let write_all = || {
         identity::write(&*disk, path, &unfinished_file)?;
         directory::remove_stores(&*disk, path)?;
-        files.values().try_for_each(|file| copy(from, file, &disk, path, &meta(import, &file.meta)))?;
-        begin_logs(&disk, path, &files, identity.id)?;
+        bases.values().try_for_each(|file| copy(from, file, &disk, path, &meta(import, &file.meta)))?;
+        begin_logs(&disk, path, &bases, identity.id)?;
+        records::append(from, &restored, &disk, path)?;
         list_groups(&disk, path, &files, identity.id)?;
         identity::write(&*disk, path, &done)
     };
@@ -191,6 +196,23 @@ fn verify(from: &dyn Disk, paths: &[impl AsRef<Path>]) -> Result<BTreeMap<GroupI
         ));
     }
     Ok(files)
+}
+
+/// Verifies the records of topics, and moves their snapshots before them.
+fn find_records(from: &dyn Disk, files: &mut BTreeMap<GroupId, FileView>) -> io::Result<Vec<Restored>> {
+    let mut restored = Vec::new();
+    for FileView { path, meta, .. } in
+        files.values_mut().filter(|file| file.path.extension() == Some("snapshot".as_ref()))
+    {
+        let (path, last_index) = (records::beside(path), meta.numbering.last_index);
+        if from.exists(&path)?
+            && let Some((first, _)) = records::verify(from, &path, meta.group, last_index)?
+        {
+            meta.numbering = records::numbering_before(&first, meta);
+            restored.push(Restored { path, base: meta.clone(), last_index });
+        }
+    }
+    Ok(restored)
 }
 
 fn check(import: &Import, old: &SnapshotMeta) -> Result<(), RescueError> {

@@ -66,6 +66,8 @@ mod single_node;
 mod log_batch;
 mod force_new_cluster;
 mod import;
+#[doc(hidden)]
+pub mod records;
 mod join;
 
 mod error;

@@ -111,6 +111,8 @@ pub struct Reader {
     /// The first message, while the reader asks for the cluster's key again.
     unread: Option<SubscribeReply>,
     asked_for_key: Option<Instant>,
+    /// While `next` has this value, the reader has returned nothing, and skips purged records.
+    oldest: Option<u64>,
 }
 
 impl std::fmt::Debug for Reader {
@@ -145,6 +147,7 @@ impl Reader {
             pieces: Default::default(),
             unread: None,
             asked_for_key: None,
+            oldest: None,
         }
     }
 
@@ -158,6 +161,12 @@ impl Reader {
     pub fn after(self, position: Position) -> Self {
         let next = position.index().saturating_add(1);
         Reader { next, time_ns: position.time_ns(), unconfirmed: Some(position), ..self }
+    }
+
+    /// Makes a new reader begin with the oldest record that is kept.
+    #[must_use]
+    pub fn at_oldest(self) -> Self {
+        Reader { oldest: Some(self.next), ..self }
     }
 
     /// Makes a new reader begin with the present state.
@@ -263,7 +272,10 @@ impl Reader {
                 }
                 Ok(Some(Ok(SubscribeReply::Purged { first }))) => {
                     self.stream = None;
-                    return Err(SubscribeError::Purged { next: self.next, first });
+                    if self.oldest != Some(self.next) || first <= self.next {
+                        return Err(SubscribeError::Purged { next: self.next, first });
+                    }
+                    (self.next, self.oldest) = (first, Some(first));
                 }
                 Ok(Some(Ok(SubscribeReply::Failed(reason)))) => self.count_failure(reason).await?,
                 Ok(Some(Ok(SubscribeReply::Idle))) => {}

@@ -131,7 +131,7 @@ impl SnapshotManager {
         let due = self.replica.snapshot_due();
         let mut pause = None;
         if let Some(last) =
-            self.history.retention.keeps_old_snapshots().then(|| self.stored_snapshot()).flatten()
+            self.history.keeper.keeps_old_snapshots().then(|| self.stored_snapshot()).flatten()
         {
             self.purge_allowed = self.purge_point(last.raft_index);
             self.room.outdate(self.purge_allowed);
@@ -143,7 +143,7 @@ impl SnapshotManager {
         loop {
             let mut requests = Vec::new();
             let purge_waits = self.purge_wanted > self.purge_asked;
-            let check = if purge_waits { Some(PURGE_INTERVAL) } else { self.history.retention.next_trim() };
+            let check = if purge_waits { Some(PURGE_INTERVAL) } else { self.history.keeper.next_trim() };
             let wake = async {
                 match (pause, check) {
                     (Some(pause), _) => runtime::sleep(pause).await,
@@ -159,8 +159,10 @@ impl SnapshotManager {
             while let Ok(request) = self.requests.try_recv() {
                 requests.push(request);
             }
+            self.history.keeper.estimate_ages(|| self.consensus.clock().reading());
             let covered = self.consensus.snapshot();
             let is_wanted = requests.iter().any(|request| request.last.is_none() || request.last > covered)
+                || self.history.keeper.wants_snapshot()
                 || self.room.outdated() > self.stored_snapshot().map(|last| last.raft_index);
             let outcome = match is_wanted || self.replica.is_snapshot_due(self.turn()) {
                 true => self.take(requests.iter().all(|request| request.last.is_some())).await,
@@ -194,7 +196,7 @@ impl SnapshotManager {
                         let _ = request.done.send(Err(TransportError::Refused(refusal)));
                     }
                     // Old history must still go. That may free the space for the next attempt.
-                    if self.history.retention.keeps_old_snapshots() && self.purge().await.is_err() {
+                    if self.history.keeper.keeps_old_snapshots() && self.purge().await.is_err() {
                         return;
                     }
                 }
@@ -239,12 +241,15 @@ impl SnapshotManager {
 
     /// Asks consensus for the next purge. While the last purge is not done, asks only for the entries that are too old to keep.
     async fn purge(&mut self) -> Result<(), Failure> {
+        if self.history.keeper.retains() {
+            // Only the retention keeps what a snapshot covers, whoever has taken that snapshot.
+            self.room.outdate(self.consensus.snapshot().map(|last| last.raft_index));
+        }
         let outdated = self.room.outdated().min(self.consensus.snapshot().map(|last| last.raft_index));
         if let Some(raft_index) = outdated.filter(|_| outdated > self.purge_allowed) {
             self.purge_allowed = self.purge_allowed.max(self.keep_for_followers(raft_index));
         }
-        self.purge_wanted =
-            self.purge_wanted.max(self.purge_allowed.min(self.history.retention.trim().await));
+        self.purge_wanted = self.purge_wanted.max(self.purge_allowed.min(self.history.keeper.trim().await));
         let too_old = self.room.too_old().min(self.purge_wanted);
         let is_done = self.log.state().purged.map(|last| last.raft_index) >= self.purge_asked;
         let next = if is_done { self.purge_wanted } else { too_old };

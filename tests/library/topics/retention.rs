@@ -1,0 +1,139 @@
+//! Records go when their retention allows it, and no other setting lets them go earlier.
+
+use std::sync::{Arc, Mutex};
+
+use lovebird::feeds::{FeedOperator, commands};
+use lovebird::{Keep, SubscribeError};
+use lovebird_storage::Disk;
+use lovebird_tests::in_memory::restart_all;
+
+use super::*;
+
+const EIGHT_SECONDS: Retention = Retention::time(Duration::from_secs(8));
+
+fn segments(cluster: &Cluster) -> usize {
+    cluster.disk(1).list("log".as_ref()).unwrap().len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sleeping_topic_frees_its_disk_after_its_time_and_not_before() {
+    let cluster = nodes(3, EIGHT_SECONDS).with_options(Options::default()).in_place().await;
+    let writer = client(&cluster).await;
+    for batch in Vec::from_iter((1..500).map(line)).chunks(25) {
+        writer.propose_all(batch).await.unwrap();
+    }
+    let full = segments(&cluster);
+    pass(4).await;
+    append(&cluster, 500..503).await;
+    pass(3).await;
+    assert_eq!(firsts(&cluster).await, [1; 3]);
+    pass(4).await;
+    assert_eq!(firsts(&cluster).await, [500; 3]);
+    assert_eq!(read_up_to(&cluster, 502).await, 500);
+    cluster.until_asleep().await;
+    pass(4).await;
+    assert_eq!(firsts(&cluster).await, [503; 3]);
+    assert!(full >= 4 && segments(&cluster) <= 2, "{full} segments, then {}", segments(&cluster));
+    append(&cluster, 503..504).await;
+    assert_eq!(read_up_to(&cluster, 503).await, 503);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_neither_hasten_nor_prevent_the_end_of_a_quiet_topic() {
+    let mut cluster = nodes(1, EIGHT_SECONDS).in_place().await;
+    append(&cluster, 1..50).await;
+    for first in [1, 50] {
+        restart_all(&mut cluster).await;
+        pass(6).await;
+        assert_eq!(firsts(&cluster).await, [first]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_clock_that_is_years_ahead_deletes_nothing() {
+    let mut cluster = nodes(3, EIGHT_SECONDS).in_place().await;
+    append(&cluster, 1..50).await;
+    cluster.kill(3).await;
+    cluster.set_clock(3, || u64::MAX / 2);
+    cluster.restart(3).await;
+    pass(5).await;
+    assert_eq!(firsts(&cluster).await, [1; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_limit_keeps_at_least_its_bytes_and_not_much_more() {
+    let cluster = nodes(1, Retention::bytes(65_000)).with_options(Options::default()).in_place().await;
+    for next in (6..100).step_by(5) {
+        append(&cluster, next - 5..next).await;
+        pass(if next == 6 { 30 } else { 1 }).await;
+        let kept = next - firsts(&cluster).await[0];
+        // The openings of sessions take the room of a few items.
+        assert!((36.min(next - 1)..=55).contains(&kept), "{kept} before {next}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_from_the_oldest_record_skips_nothing_later() {
+    let mut cluster = nodes(1, Retention::bytes(0)).in_place().await;
+    let mut reader = client(&cluster).await.subscribe_from_oldest();
+    append(&cluster, 1..2).await;
+    reader.next().await.unwrap();
+    restart_all(&mut cluster).await;
+    append(&cluster, 2..30).await;
+    pass(3).await;
+    assert_eq!(reader.next().await.unwrap_err(), SubscribeError::Purged { next: 2, first: 30 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limits_of_the_node_take_nothing_and_snapshots_do_not_pile_up() {
+    let mut cluster = nodes(1, Retention::forever());
+    let keep = Some(Keep { time: Duration::ZERO, bytes: 0, records: 0 });
+    cluster.options = Options { keep, history_log_bytes: 1, snapshot_records: 2, ..cluster.options };
+    let mut cluster = cluster.in_place().await;
+    append(&cluster, 1..100).await;
+    restart_all(&mut cluster).await;
+    append(&cluster, 100..200).await;
+    let snapshots = status(&cluster, 1).await.history.unwrap().snapshots;
+    assert!((8..=20).contains(&snapshots), "{snapshots}");
+    assert_eq!(read_up_to(&cluster, 199).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_holds_records_beyond_their_retention() {
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let sink = seen.clone();
+    let feed = commands::<Lines>(NAME).at_least_once("copy", move |_, line| {
+        sink.lock().unwrap().push(line);
+        async { Ok(()) }
+    });
+    let cluster =
+        nodes(1, Retention::time(Duration::from_secs(2))).with_feed(move |_| feed.clone()).started().await;
+    cluster.feeds_delivered().await;
+    FeedOperator::new(&cluster.operator()).pause("copy").await.unwrap();
+    pass(1).await;
+    append(&cluster, 1..70).await;
+    pass(4).await;
+    assert!(seen.lock().unwrap().is_empty());
+    FeedOperator::new(&cluster.operator()).resume("copy").await.unwrap();
+    cluster.feeds_delivered().await;
+    assert_eq!(*seen.lock().unwrap(), Vec::from_iter((1..70).map(line)));
+    pass(4).await;
+    assert_eq!(firsts(&cluster).await, [70]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_with_a_state_keeps_its_records_through_a_repair_that_takes_its_snapshots() {
+    let cluster = Cluster::new(3, |_| Sum::default()).with_groups(NAME, 1, |_| Sum::default());
+    let cluster = cluster.with_retention(NAME, EIGHT_SECONDS).in_place().await;
+    let sums = cluster.groups::<Sum>(NAME).await.group(0);
+    for seconds in [11, 3] {
+        sums.propose_all(&[1, 2, 3]).await.unwrap();
+        pass(seconds).await;
+    }
+    cluster.operator().for_group(GROUP).repair(&cluster.network.transport("operator"), 3).await.unwrap();
+    pass(2).await;
+    assert_eq!(firsts(&cluster).await, [4; 3]);
+    pass(7).await;
+    assert_eq!(firsts(&cluster).await, [7; 3]);
+    assert_eq!(sums.propose(0).await.unwrap().reply, 12);
+}
