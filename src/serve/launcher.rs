@@ -10,7 +10,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 use tokio::process::{ChildStdin, Command};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -47,6 +47,9 @@ pub(super) struct Launcher {
     pub(super) kafka: KafkaFlags,
     #[arg(skip)]
     pub(super) cluster: &'static str,
+    /// The names of the program's other groups.
+    #[arg(skip)]
+    pub(super) other_names: Vec<String>,
     /// Further arguments of the nodes.
     #[arg(skip)]
     pub(super) inherited: Vec<String>,
@@ -234,6 +237,15 @@ fn remove_data(options: &Launcher) -> Outcome {
 async fn wait_until_ready(options: &Launcher, groups: Option<&str>) {
     let addresses: Vec<String> = (1..=NODES).map(|id| options.raft(id)).collect();
     wait_for_read(crate::connect(options.cluster, &addresses)).await;
+    // A hold on the versions delays new names, and an operator may have deleted one. The service itself runs without them.
+    join_all(options.other_names.iter().map(async |name| {
+        if let Ok(groups) = crate::connect_groups::<NoService>(options.cluster, &addresses, name).await {
+            for number in 0..groups.count() {
+                drop(groups.group(number).backlog(0, true).await);
+            }
+        }
+    }))
+    .await;
     while let Some(name) = groups {
         match crate::connect_groups(options.cluster, &addresses, name).await {
             Ok(groups) => {

@@ -76,6 +76,8 @@ pub struct Server<S: Service> {
     name: String,
     routing: Routing<S>,
     settings: Vec<Setting<S>>,
+    /// The further names that the cluster creates.
+    other_names: Vec<String>,
     routes: Router<App<S>>,
     query_paths: Vec<&'static str>,
     events: MethodRouter<App<S>>,
@@ -102,6 +104,7 @@ impl<S: Service> Server<S> {
             name: name.to_lowercase(),
             routing: Routing::default(),
             settings: Vec::new(),
+            other_names: Vec::new(),
             routes: Router::new(),
             query_paths: Vec::new(),
             events: get(events::stream::<S, events::Untyped>),
@@ -147,6 +150,7 @@ impl<S: Service> Server<S> {
         make: impl Fn(&Group) -> G + Clone + Send + Sync + 'static,
     ) -> Self {
         let name = name.into();
+        self.other_names.extend((count > 0).then(|| name.clone()));
         self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make.clone()));
         self.node(move |builder| builder.groups(name, count, make))
     }
@@ -163,6 +167,7 @@ impl<S: Service> Server<S> {
     pub fn job<J: StateMachine>(mut self, version: JobVersion<J>) -> Self {
         let (name, _, make) = version.groups();
         self.debugger = self.debugger.map(|debugger| debugger.groups(&name, make));
+        self.other_names.push(name);
         self.node(|builder| builder.job(version))
     }
 
@@ -235,7 +240,10 @@ impl<S: Service> Server<S> {
             Values::<S>::check_types()?;
             match mode {
                 Mode::Node(flags) => node::run(self, *flags).await,
-                Mode::Launcher(launcher) => launcher.run(self.routing.groups(), self.suggestions).await,
+                Mode::Launcher(mut launcher) => {
+                    launcher.other_names = self.other_names;
+                    launcher.run(self.routing.groups(), self.suggestions).await
+                }
             }
         };
         block_on(&name, tracing::Level::INFO, work.boxed_local())

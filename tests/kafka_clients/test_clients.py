@@ -196,6 +196,7 @@ class Clusters(Case):
         cluster.write("x+=1")
         self.confluent().commit(offsets=at(2), asynchronous=False)
         self.confluent(group_id="ahead").commit(offsets=at(3), asynchronous=False)
+        cluster.tool("export", cluster.folder / "only-the-service")
         cluster.tool("export", "--out", cluster.folder / "backup")
         cluster.kill()
         shutil.rmtree(cluster.folder / "1")

@@ -4,7 +4,7 @@ use super::none;
 use super::source::{Source, bare, line_of, sources_in};
 
 /// The source folders of the published crates.
-const PUBLISHED: [(&str, &str); 11] = [
+const PUBLISHED: [(&str, &str); 12] = [
     ("lovebird", "src"),
     ("lovebird_core", "core/src"),
     ("lovebird_storage", "storage/src"),
@@ -13,6 +13,7 @@ const PUBLISHED: [(&str, &str); 11] = [
     ("lovebird_sqlite", "integrations/sqlite/src"),
     ("lovebird_postgres", "integrations/postgres/src"),
     ("lovebird_webhook", "integrations/webhook/src"),
+    ("lovebird_kafka", "integrations/kafka/src"),
     ("lovebird_tool", "tool/src"),
     ("lovebird_simulation", "simulation/src"),
     ("lovebird_sometimes", "sometimes/src"),

@@ -52,6 +52,7 @@ pub struct Committed {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum Command {
     Commit(String, ByPartition),
     Delete(String),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lovebird::directory::KAFKA_NAME;
 use lovebird::{GroupId, NodeId, OperatorError, ReplicaActivity};
 
 use super::GroupMap;
@@ -57,6 +58,10 @@ impl Target {
 pub(crate) async fn check_only_group(cluster: &Cluster, task: &str, advice: &str) -> Result<(), Failure> {
     let Some(map) = GroupMap::find(cluster, task).await? else { return Ok(()) };
     let names: Vec<&str> = map.directory.live_names().map(|(text, _)| text.as_str()).collect();
+    // Group 0 still has the whole service. So `--kafka` must not break an operator's scripts.
+    if names == [KAFKA_NAME] {
+        return Ok(());
+    }
     let reason = format!(
         "this command would cover only group 0, but the cluster also has the groups of [{}]: {advice}",
         names.join(", ")
