@@ -36,7 +36,7 @@ pub(crate) struct Scale {
     pub(crate) many_groups: u32,
     /// Commands a second that a limited name may write.
     pub(crate) group_limit: u64,
-    /// Number of rows of a part that run at once. They mostly wait for elections, but disturb each other.
+    /// Number of rows of the parts `groups`, `feeds` and `on-disk` that run at once. They mostly wait for elections, but disturb each other.
     pub(crate) rows_at_once: usize,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,

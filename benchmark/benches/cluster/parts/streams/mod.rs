@@ -35,7 +35,8 @@ pub(crate) enum StreamsRow {
 /// Measures these rows, or all rows if `rows` is empty.
 pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[StreamsRow]) -> Outcome<Part> {
     let wanted = StreamsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
-    let parts = stream::iter(wanted).map(|row| async move {
+    // Even a smoke run takes one row at a time. On a busy machine, the leaders of so many groups would not settle.
+    let parts = stream::iter(wanted).then(|row| async move {
         eprintln!("streams: {row:?}");
         let dir = dir.join(format!("{row:?}"));
         let part = match row {
@@ -46,7 +47,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[StreamsRow]) -> O
         };
         part.map_err(|error| format!("streams, {row:?}: {error}"))
     });
-    Ok(Part::of_rows("streams", parts.buffer_unordered(scale.rows_at_once).try_collect().await?))
+    Ok(Part::of_rows("streams", parts.try_collect().await?))
 }
 
 /// The order in which two sides are measured in a round.
