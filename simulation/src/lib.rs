@@ -130,8 +130,8 @@
 //! before or after their commit, panic, hang, and commit or answer late. The simulator's own feeds must get each item in order, with a
 //! stable id, and once where promised. A cursor of another log must stop its feed.
 //!
-//! The module `disasters` has runs of another kind, with repairs, rescues, restores, slow worlds and states on disk. It lists its own rules
-//! and gaps.
+//! The module `disasters` has runs of another kind, with repairs, rescues, restores, slow worlds, states on disk and jobs. It lists its own
+//! rules and gaps.
 //!
 //! # Determinism
 //!
@@ -183,6 +183,7 @@
 //!   forged votes affect only group 0, and only there is the vote on disk compared with the reported term. Log time is checked only in
 //!   groups that are on all nodes.
 //! - **Your own state on disk** cannot be a workload. Only `stores` has such a state, with a service of its own.
+//! - **Your own job** cannot be a workload. Only `jobs` has inputs, watermarks and switches, with a job of its own.
 //! - **Two processes** of one node never run at the same time.
 //! - **Panics in `apply`** are not simulated. Such a panic stops every replica, which is the intended behaviour.
 //!

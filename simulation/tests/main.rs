@@ -12,3 +12,4 @@ mod encodings;
 mod faults;
 mod feeds;
 mod mistakes;
+mod table;

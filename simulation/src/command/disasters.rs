@@ -1,4 +1,4 @@
-//! `disasters`, `slow` and `stores`: run many seeds of [`crate::disasters`], each in a process of its own.
+//! `disasters`, `slow`, `stores` and `jobs`: run many seeds of [`crate::disasters`], each in a process of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

@@ -55,6 +55,8 @@ enum Command {
     Slow(disasters::Options),
     /// Run a state on disk through crashes, failing disks and damaged stores. This tests the library with a service and a store of its own.
     Stores(disasters::Options),
+    /// Run a topic, a table and a job through faults, while operators switch its versions. This tests the library with a job of its own.
+    Jobs(disasters::Options),
     /// Plant each known bug in the library's code, and count the seeds until it is found.
     #[cfg(feature = "planted")]
     Bugs(bugs::Options),
@@ -149,6 +151,7 @@ pub fn main(scenarios: &[Scenario]) -> ExitCode {
         Command::Disasters(options) => disasters::run(crate::disasters::Kind::Disasters, &options),
         Command::Slow(options) => disasters::run(crate::disasters::Kind::Slow, &options),
         Command::Stores(options) => disasters::run(crate::disasters::Kind::Stores, &options),
+        Command::Jobs(options) => disasters::run(crate::disasters::Kind::Jobs, &options),
         #[cfg(feature = "planted")]
         Command::Bugs(options) => bugs::bugs(scenarios, &options),
         Command::Subprocess => subprocess::child_main(scenarios),

@@ -1,12 +1,12 @@
 //! A machine with one disk. Starts and kills the process of its node.
 
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use lovebird_core::format::identity::NodeId;
 use lovebird_core::node::Node;
 use lovebird_core::ports::runtime;
-use lovebird_storage::MemoryDisk;
+use lovebird_storage::{GroupFiles, MemoryDisk};
 use madsim::runtime::{Handle, NodeHandle};
 use tokio::sync::oneshot;
 
@@ -46,6 +46,8 @@ pub(super) struct Machine {
     pub(super) arguments: Mutex<Arguments>,
     /// The incarnation of the data directory at the last start.
     pub(super) incarnation: AtomicU64,
+    /// Those of the running process.
+    pub(super) group_files: Mutex<Weak<GroupFiles>>,
     state: Mutex<State>,
     process: Mutex<Option<NodeHandle>>,
 }
@@ -59,6 +61,7 @@ impl Machine {
             path: format!("/data-{id}").into(),
             arguments: Mutex::new(Arguments::Peers(NODES.into())),
             incarnation: AtomicU64::new(0),
+            group_files: Mutex::default(),
             state: Mutex::new(State::Down),
             process: Mutex::default(),
         })
@@ -96,6 +99,13 @@ impl Machine {
         Handle::current().kill(process.id());
         world.network.unregister(&address(self.id));
         self.set(State::Down);
+    }
+
+    /// Kills the process. The next one gets an empty disk and these arguments.
+    pub(super) fn wipe(&self, world: &World, arguments: Arguments) {
+        self.kill(world);
+        self.disk.wipe();
+        *lock(&self.arguments) = arguments;
     }
 
     /// Lets the power fail during the `nth` next change of the disk, unless the process is killed before.

@@ -4,7 +4,7 @@
 //! two disasters (`story`). The operator does not know what was damaged, and does only what the nodes' messages say.
 //!
 //! `slow` tells another story with the same nodes and clients: nothing is damaged, but everything is slow. `stores` gives the same nodes a
-//! state on disk. Both list their own invariants.
+//! state on disk, and `jobs` a topic, a table and a job. These three list their own invariants.
 //!
 //! # Invariants
 //!
@@ -21,7 +21,9 @@
 mod story;
 mod slow;
 mod stores;
+mod jobs;
 mod world;
+mod members;
 mod machine;
 mod process;
 mod list;
@@ -49,6 +51,7 @@ pub(crate) enum Kind {
     Disasters,
     Slow,
     Stores,
+    Jobs,
 }
 
 impl Kind {
@@ -58,6 +61,7 @@ impl Kind {
             Kind::Disasters => "disasters",
             Kind::Slow => "slow",
             Kind::Stores => "stores",
+            Kind::Jobs => "jobs",
         }
     }
 }
@@ -66,10 +70,11 @@ impl Kind {
 pub(crate) fn run(kind: Kind, seed: u64, journal: Journal) {
     Simulation::new(seed).block_on(async move {
         let world = world::World::new(kind, seed, journal);
-        let played = match &world.stores {
-            Some(setup) => stores::play(&world, setup).await,
-            None if kind == Kind::Slow => slow::play(&world).await,
-            None => story::play(&world).await,
+        let played = match (&world.stores, &world.jobs) {
+            (Some(setup), _) => stores::play(&world, setup).await,
+            (_, Some(setup)) => jobs::play(&world, setup).await,
+            _ if kind == Kind::Slow => slow::play(&world).await,
+            _ => story::play(&world).await,
         };
         if let Err(broken) = played {
             world.journal.fail(broken);

@@ -16,6 +16,7 @@ use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::{ClusterInfo, Transport};
 use lovebird_core::repair::{RefusedNode, Repairs};
 use lovebird_core::service::Model;
+use lovebird_feeds::runner::Plan;
 use lovebird_storage::repair::{self, OpenFiles, RefusedFiles};
 use lovebird_storage::{
     DataDirectory, Disk, ExpectedIdentity, GroupFiles, Log, LogOptions, Origin, SnapshotDirectory,
@@ -51,8 +52,9 @@ pub(super) struct Process {
 fn options(world: &World) -> Options {
     let options = Options { snapshot_records: 12, keep_records: 4, ..Options::default() };
     let options = world.stores.as_ref().map_or(options, |setup| setup.options(options));
+    let options = world.jobs.as_ref().map_or(options, |setup| setup.options(options));
     match world.kind {
-        Kind::Disasters | Kind::Stores => {
+        Kind::Disasters | Kind::Stores | Kind::Jobs => {
             Options { heartbeat: Duration::from_millis(150), election: Duration::from_millis(600), ..options }
         }
         Kind::Slow => options,
@@ -63,9 +65,15 @@ fn service(world: &World) -> AnyService {
     world.stores.as_ref().map_or_else(|| AnyService::of(List::default()), Setup::service)
 }
 
-fn definition(world: &World) -> Option<GroupDefinition> {
+/// The named groups and the feeds.
+fn program(world: &World) -> (Vec<GroupDefinition>, Option<Plan>) {
+    if let Some((definitions, plan)) = world.jobs.as_ref().map(|setup| setup.program()) {
+        return (definitions, Some(plan));
+    }
     let of_lists = || GroupDefinition::new(NAME, world.named_groups, |_: &Group| List::default());
-    (world.named_groups > 0).then(|| world.stores.as_ref().map_or_else(of_lists, Setup::definition))
+    let named =
+        (world.named_groups > 0).then(|| world.stores.as_ref().map_or_else(of_lists, Setup::definition));
+    (named.into_iter().collect(), world.stores.as_ref().and_then(Setup::feeds))
 }
 
 impl Process {
@@ -151,16 +159,18 @@ impl Process {
         let (path, own) = (&self.machine.path, address(self.machine.id));
         let medium =
             Arc::new(OpenFiles::new(self.disk.clone(), path, Some(parts.identity.clone()), log.clone()));
-        let clock_jump_max = Duration::from_hours(if self.world.kind == Kind::Slow { 24 } else { 0 });
+        let clock_jump_max =
+            Duration::from_hours(if matches!(self.world.kind, Kind::Slow | Kind::Jobs) { 24 } else { 0 });
         let stores = Arc::new(GroupFiles::new(
             log,
             self.disk.clone(),
             &path.join("snapshots"),
             SnapshotOptions::default(),
         ));
-        let hosting =
-            Hosting { definitions: definition(&self.world).into_iter().collect(), stores, rebalances: false };
-        let (runner, hosting) = match self.world.stores.as_ref().and_then(Setup::feeds) {
+        *lock(&self.machine.group_files) = Arc::downgrade(&stores);
+        let (definitions, feeds) = program(&self.world);
+        let hosting = Hosting { definitions, stores, rebalances: false };
+        let (runner, hosting) = match feeds {
             Some(feeds) => {
                 let (runner, hosting) = feeds.prepare(&parts, hosting);
                 (Some(runner), hosting)

@@ -6,12 +6,15 @@ use std::sync::{Arc, Mutex};
 
 use lovebird_core::client::operator::Operator;
 use lovebird_core::format::identity::{GroupId, NodeId};
+use lovebird_core::node::Node;
 use lovebird_transport::{MemoryNetwork, MemoryTransport};
 
-use super::machine::Machine;
+use super::any_service::AnyService;
+use super::machine::{Machine, State};
 use super::oracle::Oracle;
-use super::{Journal, Kind, stores};
+use super::{Broken, Journal, Kind, jobs, stores};
 use crate::cluster::network::Links;
+use crate::cluster::sync_latency::Latency;
 use crate::cluster::{OPERATOR, address};
 use crate::plan::{FIRST_NAMED_GROUP, Rng};
 
@@ -26,6 +29,7 @@ pub(super) struct World {
     pub(super) named_groups: u32,
     /// `None` if the states are in memory.
     pub(super) stores: Option<stores::Setup>,
+    pub(super) jobs: Option<jobs::Setup>,
     pub(super) links: Links,
     pub(super) network: MemoryNetwork,
     pub(super) machines: [Arc<Machine>; 3],
@@ -38,7 +42,11 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(kind: Kind, seed: u64, journal: Journal) -> Arc<World> {
         let (mut rng, links) = (Rng::new(seed, 1), Links::new());
-        let (is_automatic, named_groups) = (rng.coin_flip(), if rng.once_in(3) { 2 } else { 0 });
+        let (is_automatic, named_groups) = match kind {
+            // A repair would hide a bug, and these runs have other groups.
+            Kind::Jobs => (false, 0),
+            _ => (rng.coin_flip(), if rng.once_in(3) { 2 } else { 0 }),
+        };
         journal.note(format!("automatic repair: {is_automatic}, named groups: {named_groups}"));
         Arc::new(World {
             kind,
@@ -46,6 +54,7 @@ impl World {
             is_automatic,
             named_groups,
             stores: (kind == Kind::Stores).then(|| stores::Setup::draw(&mut rng, named_groups, &journal)),
+            jobs: (kind == Kind::Jobs).then(|| jobs::Setup::draw(&mut rng, &journal)),
             network: MemoryNetwork::with_conditions(Arc::new(links.clone())),
             links,
             machines: NODES.map(Machine::new),
@@ -57,6 +66,13 @@ impl World {
 
     pub(super) fn machine(&self, id: NodeId) -> &Arc<Machine> {
         &self.machines[id as usize - 1]
+    }
+
+    pub(super) fn node(&self, id: NodeId) -> Result<Node<AnyService>, Broken> {
+        match self.machine(id).state() {
+            State::Running(node) => Ok(node),
+            _ => Err(format!("node {id} does not run").into()),
+        }
     }
 
     /// All groups, including the directory.
@@ -83,6 +99,26 @@ impl World {
         for other in NODES {
             self.links.cut(node, other);
             self.links.cut(other, node);
+        }
+    }
+
+    pub(super) fn cut_all_power(&self, rng: &mut Rng) {
+        self.journal.record("power losses of all nodes", "now");
+        self.kill_all();
+        let keeps_some = rng.coin_flip();
+        for machine in &self.machines {
+            machine.disk.crash_keeping(&mut || keeps_some && rng.coin_flip());
+        }
+    }
+
+    /// Ends the faults of the links and the disks.
+    pub(super) fn heal(&self) {
+        self.journal.note("the faults end");
+        self.links.heal_all();
+        for machine in &self.machines {
+            machine.syncs.set(Latency::default());
+            // A new plan replaces a power loss that has not happened yet.
+            machine.disk.crash_at(u64::MAX, || false, || ());
         }
     }
 

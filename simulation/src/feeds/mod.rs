@@ -122,7 +122,8 @@ pub(crate) fn declare<S: Subject>(
     let ids = named.end..named.end + 1;
     let (source, groups) = if named.is_empty() { (FIRST, 0..1) } else { (NAME, named) };
     let sources = groups.map(|group| checker.of_group(group)).collect();
-    let outside = Outside::new(plan.seed, checker.clone());
+    let told = checker.clone();
+    let outside = Outside::new(plan.seed, move |kind| told.on_fault(kind, Vec::new(), String::new));
     let setup = Setup { source, sources, outside, targets: Vec::new(), ids, makers: Vec::new() };
     let mut feeds = Feeds { setup, checks: Vec::new(), standard: None };
     S::Load::feeds(&mut feeds);

@@ -8,7 +8,6 @@ use lovebird_core::ports::runtime;
 use lovebird_feeds::{Batch, Cursor, Sink, SinkError, SourceId};
 use madsim::runtime::{Handle, NodeHandle};
 
-use crate::check::Checker;
 use crate::lock;
 use crate::plan::Rng;
 use crate::service::panic_silently;
@@ -26,7 +25,7 @@ pub struct Outside(Arc<Shared>);
 
 struct Shared {
     host: NodeHandle,
-    checker: Checker,
+    on_fault: Box<dyn Fn(&'static str) + Send + Sync>,
     rng: Mutex<Rng>,
     /// One in so many calls has a fault.
     rarity: u64,
@@ -58,12 +57,12 @@ struct RemoteSink<K> {
 }
 
 impl Outside {
-    pub(super) fn new(seed: u64, checker: Checker) -> Outside {
+    pub(crate) fn new(seed: u64, on_fault: impl Fn(&'static str) + Send + Sync + 'static) -> Outside {
         let (host, mut rng) = (Handle::current().create_node().name("outside").build(), Rng::new(seed, 15));
         let rarity = *rng.one_of(&[5, 30, 30, 300]);
         Outside(Arc::new(Shared {
             host,
-            checker,
+            on_fault: Box::new(on_fault),
             rng: Mutex::new(rng),
             rarity,
             is_healed: AtomicBool::new(false),
@@ -120,7 +119,7 @@ impl Shared {
             return None;
         }
         let (fault, kind) = *rng.one_of(&FAULTS);
-        self.checker.on_fault(kind, Vec::new(), String::new);
+        (self.on_fault)(kind);
         Some(fault)
     }
 

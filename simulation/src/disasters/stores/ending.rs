@@ -85,7 +85,7 @@ async fn agreed_tables(supervisor: &Supervisor<'_>, group: GroupId) -> Result<Ta
         }
     }
     for id in holders {
-        let (index, text) = supervisor.node(id)?.describe_store(group).await?;
+        let (index, text) = supervisor.world.node(id)?.describe_store(group).await?;
         stores.push((index, String::from_utf8(text)?));
     }
     stores.dedup();

@@ -17,7 +17,6 @@ use crate::cluster::sync_latency::Latency;
 use crate::disasters::Broken;
 use crate::disasters::machine::{Arguments, Machine};
 use crate::disasters::world::{NODES, World};
-use crate::lock;
 use crate::plan::Rng;
 
 /// The `sometimes!` marks that the summary counts, with their names there.
@@ -54,7 +53,7 @@ pub(in crate::disasters) async fn play(world: &Arc<World>, setup: &Setup) -> Res
     }
     // This shows what is not durable. It also completes the upgrade.
     setup.version.store(2, Ordering::Relaxed);
-    story.cut_all_power();
+    world.cut_all_power(&mut story.rng);
     story.recover().await?;
     ending::check(&mut story.supervisor, &mut story.rng).await?;
     for (mark, kind) in COUNTED_MARKS {
@@ -76,14 +75,8 @@ impl<'a> Story<'a> {
 
     /// Ends all faults first.
     async fn recover(&mut self) -> Result<(), Broken> {
-        self.world.journal.note("the faults end");
-        self.world.links.heal_all();
+        self.world.heal();
         self.setup.sink.iter().for_each(|sink| sink.is_down.store(false, Ordering::Relaxed));
-        for machine in &self.world.machines {
-            machine.syncs.set(Latency::default());
-            // A new plan replaces a power loss that has not happened yet.
-            machine.disk.crash_at(u64::MAX, || false, || ());
-        }
         self.supervisor.recover().await
     }
 
@@ -111,7 +104,7 @@ impl<'a> Story<'a> {
     async fn upgrade(&mut self) -> Result<(), Broken> {
         self.world.journal.record("rolling upgrades", "to version 2");
         for machine in &self.world.machines {
-            if let Ok(node) = self.supervisor.node(machine.id) {
+            if let Ok(node) = self.world.node(machine.id) {
                 node.shutdown().await;
             }
             machine.start(self.world);
@@ -180,7 +173,7 @@ impl<'a> Story<'a> {
     async fn replace_disk(&mut self, machine: &Arc<Machine>) -> Result<(), Broken> {
         self.pause(1000).await?;
         self.world.journal.record("replaced disks", format!("node {}", machine.id));
-        self.wipe(machine, Arguments::Replace);
+        machine.wipe(self.world, Arguments::Replace);
         self.start_shakily(machine).await
     }
 
@@ -194,9 +187,9 @@ impl<'a> Story<'a> {
         self.supervisor
             .until(async |_| Ok(operator.change(Change::Remove { node }, None, |_| {}).await?))
             .await?;
-        self.wipe(machine, Arguments::Join(others[0]));
+        machine.wipe(self.world, Arguments::Join(others[0]));
         self.supervisor.ignored = None;
-        self.supervisor.until(async |supervisor| supervisor.node(node)).await?;
+        self.supervisor.until(async |_| world.node(node)).await?;
         let add = Change::Add { node, address: address(node), standing: Standing::Voter };
         self.supervisor.until(async |_| Ok(operator.change(add.clone(), None, |_| {}).await?)).await?;
         if self.setup.replicas.is_some() {
@@ -204,12 +197,6 @@ impl<'a> Story<'a> {
             operator.arrange(Arrangement::Rebalance { at_once: 2 }).await?;
         }
         self.disturb(4).await
-    }
-
-    fn wipe(&self, machine: &Machine, arguments: Arguments) {
-        machine.kill(self.world);
-        machine.disk.wipe();
-        *lock(&machine.arguments) = arguments;
     }
 
     /// Starts a node a few times. The power often fails while the node creates or imports a store.
@@ -226,15 +213,6 @@ impl<'a> Story<'a> {
         machine.lose_power_at(self.world, self.rng.between(1, within_calls), Rng::new(self.rng.any(), 0));
     }
 
-    fn cut_all_power(&mut self) {
-        self.world.journal.record("power losses of all nodes", "now");
-        self.world.kill_all();
-        let keeps_some = self.rng.coin_flip();
-        for machine in &self.world.machines {
-            machine.disk.crash_keeping(&mut || keeps_some && self.rng.coin_flip());
-        }
-    }
-
     /// Causes faults after which no node may stop, or need a repair.
     async fn disturb(&mut self, faults_max: u64) -> Result<(), Broken> {
         for _ in 0..self.rng.below(faults_max + 1) {
@@ -242,7 +220,7 @@ impl<'a> Story<'a> {
             let (world, machine) = (self.world, self.any_machine());
             match self.rng.below(9) {
                 0..=2 => self.plan_power_loss(machine, 30),
-                3 => self.cut_all_power(),
+                3 => world.cut_all_power(&mut self.rng),
                 4 => {
                     world.journal.record("kills", format!("node {}", machine.id));
                     machine.kill(world);

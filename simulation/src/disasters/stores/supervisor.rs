@@ -2,24 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::Node;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::{Health, ReplicaActivity, Standing};
+use lovebird_core::ports::transport::ReplicaActivity;
 use lovebird_core::sometimes;
 use lovebird_storage::repair;
 
 use super::Setup;
 use super::clients::Clients;
 use crate::cluster::OPERATOR;
-use crate::disasters::Broken;
 use crate::disasters::any_service::AnyService;
 use crate::disasters::machine::{Machine, State};
 use crate::disasters::operator::RECOVERY_TIMEOUT;
 use crate::disasters::world::{NODES, World};
+use crate::disasters::{Broken, members};
 
 /// Pause between two looks at the nodes.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -185,65 +184,25 @@ impl<'a> Supervisor<'a> {
         Ok(())
     }
 
-    pub(super) fn node(&self, id: NodeId) -> Result<Node<AnyService>, Broken> {
-        match self.world.machine(id).state() {
-            State::Running(node) => Ok(node),
-            _ => Err(format!("node {id} does not run").into()),
-        }
-    }
-
     /// The nodes that should hold a group.
     pub(super) fn holders(&self, group: GroupId) -> Result<Vec<NodeId>, Broken> {
         if group == 0 {
             return Ok(NODES.into());
         }
-        let directory = self.node(NODES[0])?.groups_report().directory.ok_or("there is no directory")?;
+        let directory =
+            self.world.node(NODES[0])?.groups_report().directory.ok_or("there is no directory")?;
         let placement = directory.placements.get(&group).ok_or("the groups do not exist")?;
         Ok(placement.replicas().map(|replica| replica.node).collect())
     }
 
-    /// Checks that no change of the members and no move is in progress.
     pub(super) async fn check_members(&self) -> Result<(), Broken> {
-        for id in NODES {
-            let node = self.node(id)?;
-            if node.health() != Health::Ready {
-                return Err(format!("node {id} is not ready: {:?}", node.health()).into());
-            }
-            let (report, members) = (node.groups_report(), node.status().members);
-            let disks = self.world.machines.iter().map(|machine| machine.incarnation.load(Ordering::Relaxed));
-            if !members.iter().map(|member| member.incarnation).eq(disks.clone()) {
-                return Err(format!("the members on node {id} are not the present disks: {members:?}").into());
-            }
-            if self.world.named_groups > 0 || self.setup.sink.is_some() {
-                let directory = report.directory.ok_or("there is no directory")?;
-                if directory.rebalance.is_some()
-                    || !directory.nodes.values().map(|node| node.disk.incarnation).eq(disks)
-                    || directory.placements.values().any(|placement| !placement.is_settled)
-                {
-                    return Err(format!("the groups still move: {directory:?}").into());
-                }
-            }
-            for group in report.replicas.iter().map(|replica| replica.group).chain([0]) {
-                let status = node.endpoint().status(group).await?;
-                let is_named = group != 0 && self.world.lists().any(|list| list == group);
-                let wanted =
-                    self.setup.replicas.filter(|_| is_named).map_or(NODES.len(), |count| count as usize);
-                if status.is_joint()
-                    || status.members.len() != wanted
-                    || status.members.iter().any(|member| member.standing != Standing::Voter)
-                {
-                    return Err(
-                        format!("group {group} on node {id} has the members {:?}", status.members).into()
-                    );
-                }
-            }
-        }
-        Ok(())
+        let has_directory = self.world.named_groups > 0 || self.setup.sink.is_some();
+        members::check(self.world, has_directory, self.setup.replicas).await
     }
 
     async fn check_beyond(&self, group: GroupId, index: u64) -> Result<(), Broken> {
         for id in self.holders(group)? {
-            let node = self.node(id)?;
+            let node = self.world.node(id)?;
             if node.endpoint().status(group).await?.applied <= index {
                 return Err(format!("group {group} on node {id} has no record after {index}").into());
             }
