@@ -24,6 +24,11 @@ macro_rules! page {
             "[primary-backup]: crate::guide::primary_backup\n",
             "[subscriptions]: crate::guide::subscriptions\n",
             "[feeds]: crate::guide::feeds\n",
+            "[topics]: crate::guide::topics\n",
+            "[tables]: crate::guide::tables\n",
+            "[jobs]: crate::guide::jobs\n",
+            "[reprocessing]: crate::guide::reprocessing\n",
+            "[kafka]: crate::guide::kafka\n",
             "[upgrades]: crate::guide::upgrades\n",
             "[large-states]: crate::guide::large_states\n",
             "[on-disk]: crate::guide::on_disk\n",
@@ -71,6 +76,16 @@ pub mod primary_backup {}
 pub mod subscriptions {}
 #[doc = page!("feeds.md")]
 pub mod feeds {}
+#[doc = page!("topics.md")]
+pub mod topics {}
+#[doc = page!("tables.md")]
+pub mod tables {}
+#[doc = page!("jobs.md")]
+pub mod jobs {}
+#[doc = page!("reprocessing.md")]
+pub mod reprocessing {}
+#[doc = page!("kafka.md")]
+pub mod kafka {}
 #[doc = page!("upgrades.md")]
 pub mod upgrades {}
 #[doc = page!("large-states.md")]

@@ -75,6 +75,7 @@
 //! | start and stop a node | [`NodeBuilder`], [`Node`] |
 //! | propose commands and ask queries | [`Client`], [`connect()`], [`Read`], [`ProposeError`] |
 //! | follow the log, the replies or the events | [`guide::subscriptions`], [`Client::subscribe`], [`Client::outputs`] |
+//! | process streams | [`guide::topics`], [`guide::tables`], [`guide::jobs`], [`guide::kafka`] |
 //! | look at a past state; find out why replicas differ | [`guide::history`], [`Read::AsOf`], [`history`] |
 //! | split a service into many logs | [`guide::groups`], [`NodeBuilder::groups`], [`GroupClient`] |
 //! | test | [`testing`] |
@@ -108,8 +109,11 @@ pub mod serve;
 pub mod testing;
 
 pub mod feeds;
+pub mod jobs;
 pub mod limits;
 pub mod store;
+pub mod tables;
+pub mod topics;
 
 #[cfg(not(madsim))]
 pub use builder::{NodeBuilder, remove_data};

@@ -7,8 +7,10 @@ use std::time::Duration;
 use lovebird_core::format::directory::check_name;
 use lovebird_core::ports::limits::REQUEST_RECORDS_MAX;
 
+use crate::jobs::VersionId;
 use crate::outlets::{Input, Outlet};
 use crate::registry::Definition;
+use crate::scan::ReadRows;
 use crate::view::Progress;
 use crate::{FIRST, Kind, Start};
 
@@ -29,6 +31,10 @@ pub struct Feed {
     pub(crate) timeout: Duration,
     /// Set for a view, which the registry does not know.
     pub(crate) view: Option<Progress>,
+    /// Set if the source's state comes in a [scan](crate::scan).
+    pub(crate) rows: Option<ReadRows>,
+    /// Set for the input of a job.
+    pub(crate) job: Option<VersionId>,
     /// Changes each input before it is decoded. Only the simulator needs that.
     pub(crate) adapt: Arc<dyn Fn(Input) -> Input + Send + Sync>,
 }
@@ -38,7 +44,19 @@ impl Feed {
         let batch_records = if matches!(definition.kind, Kind::Link(_)) { 16_384 } else { 1_000 };
         let timeout = Duration::from_secs(60);
         let (view, adapt) = (None, Arc::new(|input| input));
-        Feed { name, definition, start, outlet, hold_bytes: HOLD_BYTES, batch_records, timeout, view, adapt }
+        Feed {
+            name,
+            definition,
+            start,
+            outlet,
+            hold_bytes: HOLD_BYTES,
+            batch_records,
+            timeout,
+            view,
+            rows: None,
+            job: None,
+            adapt,
+        }
     }
 
     /// Sets how much undelivered log each group keeps for this feed. The default is 1 GiB. A feed that falls further behind is *lost*: it
@@ -68,6 +86,9 @@ impl Feed {
                 .map_err(|error| format!("the feed {name} uses groups with an {error}"))?;
         }
         match (&self.definition.kind, self.start) {
+            (Kind::Link(_), Start::State) if self.rows.is_some() => Err(format!(
+                "the link {name} cannot begin with the rows of a table: make its target a job, or link the table's `events`"
+            )),
             (Kind::Link(_), Start::State) => Err(format!(
                 "the link {name} cannot begin with a state: let it begin with the first record, or now"
             )),

@@ -25,6 +25,7 @@
 //! | `registry` | an ordinary state machine with the names, checkpoints and operators' orders |
 //! | `runner` | starts and stops the pumps of one process, and tells its node what to hold |
 //! | `operators` | status and changes |
+//! | `topic`, `table`, `jobs` | ready-made state machines. `scan` is a place among the rows of a table |
 //! | `backup` | the records that a backup carries, so that feeds continue after a restore |
 #![forbid(unsafe_code)]
 
@@ -35,6 +36,7 @@ mod cursor;
 mod feed;
 mod in_memory;
 mod isolation;
+pub mod jobs;
 mod on_one_node;
 mod operators;
 mod outlets;
@@ -43,10 +45,13 @@ mod pump;
 mod registry;
 #[doc(hidden)]
 pub mod runner;
+mod scan;
 #[cfg(madsim)]
 mod simulated;
 mod sink;
 mod source;
+pub mod table;
+mod topic;
 mod view;
 
 pub use cursor::{Cursor, InvalidCursor, ItemId, SourceId};
@@ -58,6 +63,7 @@ pub use operators::{FeedOperator, FeedStatus, GroupProgress};
 pub use registry::{Kind, Mode, Start};
 pub use sink::{Batch, CursorMoved, Sink, SinkError};
 pub use source::{FIRST, Source, commands, events};
+pub use topic::Topic;
 pub use view::{View, ViewBehind};
 
 /// Locks a mutex whose value stays valid after a panic.

@@ -82,6 +82,10 @@ impl Place {
         if name == FIRST { Some(0..1) } else { Some(node.directory()?.names.get(name)?.groups()) }
     }
 
+    pub(crate) fn is_deleted(&self, name: &str) -> bool {
+        self.node().and_then(NodeAccess::directory).is_some_and(|directory| directory.is_deleted(name))
+    }
+
     /// Waits some time for a name that the cluster has not created yet. The error is a sentence.
     pub(crate) async fn groups(&self, name: &str) -> Result<Groups, String> {
         let Outside { transport, addresses, options, known } = match self {

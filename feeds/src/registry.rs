@@ -22,6 +22,7 @@ use lovebird_core::service::state_machine::{Snapshot, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::tails::{NextCarried, Piece, Tails};
+use crate::scan::Scan;
 
 /// Maximum number of feeds of a cluster, including removed ones.
 const FEEDS_MAX: usize = 1024;
@@ -151,7 +152,7 @@ pub(crate) struct Lane {
     /// 0 at first, and then the stamp of the last reset.
     pub(crate) epoch: u64,
     pub(crate) start: Start,
-    /// What [`Start::Now`] has turned out to be.
+    /// What [`Start::Now`] has turned out to be, or the beginning of a table's scan. A second scan would miss the deletes since the first.
     pub(crate) now: Option<Position>,
     pub(crate) checkpoint: Option<Checkpoint>,
     /// Where the last pump has started. `None` for a process that is no node.
@@ -160,6 +161,9 @@ pub(crate) struct Lane {
     pub(crate) last_error: Option<String>,
     /// The log indexes that operators have skipped, and the stamps of their orders.
     pub(crate) skips: BTreeMap<u64, u64>,
+    /// For the view of a table: the rows that have left its [scan](crate::scan) come with the records up to here.
+    #[serde(skip)]
+    pub(crate) whole_at: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,7 +208,7 @@ pub(crate) struct Claim {
     pub(crate) hold_bytes: u64,
     pub(crate) group: u32,
     pub(crate) node: Option<NodeId>,
-    /// The end of the source's log.
+    /// The end of the source's log. For a table, a scan with that base.
     pub(crate) now: Position,
 }
 
@@ -234,6 +238,11 @@ impl Lane {
 
     pub(crate) fn index(&self) -> u64 {
         self.position().map_or(0, Position::index)
+    }
+
+    /// Like [`Lane::index`], but 0 while the view of a table may lack any row.
+    pub(crate) fn passed(&self) -> u64 {
+        if self.index() < self.whole_at { 0 } else { self.index() }
     }
 
     pub(crate) fn report(&self, node: Option<NodeId>) -> Report {
@@ -301,7 +310,11 @@ impl Entry {
 
     fn begin(&mut self, group: u32, now: Position) -> &mut Lane {
         let lane = self.lanes.entry(group).or_insert_with(|| self.unbegun.clone());
-        lane.now = lane.now.or((lane.start == Start::Now).then_some(now));
+        lane.now = lane.now.or(match (lane.start, Scan::of(now)) {
+            (Start::Now, None) | (Start::State, Some(_)) => Some(now),
+            (Start::Now, Some(scan)) => Some(Position::new(scan.log, scan.base, 0)),
+            _ => None,
+        });
         lane
     }
 

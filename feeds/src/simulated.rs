@@ -17,12 +17,19 @@ impl Feed {
     /// Passes each encoded command through `command`, and each state with its version through `state`.
     #[doc(hidden)]
     pub fn unwrapping(self, command: fn(&Bytes) -> Bytes, state: fn(u32, &Bytes) -> (u32, Bytes)) -> Feed {
+        // A scan needs queries, which the simulator has wrapped, too.
+        assert!(
+            self.rows.is_none(),
+            "the feed {} cannot read `tables::changes` of a workload: read the table's `events`",
+            self.name
+        );
         let adapt = move |mut input| {
             match &mut input {
                 Input::Records(records) => {
                     records.iter_mut().for_each(|it| it.payload = command(&it.payload))
                 }
                 Input::State { version, bytes, .. } => (*version, *bytes) = state(*version, bytes),
+                Input::Beginning => {}
             }
             input
         };

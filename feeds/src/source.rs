@@ -5,13 +5,14 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use lovebird_core::client::Keyed;
+use lovebird_core::client::{Keyed, group_of_command};
 use lovebird_core::format::codec::Data;
 use lovebird_core::service::Service;
 
 use crate::outlets::items::Decoder;
 use crate::outlets::{AtLeastOnce, ExactlyOnce, Link, Outlet};
 use crate::registry::Definition;
+use crate::scan::ReadRows;
 use crate::{Feed, ItemId, Kind, Sink, SinkError, Start, View};
 
 /// Stands for the node's first state machine, where a name of groups is expected.
@@ -20,10 +21,11 @@ pub const FIRST: &str = "";
 /// The commands or the events of a service `S`, as items of the type `T`.
 #[must_use = "a source does nothing until it is part of a feed"]
 pub struct Source<S, T> {
-    name: String,
+    pub(crate) name: String,
     only_group: Option<u32>,
     start: Start,
-    decoder: Decoder<T>,
+    pub(crate) decoder: Decoder<T>,
+    rows: Option<ReadRows>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -39,7 +41,12 @@ pub fn events<S: Service, E: Data>(name: impl Into<String>) -> Source<S, E> {
 
 impl<S: Service, T: Send + 'static> Source<S, T> {
     fn new(name: String, decoder: Decoder<T>) -> Self {
-        Source { name, only_group: None, start: Start::First, decoder, service: PhantomData }
+        Source { name, only_group: None, start: Start::First, decoder, rows: None, service: PhantomData }
+    }
+
+    /// Begins with the live rows of a table.
+    pub(crate) fn compacted(self, read: ReadRows) -> Self {
+        Source { start: Start::State, rows: Some(read), ..self }
     }
 
     /// Reads only the group with this number.
@@ -59,7 +66,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         self,
         items: impl Fn(S::Snapshot) -> I + Send + Sync + 'static,
     ) -> Self {
-        Source { start: Start::State, decoder: self.decoder.with_state::<S, _>(items), ..self }
+        Source { start: Start::State, decoder: self.decoder.with_state::<S, _>(items), rows: None, ..self }
     }
 
     /// Delivers each item **exactly once** into `sink`, in order for each group. The feed moves between the nodes, so all of them must
@@ -109,7 +116,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
     {
         let target = target.into();
         self.feed(name.into(), Kind::Link(target.clone()), |decoder| {
-            Arc::new(Link::new::<G, _, _>(decoder, target, map, Keyed::key))
+            Arc::new(Link::new::<G, _, _>(decoder, target, map, group_of_command))
         })
     }
 
@@ -120,7 +127,7 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         map: impl Fn(T) -> I + Send + Sync + 'static,
     ) -> Feed {
         let link = |decoder| -> Arc<dyn Outlet> {
-            Arc::new(Link::new::<G, _, _>(decoder, FIRST.to_owned(), map, |_| &[]))
+            Arc::new(Link::new::<G, _, _>(decoder, FIRST.to_owned(), map, |_, _| Ok(0)))
         };
         self.feed(name.into(), Kind::Link(FIRST.to_owned()), link)
     }
@@ -133,10 +140,15 @@ impl<S: Service, T: Send + 'static> Source<S, T> {
         View::new(self.feed(name.into(), Kind::View, |decoder| Arc::new(ExactlyOnce::new(decoder, sink))))
     }
 
-    fn feed(self, name: String, kind: Kind, outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>) -> Feed {
-        let Source { name: source, only_group, start, decoder, .. } = self;
+    pub(crate) fn feed(
+        self,
+        name: String,
+        kind: Kind,
+        outlet: impl FnOnce(Decoder<T>) -> Arc<dyn Outlet>,
+    ) -> Feed {
+        let Source { name: source, only_group, start, decoder, rows, .. } = self;
         let definition = Definition { source, only_group, reads_events: decoder.reads_events, kind };
-        Feed::new(name, definition, start, outlet(decoder))
+        Feed { rows, ..Feed::new(name, definition, start, outlet(decoder)) }
     }
 }
 

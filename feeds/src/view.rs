@@ -66,13 +66,13 @@ impl View {
     pub async fn wait(&self, group: u32, index: u64) -> Result<(), ViewBehind> {
         let mut progress = self.progress.subscribe();
         let has_it =
-            |lanes: &BTreeMap<u32, Lane>| lanes.get(&group).is_some_and(|lane| lane.index() >= index);
+            |lanes: &BTreeMap<u32, Lane>| lanes.get(&group).is_some_and(|lane| lane.passed() >= index);
         if runtime::timeout(self.timeout, progress.wait_for(has_it)).await.is_ok() {
             return Ok(());
         }
         let reason = match self.progress.borrow().get(&group) {
             Some(Lane { trouble: Some(trouble), .. }) => trouble.text.clone(),
-            Some(lane) => format!("it has the records up to {}", lane.index()),
+            Some(lane) => format!("it has the records up to {}", lane.passed()),
             None => "no node runs it for such a group".to_owned(),
         };
         Err(ViewBehind { view: self.feed.name.clone(), group, index, reason })

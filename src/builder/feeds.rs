@@ -4,6 +4,8 @@ use lovebird_core::service::Service;
 use lovebird_feeds::Feed;
 
 use super::NodeBuilder;
+use crate::StateMachine;
+use crate::jobs::JobVersion;
 
 impl<S: Service> NodeBuilder<S> {
     /// Adds a [feed](crate::guide::feeds). Give all nodes the same feeds: each source group's leader runs them.
@@ -13,6 +15,14 @@ impl<S: Service> NodeBuilder<S> {
     pub fn feed(mut self, feed: Feed) -> Self {
         self.settings.feeds.add(feed);
         self
+    }
+
+    /// Adds one version of a [job](crate::guide::jobs), with its groups and its feeds. Give all nodes the same versions, and keep each in
+    /// the program until an operator has deleted it. The first job adds the group `lovebird.jobs` to the cluster.
+    pub fn job<J: StateMachine>(mut self, version: JobVersion<J>) -> Self {
+        self.settings.feeds.add_job(&version);
+        let (name, count, make) = version.groups();
+        self.groups(name, count, make)
     }
 
     /// Prepares the cluster for feeds and links that run in other processes, with [`feeds::run`](crate::feeds::run). Call it on all nodes.

@@ -67,6 +67,7 @@
 //! failure, use the simulator (`lovebird-simulation`).
 
 mod feeds;
+mod jobs;
 mod groups;
 mod hosts;
 mod network;

@@ -86,7 +86,7 @@ pub use attempt::Attempt;
 use callers::Delivery;
 use command::{Command, Content, Numbering};
 pub(crate) use groups::NameClients;
-pub use groups::{GroupClient, Keyed, LazyGroups};
+pub use groups::{GroupClient, Keyed, LazyGroups, group_of_command};
 pub use key::{KEYS_KEPT, Key};
 use nodes::Denials;
 pub(crate) use nodes::Nodes;
@@ -360,6 +360,12 @@ impl<S: Service> Client<S> {
     /// instead of this error, call [`Subscription::or_state`] first.
     pub fn subscribe(&self, from: u64) -> Subscription<S> {
         Subscription::new(Reader::new(self.core.nodes().clone(), from.max(1)))
+    }
+
+    /// Like [`Client::subscribe`], but begins with the oldest record that any node still has. After its first record, the subscription
+    /// skips nothing: if it falls behind what the nodes keep, it fails like any other.
+    pub fn subscribe_from_oldest(&self) -> Subscription<S> {
+        Subscription::new(self.reader().at_oldest())
     }
 
     /// Like [`Client::subscribe`], but begins after a stored [`Subscription::position`].

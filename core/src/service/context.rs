@@ -52,6 +52,12 @@ impl Context {
         Context { events: None, ..self }
     }
 
+    /// Gives this context another index and time. For a service that wraps another one.
+    #[doc(hidden)]
+    pub fn move_to(&mut self, index: u64, time: Duration) {
+        (self.index, self.time) = (index, time);
+    }
+
     /// Calls `apply` with this context. Also returns the events that it emits, as text. For the simulator.
     #[doc(hidden)]
     pub fn describing_events<T>(self, apply: impl FnOnce(&Context) -> T) -> (T, Vec<String>) {

@@ -15,6 +15,7 @@ use super::{FeedStatus, GroupProgress, Question, decode, encode};
 use crate::place::Place;
 use crate::registry::{Definition, Lane, Query, Registry};
 use crate::runner::board::Board;
+use crate::scan::{Scan, passed};
 use crate::{Feed, Mode, Start};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,6 +64,7 @@ fn list(place: &Place, board: &Board, registry: &Registry, own: &[Arc<Feed>]) ->
     });
     let others = own
         .iter()
+        .filter(|feed| !board.rests(feed))
         .filter(|feed| feed.view.is_some() || !registry.feeds.contains_key(&feed.name))
         .map(|feed| {
             let of_view = |number| feed.view.as_ref()?.borrow().get(&number).cloned();
@@ -80,12 +82,13 @@ fn progress(group: u32, lane: Lane, backlog: Option<Backlog>, hold_bytes: u64) -
     let is_purged =
         needs_records && backlog.is_some_and(|backlog| backlog.is_purged && backlog.bytes >= hold_bytes);
     let (cursor, is_known_lost) =
-        (lane.index(), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
+        (lane.position().map_or(0, passed), lane.trouble.as_ref().is_some_and(|trouble| trouble.is_lost));
     let purged = (is_purged && !is_known_lost)
-        .then(|| format!("the feed is lost: the log no longer has record {}", cursor + 1));
+        .then(|| format!("the feed is lost: the log no longer has record {}", lane.index() + 1));
     // The log does not know the age of a purged or carried record. It is at most that of the cursor.
     let cursor_ns = lane
         .position()
+        .filter(|at| Scan::of(*at).is_none())
         .map(|at| at.time_ns())
         .filter(|time| *time > 0 && backlog.is_some_and(|log| log.is_purged));
     let age_ns = cursor_ns
@@ -130,6 +133,10 @@ pub(crate) async fn answer(
     }
     let (mut feeds, deadline) = (Vec::new(), Instant::now() + ASK_TIMEOUT);
     for Listed { status, lanes } in list(place, board, &registry, own) {
+        let is_target_deleted = matches!(&status.kind, crate::Kind::Link(target) if place.is_deleted(target));
+        if place.is_deleted(&status.source) || (is_target_deleted && status.mode == Mode::Removed) {
+            continue;
+        }
         let (source, hold_bytes) = (&status.source, status.hold_bytes);
         let describe = |(group, lane): (u32, Lane)| async move {
             let backlog =

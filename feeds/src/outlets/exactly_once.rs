@@ -9,6 +9,7 @@ use lovebird_core::format::position::Position;
 use super::items::Decoder;
 use super::{Failure, Input, Outlet, Pipe, Rest, Surroundings};
 use crate::registry::Checkpoint;
+use crate::scan::Scan;
 use crate::{Batch, Cursor, Sink};
 
 pub(crate) struct ExactlyOnce<T, K> {
@@ -64,7 +65,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
     async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure> {
         let (outlet, source, after) = (self.outlet.clone(), self.lane.source.clone(), self.stored);
         let cursor = Cursor { epoch: self.lane.epoch, position: end };
-        let is_beginning = self.position().is_none() || matches!(input, Input::State { .. });
+        let is_beginning = self.position().is_none() || !matches!(input, Input::Records(_));
         let delivery = async move {
             let items = outlet.decoder.items(&source, input)?;
             Ok(outlet.sink.deliver(Batch { source, after, cursor, is_beginning, items }).await?)
@@ -75,6 +76,7 @@ impl<T: Send + 'static, K: Sink<T>> Pipe for SinkPipe<T, K> {
     }
 
     fn mark(&self) -> u64 {
-        self.position().map_or(0, |position| position.digest().max(1))
+        let in_scan = |position| Scan::of(position).map_or(0, |scan| !scan.after);
+        self.position().map_or(0, |position| (position.digest() ^ in_scan(position)).max(1))
     }
 }

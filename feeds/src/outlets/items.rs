@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::{Buf, Bytes};
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::format::codec::Data;
 use lovebird_core::format::reply::replies;
@@ -58,7 +59,7 @@ impl<T: 'static> Decoder<T> {
         Decoder { state: Some(Arc::new(read)), ..self }
     }
 
-    pub(super) fn items(&self, source: &SourceId, input: Input) -> Result<Vec<(ItemId, T)>, Failure> {
+    pub(crate) fn items(&self, source: &SourceId, input: Input) -> Result<Vec<(ItemId, T)>, Failure> {
         let first = ItemId {
             feed: source.digest(&[]) as u32,
             group: source.group(),
@@ -77,7 +78,17 @@ impl<T: 'static> Decoder<T> {
                 for record in records {
                     let mut id =
                         ItemId { index: record.index, term: record.term, time_ns: record.time_ns, ..first };
-                    (self.record)(record, &mut |item| push(&mut id, item)).map_err(Failure::Refused)?;
+                    // A scan leaves out the rows that were overwritten, so it lists the numbers of the others.
+                    let mut numbers = if record.term == 0 && record.time_ns == 0 {
+                        record.payload.clone()
+                    } else {
+                        Bytes::new()
+                    };
+                    let mut push = |item| {
+                        id.number = numbers.try_get_u16().map_or(id.number, u32::from);
+                        push(&mut id, item);
+                    };
+                    (self.record)(record, &mut push).map_err(Failure::Refused)?;
                 }
             }
             (Input::State { index, version, bytes }, Some(read)) => {
@@ -85,6 +96,7 @@ impl<T: 'static> Decoder<T> {
                 let read = read(version, &bytes, &mut |item| push(&mut id, item));
                 read.map_err(|error| Failure::Refused(format!("cannot decode the state: {error}")))?;
             }
+            (Input::Beginning, _) => {}
             (Input::State { .. }, None) => {
                 return Err(Failure::Refused(
                     "the feed must begin with a state, but its source no longer calls `starting_with_state`"

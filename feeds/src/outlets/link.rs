@@ -9,8 +9,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use lovebird_core::error::ProposeError;
 use lovebird_core::format::codec::Encoding;
-use lovebird_core::format::directory::group_of;
 use lovebird_core::format::link::{LinkCursor, LinkId};
 use lovebird_core::format::position::Position;
 use lovebird_core::format::record::PAYLOAD_BYTES_MAX;
@@ -55,13 +55,15 @@ impl Link {
         decoder: Decoder<T>,
         target: String,
         map: impl Fn(T) -> I + Send + Sync + 'static,
-        key: fn(&G::Proposal) -> &[u8],
+        group_of: fn(&G::Proposal, u32) -> Result<u32, ProposeError>,
     ) -> Link {
         let route = move |source: &SourceId, input, count| {
             let mut routed = BTreeMap::<u32, Commands>::new();
             for (id, item) in decoder.items(source, input)? {
                 for command in map(item) {
-                    routed.entry(group_of(key(&command), count)).or_default().push((
+                    let group =
+                        group_of(&command, count).map_err(|error| Failure::Refused(error.to_string()))?;
+                    routed.entry(group).or_default().push((
                         id.index,
                         encode::<G>(Values::<G>::NEWEST, &command).map_err(Failure::Refused)?,
                     ));

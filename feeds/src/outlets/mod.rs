@@ -6,12 +6,14 @@ pub(crate) mod items;
 mod link;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use lovebird_core::client::subscription::reader::RawRecord;
 use lovebird_core::error::SubscribeError;
 use lovebird_core::format::position::Position;
+use tokio::sync::watch;
 
 use crate::isolation::Isolation;
 use crate::place::Place;
@@ -32,6 +34,8 @@ pub(crate) struct Surroundings {
     pub(crate) epoch: u64,
     pub(crate) place: Arc<Place>,
     pub(crate) isolation: Arc<Isolation>,
+    /// Turns true when the pump should end.
+    pub(crate) stop: watch::Receiver<bool>,
 }
 
 /// The destination of one pump.
@@ -48,6 +52,16 @@ pub(crate) trait Pipe: Send {
     /// Delivers everything up to `end`, unless it returns a rest. A state has no rest.
     async fn deliver(&mut self, input: Input, end: Position) -> Result<Option<Rest>, Failure>;
 
+    /// If this is set, the pipe also gets batches without items, and an empty one when the log has been quiet for this time.
+    fn quiet_max(&self) -> Option<Duration> {
+        None
+    }
+
+    /// The position from which the pipe would resume, after it has taken everything up to `delivered`.
+    fn settled(&self, delivered: Position) -> Position {
+        delivered
+    }
+
     /// Describes what the destination has got so far. [`Pipe::resume`] compares it with what the destination says.
     fn mark(&self) -> u64 {
         0
@@ -61,7 +75,13 @@ pub(crate) type Rest = (Position, Vec<RawRecord>);
 #[derive(Clone)]
 pub(crate) enum Input {
     Records(Vec<RawRecord>),
-    State { index: u64, version: u32, bytes: Bytes },
+    State {
+        index: u64,
+        version: u32,
+        bytes: Bytes,
+    },
+    /// Comes before the rows of a table, and has no items.
+    Beginning,
 }
 
 /// Why a pump must begin again. The texts are sentences.

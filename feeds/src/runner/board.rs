@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use super::POLL_INTERVAL;
 use crate::backup::node::HOLD_TIME;
 use crate::feed::HOLD_BYTES;
+use crate::jobs::catalog::Catalog;
 use crate::place::Place;
 use crate::registry::{Command, Lane, Query, Registry, Report};
 use crate::{FIRST, Feed, Mode, lock};
@@ -32,6 +33,8 @@ pub(crate) struct Board {
     /// For each backup in progress, the end of its hold, and the registry at its beginning.
     backups: Mutex<BTreeMap<u64, (Instant, Arc<Registry>)>>,
     copy: Mutex<Known>,
+    /// A copy of the catalog of the jobs.
+    pub(crate) jobs: Mutex<Arc<Catalog>>,
     reports: Mutex<BTreeMap<(String, u32), Report>>,
     has_reports: Notify,
     /// Why a feed cannot start on this node.
@@ -49,6 +52,20 @@ struct Known {
 impl Board {
     pub(crate) fn registry(&self) -> Arc<Registry> {
         lock(&self.copy).registry.clone().unwrap_or_default()
+    }
+
+    pub(crate) fn jobs(&self) -> Arc<Catalog> {
+        lock(&self.jobs).clone()
+    }
+
+    /// Whether this is the input of a job's version that is deleted, or waits for an operator.
+    pub(crate) fn rests(&self, feed: &Feed) -> bool {
+        feed.job.as_ref().is_some_and(|id| self.jobs().rests(id))
+    }
+
+    /// A feed's cap, according to this node's program.
+    pub(crate) fn hold_bytes(&self, feed: &Feed) -> u64 {
+        feed.hold_bytes.saturating_add(feed.job.as_ref().map_or(0, |id| self.jobs().backlog_bytes(id)))
     }
 
     pub(crate) fn report(&self, feed: &str, group: u32, node: Option<NodeId>, lane: &Lane) {
@@ -113,12 +130,13 @@ impl Board {
                     after: view.borrow().get(&number).map_or(0, Lane::index),
                     bytes: feed.hold_bytes,
                 }),
+                None if self.rests(feed) => {}
                 // This build may have a higher cap than the registry knows yet.
                 None => match registry.feeds.get(&feed.name) {
                     Some(entry) if entry.mode == Mode::Removed || entry.definition != feed.definition => {}
                     entry => holds.push(Hold {
                         after: entry.map_or(0, |entry| entry.lane(number).index()),
-                        bytes: feed.hold_bytes,
+                        bytes: self.hold_bytes(feed),
                     }),
                 },
             }

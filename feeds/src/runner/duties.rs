@@ -79,6 +79,9 @@ pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Boa
 /// The groups for which this process should run a pump. The error says why the feed cannot run at all.
 async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<BTreeMap<u32, Duty>, String> {
     let (source, is_view) = (&feed.definition.source, feed.view.is_some());
+    if feed.job.as_ref().is_some_and(|id| !board.jobs().is_fed(id)) || place.is_deleted(source) {
+        return Ok(BTreeMap::new());
+    }
     let ids = match place.node() {
         Some(_) if !is_view && place.ids(FEEDS_NAME).is_none() => {
             return Err(
@@ -97,7 +100,7 @@ async fn duties(feed: &Feed, place: &Place, board: &Board) -> Result<BTreeMap<u3
     let registry = board.registry();
     let entry = registry.feeds.get(&feed.name).filter(|_| !is_view);
     // The registry lets no pump of a paused feed deliver. But a claim brings it this build's cap.
-    let rests = |entry: &Entry| entry.mode != Mode::Running && entry.hold_bytes == feed.hold_bytes;
+    let rests = |entry: &Entry| entry.mode != Mode::Running && entry.hold_bytes == board.hold_bytes(feed);
     if entry.is_some_and(|entry| rests(entry) && entry.definition == feed.definition) {
         return Ok(BTreeMap::new());
     }

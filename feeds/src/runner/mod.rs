@@ -23,7 +23,12 @@ use lovebird_core::node::access::{Extras, NodeAccess};
 use lovebird_core::ports::extension::{Extension, Hold};
 use lovebird_core::ports::runtime;
 use lovebird_core::ports::transport::Transport;
+use lovebird_core::service::state_machine::StateMachine;
 
+use crate::jobs::catalog::{Catalog, JOBS_NAME};
+use crate::jobs::host::Host;
+use crate::jobs::version::Declared;
+use crate::jobs::{JobVersion, control, operator as job_operator};
 use crate::on_one_node::{self, Work};
 use crate::place::Place;
 use crate::registry::Registry;
@@ -38,6 +43,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Plan {
     feeds: Vec<Arc<Feed>>,
     works: Vec<Work>,
+    jobs: Vec<Arc<Declared>>,
     allows_others: bool,
 }
 
@@ -64,6 +70,13 @@ impl Plan {
     /// Adds a feed.
     pub fn add(&mut self, feed: Feed) {
         self.feeds.push(Arc::new(feed));
+    }
+
+    /// Adds a job's version with its feeds. The node must also get its [groups](JobVersion::groups).
+    pub fn add_job<S: StateMachine>(&mut self, version: &JobVersion<S>) {
+        let (declared, feeds) = version.declare();
+        self.jobs.push(Arc::new(declared));
+        feeds.into_iter().for_each(|feed| self.add(feed));
     }
 
     /// Adds a task that runs on one node.
@@ -94,6 +107,7 @@ impl Plan {
         let has_spare = !self.has_registry()
             && hosting.definitions.iter().all(|definition| definition.name != FEEDS_NAME);
         hosting.definitions.extend(self.has_registry().then(registry));
+        hosting.definitions.extend((!self.jobs.is_empty()).then(catalog));
         // A node that has had feeds keeps their group.
         let had_groups =
             parts.metadata.load().is_ok_and(|known| known.directory_index > 0 || !known.replicas.is_empty());
@@ -142,6 +156,7 @@ impl Plan {
     }
 
     fn check(&self) -> Result<(), String> {
+        self.jobs.iter().try_for_each(|job| job.check(&self.jobs))?;
         let mut names = BTreeSet::new();
         self.feeds.iter().try_for_each(|feed| match names.insert(&feed.name) {
             true => feed.check(),
@@ -182,7 +197,9 @@ impl Plan {
             .feeds
             .iter()
             .map(|feed| duties::supervise(feed.clone(), place.clone(), board.clone()).boxed());
+        let host = Host { place: place.clone(), board: board.clone(), declared: self.jobs.clone() };
         let mut jobs: Vec<BoxFuture<'_, ()>> = feeds.collect();
+        jobs.extend((!self.jobs.is_empty()).then(|| control::run(&host).boxed()));
         let has_registry = self.meets_registry(&place);
         if has_registry {
             jobs.extend([board.follow(&place).boxed(), board.send_reports(&place).boxed()]);
@@ -218,10 +235,20 @@ fn registry() -> GroupDefinition {
     GroupDefinition::new(FEEDS_NAME, 1, |_| Registry::default())
 }
 
+fn catalog() -> GroupDefinition {
+    GroupDefinition::new(JOBS_NAME, 1, |_| Catalog::default())
+}
+
 impl Runner {
     /// The parts with which the node must be opened.
     pub fn extras(self: &Arc<Self>) -> Extras {
-        Extras { extension: Some(self.clone()), spare: self.has_spare.then(registry), ..Extras::default() }
+        let spare = self
+            .has_spare
+            .then(registry)
+            .into_iter()
+            .chain(self.plan.jobs.is_empty().then(catalog))
+            .collect();
+        Extras { extension: Some(self.clone()), spare, ..Extras::default() }
     }
 
     /// Starts the feeds. They end with the node.
@@ -237,6 +264,10 @@ impl Runner {
                 () = self.plan.run(place.clone(), self.board.clone()).then(|()| std::future::pending()) => {}
             }
         }));
+    }
+
+    fn host(&self) -> Result<Host, String> {
+        Ok(Host { place: self.place()?, board: self.board.clone(), declared: self.plan.jobs.clone() })
     }
 
     fn place(&self) -> Result<Arc<Place>, String> {
@@ -261,11 +292,17 @@ impl Extension for Runner {
     }
 
     async fn ask(&self, question: Bytes) -> Result<Bytes, String> {
+        if question == job_operator::PREFIX {
+            return Ok(job_operator::answer(self.host()?).await);
+        }
         operators::answer(&*self.place()?, &self.board, &self.plan.feeds, &question).await
     }
 
     async fn change(&self, change: Bytes) -> Result<Bytes, String> {
-        operators::obey(&*self.place()?, &change).await
+        match change.strip_prefix(job_operator::PREFIX) {
+            Some(request) => job_operator::obey(self.host()?, request).await,
+            None => operators::obey(&*self.place()?, &change).await,
+        }
     }
 
     async fn export(&self, request: Bytes) -> Result<Bytes, String> {

@@ -3,6 +3,7 @@
 mod feeds;
 mod repair;
 mod groups;
+mod jobs;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use lovebird::{MembershipVersion, NodeId};
 
 use crate::output::Format;
 pub(crate) use feeds::{Beginning, FeedsCommand};
+pub(crate) use jobs::{JobVersion, JobsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
 pub(crate) use repair::Repair;
 
@@ -212,6 +214,11 @@ pub(crate) enum Online {
     Feeds {
         #[command(subcommand)]
         change: Option<FeedsCommand>,
+    },
+    /// Shows how far each version of each job has come. Reprocesses, compares, switches and deletes versions.
+    Jobs {
+        #[command(subcommand)]
+        change: Option<JobsCommand>,
     },
     /// Spreads groups and leaders evenly over the nodes, and waits for that. After Ctrl-C, the cluster continues by itself.
     Rebalance {

@@ -7,10 +7,12 @@ mod transfer;
 mod versions;
 mod snapshot;
 mod export;
+mod records;
 mod backups;
 mod groups;
 mod feeds;
 mod history;
+mod jobs;
 mod audit;
 mod repair;
 mod live;
@@ -192,6 +194,8 @@ async fn dispatch(cluster: &Cluster, command: Online, output: &mut Output) -> Re
         Online::Groups { selection, all, .. } => groups::list(cluster, selection.as_deref(), all).await,
         Online::Feeds { change: Some(change) } => feeds::change(cluster, change).await,
         Online::Feeds { change: None } => feeds::list(cluster).await,
+        Online::Jobs { change: Some(change) } => jobs::change(cluster, change).await,
+        Online::Jobs { change: None } => jobs::list(cluster).await,
         Online::Rebalance { stop: true, .. } => groups::stop_rebalance(cluster, output).await,
         Online::Rebalance { at_once, .. } => groups::rebalance(cluster, at_once, output).await,
         Online::Transfer { node, .. } => match &cluster.target {
@@ -247,6 +251,9 @@ async fn change_groups(
 ) -> Result<Answer, Failure> {
     match change {
         GroupsCommand::Create(new) => groups::create(cluster, new, output).await,
+        GroupsCommand::Delete { name, destroy_data } => {
+            groups::delete(cluster, &name, destroy_data, output).await
+        }
         GroupsCommand::Limit { name, limits } => {
             groups::limit(cluster, &name, |before| limits.applied_to(before), output).await
         }

@@ -21,7 +21,7 @@ type Connecting<S> = BoxFuture<'static, Result<GroupClient<S>, GroupsError>>;
 /// in any order.
 pub struct LazyGroups<S> {
     name: Arc<str>,
-    connect: Arc<dyn Fn() -> Connecting<S> + Send + Sync>,
+    connect: Arc<dyn Fn(Arc<str>) -> Connecting<S> + Send + Sync>,
     /// The latest attempt. It outlives its callers, so that short timeouts do not keep it from ending.
     attempt: Arc<Mutex<Option<Shared<Connecting<S>>>>>,
     timeout: Duration,
@@ -49,12 +49,19 @@ impl<S: Service> LazyGroups<S> {
     #[doc(hidden)]
     pub fn new(name: &str, connect: impl Fn(Arc<str>) -> Connecting<S> + Send + Sync + 'static) -> Self {
         let (name, timeout) = (Arc::<str>::from(name), ClientOptions::default().timeout);
-        LazyGroups {
-            name: name.clone(),
-            connect: Arc::new(move || connect(name.clone())),
-            attempt: Arc::default(),
-            timeout,
-        }
+        LazyGroups { name, connect: Arc::new(connect), attempt: Arc::default(), timeout }
+    }
+
+    /// A handle for another name of the same cluster.
+    #[doc(hidden)]
+    pub fn renamed(&self, name: &str) -> Self {
+        LazyGroups { name: name.into(), attempt: Arc::default(), ..self.clone() }
+    }
+
+    /// The name and the timeout.
+    #[doc(hidden)]
+    pub fn settings(&self) -> (&str, Duration) {
+        (&self.name, self.timeout)
     }
 
     /// Returns a handle with another timeout, which includes the time to connect.
@@ -73,7 +80,7 @@ impl<S: Service> LazyGroups<S> {
                     let mut attempt = lock(&self.attempt);
                     attempt.take_if(|attempt| matches!(attempt.peek(), Some(Err(_))));
                     let is_own = attempt.is_none();
-                    (attempt.get_or_insert_with(|| (self.connect)().shared()).clone(), is_own)
+                    (attempt.get_or_insert_with(|| (self.connect)(self.name.clone()).shared()).clone(), is_own)
                 };
                 // The failure of an earlier attempt may be out of date.
                 match attempt.await {

@@ -1,5 +1,6 @@
 //! The client of a service that is split into groups.
 
+mod batch;
 mod lazy;
 mod routes;
 
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Answered, Client, ClientOptions, Committed, Key, OnceKey};
-use crate::error::{GroupsError, ProposeError, QueryError};
+use crate::error::{Cause, GroupsError, ProposeError, QueryError};
 use crate::format::directory::{Directory, group_of};
 use crate::ports::transport::{Read, Transport};
 use crate::service::Service;
@@ -19,6 +20,22 @@ pub(crate) use routes::NameClients;
 pub trait Keyed {
     /// The key. Return the same bytes for the same thing in every build. Otherwise its commands go to different groups.
     fn key(&self) -> &[u8];
+
+    /// Whether the value concerns more than one of `count` groups. It is then refused, and not sent to the group of its key.
+    #[doc(hidden)]
+    fn spans_groups(&self, _count: u32) -> bool {
+        false
+    }
+}
+
+/// The number of a command's group, among `count` groups.
+#[doc(hidden)]
+pub fn group_of_command(command: &impl Keyed, count: u32) -> Result<u32, ProposeError> {
+    if command.spans_groups(count) {
+        let reason = "the command's keys belong to different groups, which cannot change in one step: send one command to each";
+        return Err(super::refused(reason.to_owned()));
+    }
+    Ok(group_of(command.key(), count))
 }
 
 impl Keyed for String {
@@ -129,7 +146,7 @@ impl<S: Service> GroupClient<S> {
     where
         S::Proposal: Keyed,
     {
-        let client = self.for_key(proposal.key());
+        let client = self.group(group_of_command(&proposal, self.count())?);
         client.propose(proposal).await
     }
 
@@ -145,7 +162,7 @@ impl<S: Service> GroupClient<S> {
     where
         S::Proposal: Keyed,
     {
-        let client = self.for_key(proposal.key());
+        let client = self.group(group_of_command(&proposal, self.count())?);
         client.propose_as(key, proposal).await
     }
 
@@ -161,7 +178,7 @@ impl<S: Service> GroupClient<S> {
     where
         S::Proposal: Keyed,
     {
-        let client = self.for_key(proposal.key());
+        let client = self.group(group_of_command(&proposal, self.count())?);
         client.propose_once(key, proposal).await
     }
 
@@ -173,6 +190,10 @@ impl<S: Service> GroupClient<S> {
     where
         S::Query: Keyed,
     {
+        if query.spans_groups(self.count()) {
+            let reason = "the query concerns several groups: ask each of them".to_owned();
+            return Err(QueryError::Unavailable { reason, cause: Cause::Refused, applied: None });
+        }
         let client = self.for_key(query.key());
         client.query(query, read).await
     }

@@ -7,6 +7,11 @@ use crate::ports::transport::calls;
 
 #[doc(hidden)]
 impl Operator {
+    /// The time after which this handle stops retrying.
+    pub fn retry_time(&self) -> std::time::Duration {
+        self.timeout
+    }
+
     /// Returns the answer of the first node that has one.
     pub async fn ask_feeds(&self, question: Bytes) -> Result<Bytes, OperatorError> {
         let question = &question;

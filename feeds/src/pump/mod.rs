@@ -3,6 +3,8 @@
 //! A batch that fails is followed by a single record, and each success doubles the size again. So the pump comes to stand at the very
 //! record that cannot be delivered, and names it.
 
+mod rows;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use crate::outlets::{Failure, Input, Pipe, Surroundings};
 use crate::place::Place;
 use crate::registry::{Checkpoint, Claim, Command, Lane, Trouble};
 use crate::runner::board::Board;
+use crate::scan::{Scan, passed};
 use crate::{Feed, Kind, SourceId, Start};
 
 /// The pause after a failure doubles from the first time to the second.
@@ -75,8 +78,13 @@ impl Task {
         let Some(lane) = self.claim().await else { return self.stopped().await };
         let (source, place, isolation) =
             (SourceId::new(&self.feed.name, self.group), self.place.clone(), self.isolation.clone());
-        let pipe =
-            self.feed.outlet.clone().open(Surroundings { source, epoch: lane.epoch, place, isolation });
+        let pipe = self.feed.outlet.clone().open(Surroundings {
+            source,
+            epoch: lane.epoch,
+            place,
+            isolation,
+            stop: self.stop.clone(),
+        });
         let limit = self.feed.batch_records;
         let failed_at = lane
             .trouble
@@ -128,12 +136,14 @@ impl Task {
             let was_reset =
                 board.registry().feeds.get(&feed.name).is_some_and(|entry| entry.lane(group).epoch > 0);
             let is_young = |age_ns| Duration::from_nanos(age_ns) + AGE_MARGIN < began.until(Instant::now());
-            let now = if log.age_ns.is_some_and(is_young) && !was_reset {
+            let now = if feed.rows.is_some() {
+                Scan { log: log.end.log(), base: log.end.index(), after: 0 }.position()
+            } else if log.age_ns.is_some_and(is_young) && !was_reset {
                 Position::new(log.end.log(), 0, 0)
             } else {
                 log.end
             };
-            let (start, hold_bytes, node) = (feed.start, feed.hold_bytes, place.id());
+            let (start, hold_bytes, node) = (feed.start, board.hold_bytes(&feed), place.id());
             let claim = Claim { feed: feed.name.clone(), definition, start, hold_bytes, group, node, now };
             registry
                 .propose(Command::Claim(claim))
@@ -196,6 +206,9 @@ impl Pump {
     /// Delivers the records that a [backup](crate::backup) has carried for this lane. Returns whether the lane has moved.
     async fn deliver_carried(&mut self) -> Result<bool, Failure> {
         let resumed = self.pipe.resume(self.lane.checkpoint).await?.or(self.lane.now);
+        if resumed.and_then(Scan::of).is_some() {
+            return Ok(false);
+        }
         let (mut after, place) = (resumed, self.task.place.clone());
         loop {
             let (feed, group) = (self.task.feed.name.clone(), self.task.group);
@@ -228,20 +241,33 @@ impl Pump {
         self.batch = None;
         let resumed = self.pipe.resume(self.lane.checkpoint).await?.filter(|_| !self.starts_again);
         let mut after = resumed.or(self.lane.now);
-        if after.map_or(0, Position::index) >= self.failed_at && self.lane.trouble.take().is_some() {
+        // A new process does not know how long ago its scan has ended.
+        if self.task.feed.view.is_some()
+            && self.task.feed.rows.is_some()
+            && (after.is_none() || self.lane.checkpoint.is_none())
+        {
+            self.lane.whole_at = u64::MAX;
+        }
+        if after.map_or(0, passed) >= self.failed_at && self.lane.trouble.take().is_some() {
             self.report();
         }
         if self.task.feed.view.is_some() {
             self.lane.checkpoint = after.map(|position| Checkpoint { position, mark: self.pipe.mark() });
             self.report();
         }
-        if after.is_none() && self.lane.start == Start::State {
+        if let Some(read) = self.task.feed.rows
+            && after.map_or(self.lane.start == Start::State, |position| Scan::of(position).is_some())
+        {
+            let Some(end) = self.scan(read, after, resumed.is_none()).await? else { return Ok(()) };
+            after = Some(end);
+        } else if after.is_none() && self.lane.start == Start::State {
             let Some((state, end)) = self.state().await? else { return Ok(()) };
             self.pipe.deliver((self.task.feed.adapt)(state), end).await?;
             (after, self.starts_again) = (Some(end), false);
             self.advance(end);
         }
         self.state = None;
+        self.note_end_of_scan().await?;
         let mut reader = self.task.feed.definition.follow(self.task.reader().await?, after);
         let Some(connected) = self.task.unless_stopped(reader.connect()).await else { return Ok(()) };
         connected?;
@@ -251,11 +277,18 @@ impl Pump {
             // The sink has a batch that no pump has reported. No further record may come to do that.
             self.advance(position);
         }
-        while let Some(Item::Record(first)) = self.next(&mut reader).await? {
-            let records = self.gather(first, &mut reader);
+        loop {
+            let next = match self.pipe.quiet_max() {
+                Some(quiet_max) => runtime::timeout(quiet_max, self.next(&mut reader)).await.ok(),
+                None => Some(self.next(&mut reader).await),
+            };
+            let records = match next.transpose()? {
+                Some(Some(Item::Record(first))) => self.gather(first, &mut reader),
+                Some(_) => return Ok(()),
+                None => Vec::new(),
+            };
             self.deliver(records, position_of(&reader)?).await?;
         }
-        Ok(())
     }
 
     /// The state with which the lane begins. `None` if the pump is stopped.
@@ -310,11 +343,12 @@ impl Pump {
         }
         // No checkpoint of a view outlasts its process. So its sink also stores the cursors of records without items.
         while let Input::Records(records) = &input
-            && (count > 0 || self.task.feed.view.is_some())
+            && (count > 0 || self.task.feed.view.is_some() || self.pipe.quiet_max().is_some())
         {
             self.batch = records.first().zip(records.last()).map(|(first, last)| (first.index, last.index));
             let Some((reached, rest)) = self.pipe.deliver(input, end).await? else { break };
-            self.advance(reached);
+            let scan = self.lane.position().and_then(Scan::of);
+            self.advance(scan.map_or(reached, |scan| Scan { after: reached.index(), ..scan }.position()));
             if *self.task.stop.borrow() {
                 return Ok(());
             }
@@ -328,12 +362,17 @@ impl Pump {
     }
 
     fn advance(&mut self, position: Position) {
-        self.lane.checkpoint = Some(Checkpoint { position, mark: self.pipe.mark() });
+        let checkpoint = Some(Checkpoint { position: self.pipe.settled(position), mark: self.pipe.mark() });
+        // A report would wake the registry.
+        let is_news = std::mem::replace(&mut self.lane.checkpoint, checkpoint) != checkpoint
+            || self.lane.trouble.is_some();
         // Before that, the pump only approaches the record that has failed.
-        if position.index() >= self.failed_at || self.failed_at == u64::MAX {
+        if passed(position) >= self.failed_at || self.failed_at == u64::MAX {
             (self.lane.trouble, self.pause, self.failed_at) = (None, PAUSE_MIN, 0);
         }
-        self.report();
+        if is_news {
+            self.report();
+        }
     }
 
     fn fail(&mut self, failure: Failure) {

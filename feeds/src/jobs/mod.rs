@@ -1,0 +1,92 @@
+//! Jobs: state machines that live off other logs, in event time. Programs use this module as `lovebird::jobs`.
+//!
+//! Each *version* of a job has groups of its own, such as `counts.v2`. A *lane* is one group of one source. Its pump sends each group of the
+//! job the inputs for that group, with the lane's cursor and watermark. All begun versions are fed, but only the *live* one emits events
+//! and answers under the job's name.
+//!
+//! # A switch
+//!
+//! | step | the old version | the new version |
+//! |---|---|---|
+//! | 1. stop | takes no more input | the same |
+//! | 2. the *cut* is the end of each source, and the highest watermark | reads exactly up to the cut, and emits | reads exactly up to the cut |
+//! | 3. drain | its feeds deliver everything | waits |
+//! | 4. the catalog decides | | |
+//! | 5. go | first: goes on silently | then: goes on, emits and answers |
+//!
+//! So each input and each timer lies on one side of the cut in both versions, and has its output from exactly one. Before step 4, nothing
+//! needs to be undone: if the switch is abandoned, the catalog lets both go on as they were. A comparison does steps 1 and 2 only.
+//!
+//! | module | job |
+//! |---|---|
+//! | `version`, `windows`, `join`, `client` | what a program uses |
+//! | `progress` | the rules by which a group takes inputs, advances its watermark, and stops at a cut |
+//! | `machine` | the state machine around the user's |
+//! | `input`, `pipe`, `pace` | a lane's side: routing and event time; deliveries and reports of idleness; pauses |
+//! | `catalog` | the state machine that knows the live version of each job |
+//! | `host`, `control`, `switch`, `status` | a node's side: calls to many groups; beginning and deleting; switching and comparing; progress |
+//! | `operator` | an operator's side |
+
+pub(crate) mod catalog;
+mod client;
+pub(crate) mod control;
+pub(crate) mod host;
+mod input;
+mod join;
+mod machine;
+pub(crate) mod operator;
+mod pace;
+mod pipe;
+mod progress;
+mod status;
+mod switch;
+pub(crate) mod version;
+mod windows;
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+
+pub use client::JobClient;
+pub use join::Join;
+pub use machine::Job;
+#[doc(hidden)]
+pub use machine::{JobAnswer, JobCommand, JobQuery, JobSnapshot};
+pub use operator::JobOperator;
+pub use status::{Stage, VersionStatus};
+pub use switch::Comparison;
+pub use version::JobVersion;
+pub use windows::{Late, Window, Windows};
+
+/// One version of one job. Its text is the name of its groups.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct VersionId {
+    pub(crate) job: String,
+    pub(crate) number: u32,
+}
+
+impl VersionId {
+    fn new(job: &str, number: u32) -> Self {
+        VersionId { job: job.to_owned(), number }
+    }
+}
+
+impl fmt::Display for VersionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.v{}", self.job, self.number)
+    }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    duration.as_nanos().try_into().unwrap_or(u64::MAX)
+}
+
+/// Times before 1970 count as 1970, and those after 2554 as 2554.
+fn nanos_of(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, nanos)
+}
+
+fn time_of(nanos: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos)
+}

@@ -1,0 +1,72 @@
+//! A pump's [scan](crate::scan) of a table's live rows.
+
+use lovebird_core::format::position::Position;
+
+use super::Pump;
+use crate::outlets::{Failure, Input};
+use crate::place::AnyClient;
+use crate::scan::{ReadRows, Scan};
+
+impl Pump {
+    async fn table(&mut self) -> Result<AnyClient, Failure> {
+        let groups = self.task.place.groups(&self.task.feed.definition.source).await;
+        groups.and_then(|groups| groups.client(self.task.group)).map_err(Failure::Unreadable)
+    }
+
+    /// Finds the record at which a view has all rows.
+    pub(super) async fn note_end_of_scan(&mut self) -> Result<(), Failure> {
+        if self.lane.whole_at == u64::MAX {
+            self.lane.whole_at =
+                self.table().await?.backlog(u64::MAX, true).await.map_err(Failure::Unreadable)?.end.index();
+            self.report();
+        }
+        Ok(())
+    }
+
+    /// Delivers the rows after `resumed`, or all. Returns the place in the log that follows them, or `None` if the pump is stopped.
+    pub(super) async fn scan(
+        &mut self,
+        read: ReadRows,
+        resumed: Option<Position>,
+        is_new: bool,
+    ) -> Result<Option<Position>, Failure> {
+        let table = self.table().await?;
+        let log =
+            table.backlog(resumed.map_or(0, Position::index), true).await.map_err(Failure::Unreadable)?;
+        let (first, end) = match resumed {
+            Some(at) if at.index() > 0 && at.log() != log.end.log() => {
+                return Err(Failure::Lost(
+                    "its table was restored or created anew before it had read all rows".to_owned(),
+                ));
+            }
+            Some(at) => (at, Position::new(at.log(), at.index(), log.time_ns.unwrap_or(0))),
+            None => (Scan::begin(log.end), log.end),
+        };
+        let first = if end.index() == 0 { end } else { first };
+        if is_new {
+            // This batch lets the sink delete what it has.
+            self.pipe.deliver(Input::Beginning, first).await?;
+        }
+        self.starts_again = false;
+        self.advance(first);
+        let Some(mut scan) = Scan::of(first) else { return Ok(Some(end)) };
+        let mut rows = Vec::new();
+        while scan.after < scan.base {
+            if rows.is_empty() {
+                let Some(piece) = self.task.unless_stopped(read(table.clone(), scan.after, scan.base)).await
+                else {
+                    return Ok(None);
+                };
+                rows = piece.map_err(Failure::Unreadable)?;
+            }
+            let mut batch: Vec<_> = rows.drain(..rows.len().min(self.limit)).collect();
+            scan.after = batch.last().map_or(scan.base, |record| record.index);
+            batch.retain(|record| !self.lane.skips.contains_key(&record.index));
+            self.deliver(batch, if scan.after < scan.base { scan.position() } else { end }).await?;
+            if *self.task.stop.borrow() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(end))
+    }
+}
