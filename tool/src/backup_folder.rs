@@ -1,4 +1,5 @@
-//! The backup of a cluster with many groups: a folder with one snapshot file for each group, and a list of these files.
+//! The backup of a cluster with many groups: a folder with one snapshot file for each group, the records of each topic, and a list
+//! of these files.
 //!
 //! The folder's name ends with `.partial` until all files are verified and on disk. The list is written last. So a folder without the list
 //! is incomplete, and so is a copy that lacks a listed file.
@@ -15,6 +16,7 @@ use std::time::UNIX_EPOCH;
 
 use lovebird::{Directory, GroupId};
 use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::rescue::records;
 use lovebird_storage::snapshot::inspect::{Depth, FileView, inspect_file};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +46,9 @@ pub(crate) struct GroupFile {
     /// When the file was complete, in milliseconds since the Unix epoch. 0 in a backup of release 0.2.0.
     #[serde(default)]
     pub(crate) written_ms: u64,
+    /// Size of the file with a topic's records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) record_bytes: Option<u64>,
 }
 
 /// An incomplete backup that this process has locked.
@@ -130,7 +135,14 @@ impl BackupFolder {
             let written =
                 fs::metadata(path).and_then(|file| file.modified()).map_err(failed("read", path))?;
             let written_ms = written.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-            files.push(GroupFile { group, id: *id, index, bytes: file.bytes, written_ms });
+            files.push(GroupFile {
+                group,
+                id: *id,
+                index,
+                bytes: file.bytes,
+                written_ms,
+                record_bytes: record_bytes(path)?,
+            });
         }
         let lost = directory.placements.keys().filter(|group| !present.contains_key(group));
         let manifest = Manifest { files, lost: lost.map(|group| directory.label(*group)).collect() };
@@ -154,6 +166,15 @@ impl BackupFolder {
 pub(crate) fn group_files(folder: &Path) -> Result<BTreeMap<GroupId, PathBuf>, Failure> {
     let group = |name: &str| name.strip_prefix("group-")?.strip_suffix(".snapshot")?.parse().ok();
     Ok(entries(folder)?.into_iter().filter_map(|(name, path)| Some((group(&name)?, path))).collect())
+}
+
+/// Size of the records beside a snapshot file. `None` if there is no such file.
+pub(crate) fn record_bytes(snapshot: &Path) -> Result<Option<u64>, Failure> {
+    let path = records::beside(snapshot);
+    match fs::metadata(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => Ok(Some(file.map_err(failed("read", &path))?.len())),
+    }
 }
 
 /// The list of a backup. `None` if the backup is incomplete.

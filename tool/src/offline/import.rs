@@ -76,6 +76,14 @@ fn files(path: &Path, missing: IfMissing) -> Result<Vec<PathBuf>, Failure> {
         }
         None => refuse(format!("{shown} is incomplete: {advice}"))?,
         Some(manifest) => {
+            // Without all its records, a topic counts as missing.
+            for file in &manifest.files {
+                if let Some(path) = present.get(&file.id)
+                    && backup_folder::record_bytes(path)? != file.record_bytes
+                {
+                    present.remove(&file.id);
+                }
+            }
             let absent = manifest.files.iter().filter(|file| !present.contains_key(&file.id));
             let absent: Vec<String> = absent.map(|file| file.group.clone()).collect();
             if !absent.is_empty() {

@@ -152,12 +152,14 @@ impl Backups<'_> {
         let folder = BackupFolder::begin(self.directory, &prefix, &time)?;
         let ready: Vec<_> = ready.iter().map(|(at, report)| (report.status.id, (*at).clone())).collect();
         let addresses: Vec<String> = self.poller.reports().map(|(address, _)| address.clone()).collect();
+        let notes = Default::default();
         let backup = GroupBackup {
             cluster: self.cluster,
             addresses: &addresses,
             ready: &ready,
             snapshot_timeout: &self.snapshot_timeout,
             folder: &folder,
+            notes: &notes,
         };
         let outcome = groups::backup(backup, output).await;
         folder.delete_outdated().unwrap_or_else(|failure| output.warn(&failure));
@@ -167,7 +169,17 @@ impl Backups<'_> {
         let number = self.list(&prefix).map_err(unreadable)?.last().map_or(0, |(number, _)| *number) + 1;
         let (path, manifest) = folder.finish(&directory, number)?;
         self.clean_up(&prefix, &path, address, output);
-        Ok(answer_of_groups(&path, &manifest, began.until(Instant::now()), &feeds_left_out))
+        let mut answer = answer_of_groups(&path, &manifest, began.until(Instant::now()), &feeds_left_out);
+        let lacking = Vec::from_iter(notes.into_inner().records_left_out);
+        if !lacking.is_empty() {
+            answer.text = format!(
+                "WARNING: the backup has the state of {}, but lacks their retained records. It has records only of topics.\n{}",
+                lacking.join(", "),
+                answer.text
+            );
+            answer.json["records_left_out"] = lacking.into();
+        }
+        Ok(answer)
     }
 
     async fn make_from(
@@ -184,10 +196,11 @@ impl Backups<'_> {
         let on_progress = |told: &Answer| output.progress(told);
         let written = export::receive(begun.map_err(broken)?, &mut file, on_progress, broken).await?;
         file.verify()?;
+        let retained = super::records::retained(self.cluster, address, 0).await?;
         let path = self.directory.join(format!("{prefix}{time}-{}{EXTENSION}", written.index));
         file.finish_as(&path)?;
         self.clean_up(&prefix, &path, address, output);
-        Ok(export::answer(address, &path, &written))
+        Ok(super::records::warn_of_lack(export::answer(address, &path, &written), &retained))
     }
 
     /// Deletes old backups, after the new one at `path` is complete.
@@ -235,7 +248,10 @@ fn answer_of_groups(
     age: Duration,
     feeds_left_out: &[String],
 ) -> Answer {
-    let (path, bytes) = (path.display().to_string(), files.iter().map(|file| file.bytes).sum::<u64>());
+    let (path, bytes) = (
+        path.display().to_string(),
+        files.iter().map(|file| file.bytes + file.record_bytes.unwrap_or(0)).sum::<u64>(),
+    );
     let check = format!("ls -l {path}");
     let left_out = match lost.is_empty() {
         true => String::new(),

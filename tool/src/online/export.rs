@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use lovebird::{Export, Operator, OperatorError};
 use lovebird_core::ports::runtime;
+use lovebird_core::ports::transport::calls::Retained;
 use serde_json::json;
 
 use super::groups::check_only_group;
 use super::snapshot::{all_failed, reason};
-use super::{Cluster, until_interrupted};
+use super::{Cluster, records, until_interrupted};
 use crate::failure::Failure;
 use crate::output::{Answer, Output};
 use crate::partial_file::{IfExists, PartialFile};
@@ -65,16 +66,19 @@ pub(super) async fn run(
         }
         let broken = |error| cluster.failure(TASK, error, "status");
         let written = receive(export, &mut partial_file, |told| output.progress(told), broken).await?;
-        partial_file.verify().map(|()| (node, written))
+        let id = cluster.target.as_ref().map_or(0, |target| target.group);
+        // The file is complete, so it stays even if the node is gone now.
+        let retained = records::retained(cluster, &node, id).await.unwrap_or(Retained::Nothing);
+        partial_file.verify().map(|()| (node, written, retained))
     };
-    let (node, written) = until_interrupted(whole).await?.ok_or_else(interrupted)?;
+    let (node, written, retained) = until_interrupted(whole).await?.ok_or_else(interrupted)?;
     partial_file.finish()?;
     let mut answer = answer(&node, path, &written);
     if let Some(group) = group {
         answer.text = format!("This file holds only group {group}. {}", answer.text);
         answer.json["group"] = group.into();
     }
-    Ok(answer)
+    Ok(records::warn_of_lack(answer, &retained))
 }
 
 pub(super) fn interrupted() -> Failure {

@@ -25,3 +25,4 @@ mod groups;
 mod history;
 mod repairs;
 mod serve;
+mod topics;

@@ -1,9 +1,11 @@
-//! Fills a [`BackupFolder`] with the snapshots of all groups.
+//! Fills a [`BackupFolder`] with the snapshots of all groups, and the records of topics.
 //!
 //! The directory comes first, and the list of groups is taken after that. So the backup has a file for each group that its directory
 //! names. The other groups follow in the stages that `lovebird_feeds::backup` needs. A group that fails does not hold up the others
 //! of its stage, and is tried again in the next round.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -11,16 +13,19 @@ use lovebird::directory::DIRECTORY_GROUP;
 use lovebird::{Directory, GroupId, NodeId, Operator, OperatorError, ReplicaActivity, ReplicaStatus};
 use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_feeds::backup::{Feeds, holding};
+use lovebird_core::ports::transport::Transport;
+use lovebird_core::ports::transport::calls::{self, Retained};
+use lovebird_feeds::backup::{Feeds, JOBS_NAME, holding};
 use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::rescue::records::beside;
 use lovebird_storage::snapshot::rewrite;
 use serde_json::json;
 
 use super::map::{GroupMap, GroupState, INTERVAL};
 use crate::backup_folder::{BackupFolder, failed};
 use crate::failure::Failure;
-use crate::online::Cluster;
 use crate::online::export::{self, SnapshotTimeout, TASK};
+use crate::online::{Cluster, records};
 use crate::output::{Answer, Output};
 use crate::partial_file::{IfExists, PartialFile};
 use crate::render;
@@ -40,6 +45,16 @@ pub(crate) struct GroupBackup<'a> {
     pub(crate) ready: &'a [(NodeId, String)],
     pub(crate) snapshot_timeout: &'a SnapshotTimeout,
     pub(crate) folder: &'a BackupFolder,
+    pub(crate) notes: &'a RefCell<Notes>,
+}
+
+/// What a backup learns about groups with a retention.
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// The names that have a retention, but are no topics.
+    pub(crate) records_left_out: BTreeSet<String>,
+    /// The log time of the last copied record of each topic's group.
+    last_times: BTreeMap<GroupId, u64>,
 }
 
 /// Exports all groups. Returns the directory that lists them, and a sentence for each feed that may not continue after a restore.
@@ -47,6 +62,8 @@ pub(crate) async fn backup(
     backup: GroupBackup<'_>,
     output: &mut Output,
 ) -> Result<(Directory, Vec<String>), Failure> {
+    // Even without an answer, the incomplete backup gets all groups that answer.
+    let jobs = backup.insist(async || backup.last_change_of_jobs().await).await;
     let map = backup.insist(async || backup.export_directory().await).await?;
     let kept = map.further_groups().filter(|group| map.row(*group).state != GroupState::Lost);
     let groups: Vec<GroupId> = [0].into_iter().chain(kept).collect();
@@ -56,10 +73,31 @@ pub(crate) async fn backup(
         Some(registry) => backup.export_with_feeds(&map.directory, registry, &groups, output).await?,
         None => backup.export_stage(&groups, groups.len(), output).await.map(|()| Vec::new())?,
     };
+    if backup.insist(async || backup.last_change_of_jobs().await).await? != jobs? {
+        let reason = "a job was changed during the backup: run it again".to_owned();
+        return Err(backup.cluster.failure(TASK, OperatorError::Refused(reason), "jobs"));
+    }
     Ok((map.directory, left_out))
 }
 
 impl GroupBackup<'_> {
+    /// The log index of the last committed record of the jobs' own group. 0 if there is no such group.
+    async fn last_change_of_jobs(&self) -> Result<u64, Failure> {
+        let map = self.map().await?;
+        let group = map.directory.names.get(JOBS_NAME).map(|name| name.first);
+        let Some(group) = group.filter(|group| map.row(*group).state != GroupState::Lost) else {
+            return Ok(0);
+        };
+        for (_, address) in sources(&map, group, self.ready) {
+            let (node, timeout) =
+                (self.cluster.transport.endpoint(address), self.cluster.timeout.max(TIMEOUT_MIN));
+            if let Ok(Ok(log)) = runtime::timeout(timeout, calls::backlog(&*node, group, 0, true)).await {
+                return Ok(log.end.index());
+            }
+        }
+        Err(self.unavailable(format!("{JOBS_NAME} has no leader, or no node that is caught up")))
+    }
+
     async fn export_directory(&self) -> Result<GroupMap, Failure> {
         let source = self.export(&self.map().await?, DIRECTORY_GROUP).await?;
         let map = self.map().await?;
@@ -90,8 +128,12 @@ impl GroupBackup<'_> {
                 outcome = outcome.and(self.export_stage(&stage, groups.len(), output).await);
             }
             outcome?;
-            let ends =
+            let mut ends: BTreeMap<_, _> =
                 self.folder.inspect()?.into_iter().map(|(id, file)| (id, file.meta.numbering)).collect();
+            // A restored topic recognizes a position by the time of its record, not by that of the snapshot.
+            for (id, end) in &mut ends {
+                end.time = self.notes.borrow().last_times.get(id).copied().unwrap_or(end.time);
+            }
             Ok::<_, Failure>((feeds.carry(&operator, directory, &ends).await, feeds))
         };
         let (left_out, feeds) = holding(&operator, exports).await?;
@@ -135,6 +177,8 @@ impl GroupBackup<'_> {
     async fn round(&self, groups: &[GroupId], total: usize, output: &mut Output) -> Result<(), Failure> {
         let (map, present) = (self.map().await?, self.folder.groups()?);
         let groups = groups.iter().copied().filter(|group| !present.contains_key(group));
+        // A name may be deleted during the backup. Its missing groups then count as lost.
+        let groups = groups.filter(|group| map.directory.deleted_name_of(*group).is_none());
         // The directory does not count.
         let (mut done, mut failed, mut first_reason) = (present.len().saturating_sub(1), Vec::new(), None);
         let listed = &map;
@@ -175,8 +219,30 @@ impl GroupBackup<'_> {
     async fn export(&self, map: &GroupMap, group: GroupId) -> Result<NodeId, Failure> {
         let label = map.directory.label(group);
         let mut failure = self.unavailable(format!("{label} has no leader, or no node that is caught up"));
+        // After damage, one replica of a topic may lack records that the others have. So a topic's replicas are compared first.
+        let mut of_topic = Vec::new();
         for (node, address) in sources(map, group, self.ready) {
-            match self.export_from(address, group).await {
+            let exported = match records::retained(self.cluster, address, group).await {
+                Ok(Retained::Topic { first, .. }) => {
+                    of_topic.push((first, node, address));
+                    continue;
+                }
+                Ok(retained) => {
+                    let name =
+                        map.directory.name_of(group).filter(|_| matches!(retained, Retained::BesideState));
+                    self.notes.borrow_mut().records_left_out.extend(name.map(|(name, _)| name.clone()));
+                    self.export_from(address, group, false).await
+                }
+                Err(error) => Err(error),
+            };
+            match exported {
+                Ok(()) => return Ok(*node),
+                Err(error) => failure = error,
+            }
+        }
+        of_topic.sort_by_key(|(first, ..)| *first);
+        for (_, node, address) in of_topic {
+            match self.export_from(address, group, true).await {
                 Ok(()) => return Ok(*node),
                 Err(error) => failure = error,
             }
@@ -184,11 +250,19 @@ impl GroupBackup<'_> {
         Err(failure)
     }
 
-    async fn export_from(&self, address: &str, group: GroupId) -> Result<(), Failure> {
+    async fn export_from(&self, address: &str, group: GroupId, is_topic: bool) -> Result<(), Failure> {
         let broken = |error| self.cluster.failure(TASK, error, "groups");
         let mut file = PartialFile::new(&self.folder.file(group), IfExists::Replace)?;
         let begun = self.snapshot_timeout.export(address, &self.cluster.node(address).for_group(group)).await;
-        export::receive(begun.map_err(broken)?, &mut file, |_| {}, broken).await?;
+        let last = export::receive(begun.map_err(broken)?, &mut file, |_| {}, broken).await?.index;
+        // The group counts as done when its snapshot has its name. So the records come before that.
+        if is_topic {
+            let path = beside(&self.folder.file(group));
+            match records::copy(self.cluster, address, group, last, &path).await? {
+                Some(time) => self.notes.borrow_mut().last_times.insert(group, time),
+                None => self.notes.borrow_mut().last_times.remove(&group),
+            };
+        }
         // The other exports continue meanwhile.
         runtime::blocking(move || file.verify().and_then(|()| file.finish())).await
     }
