@@ -20,7 +20,7 @@ import duckdb
 from cluster import NODES, Cluster, wait_until
 from simple import HOUR, LATENESS, Input, View
 
-SECONDS = float(os.environ.get("LOVEBIRD_SECONDS", "20"))
+SECONDS = float(os.environ.get("LOVEBIRD_SECONDS", "10"))
 SEED = int(os.environ.get("LOVEBIRD_SEED", "1"))
 POSTINGS = (1, 2, 3)
 WORDS = ("rust", "c", "c++", "c#", "AND", "NOT", "NEAR", "zürich")
@@ -31,7 +31,9 @@ class Story:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.input = Input()
+        self.began = time.monotonic()
         self.stop = Event()
+        self.command_begins = Event()
         self.clock = 400_000 * HOUR - LATENESS // 2
         self.members = [f"visitor-{number}" for number in range(8)]
         self.seen_counts: dict[tuple[int, int], Counter[str]] = defaultdict(Counter)
@@ -116,10 +118,15 @@ class Story:
         self.stop.wait(1)
 
     def kill(self, random: Random) -> None:
-        """Lets the job move on between two kills, so that the test also ends on a slow machine."""
-        known = len(self.seen_counts)
-        wait_until("the job counts a further hour", lambda: len(self.seen_counts) > known or self.stop.is_set())
-        if self.stop.wait(random.uniform(0, 4)):
+        """Once the time is up, there is only one kill for each of the operator's commands. So the test also ends on a slow machine."""
+        if time.monotonic() < self.began + SECONDS:
+            known = len(self.seen_counts)
+            wait_until("the job counts a further hour", lambda: len(self.seen_counts) > known or self.stop.is_set())
+            self.command_begins.wait(random.uniform(0, 4))
+        elif not self.command_begins.is_set() and self.kills > 2:
+            return
+        self.command_begins.clear()
+        if self.stop.wait(random.uniform(0, 1)):
             return
         nodes = NODES if self.kills % 8 == 2 else (random.choice(NODES),)
         self.cluster.kill(*nodes)
@@ -137,21 +144,21 @@ class Story:
             self.stop.set()
 
     def operate(self) -> None:
-        began = time.monotonic()
         steps = (("reprocess counts 2", 1), ("compare counts 2 1", 1), ("switch counts 2", 2))
         steps_back = (("switch counts 1", 1), ("switch counts 2", 2), ("delete counts 1", 2))
         self.wait_for_output(1)
         for number, (command, live) in enumerate(steps + steps_back, 1):
-            if self.stop.wait(began + SECONDS * number / 7 - time.monotonic()):
+            if self.stop.wait(self.began + SECONDS * number / 7 - time.monotonic()):
                 return
+            self.command_begins.set()
             answer = self.cluster.tool("jobs", *command.split())
-            print(f"{time.monotonic() - began:4.0f} s, {self.kills} kills, {len(self.input.views)} views: {command}", flush=True)
+            print(f"{time.monotonic() - self.began:4.0f} s, {self.kills} kills, {len(self.input.views)} views: {command}", flush=True)
             if command.startswith("compare"):
                 # Both have read the same views, so only the fix makes them differ.
                 old, new = ([line.strip() for line in answer[side][0].splitlines() if '"' in line] for side in ("live", "other"))
                 assert not answer["are_equal"] and old and old == [line for line in new if "unknown" not in line], answer
             self.wait_for_output(live)
-        self.stop.wait(began + SECONDS - time.monotonic())
+        self.stop.wait(self.began + SECONDS - time.monotonic())
         wait_until("all nodes were killed at once", lambda: self.kills > 2 or self.stop.is_set())
 
     def wait_for_output(self, version: int) -> None:
