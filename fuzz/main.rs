@@ -4,6 +4,7 @@
 
 mod clusters;
 mod handlers;
+mod kafka;
 mod values;
 
 use std::alloc::System;
@@ -17,7 +18,7 @@ use lovebird_fuzz::{ALL, Target};
 /// trusted a wrong length.
 const MEMORY_BYTES_MAX: usize = 24 << 20;
 
-/// The same limit for the target `handlers`. One input may start six nodes, whose disks are in memory.
+/// The same limit for the targets `handlers` and `kafka`. One input may start six nodes, whose disks are in memory.
 const CLUSTERS_BYTES_MAX: usize = 512 << 20;
 
 #[global_allocator]
@@ -27,7 +28,8 @@ static CHOSEN: OnceLock<Target> = OnceLock::new();
 
 fn choose() -> Target {
     let name = std::env::var("LOVEBIRD_FUZZ_TARGET").expect("LOVEBIRD_FUZZ_TARGET names a target");
-    let others: [Target; 3] = [("values", values::run), ("handlers", clusters::run), ("guided", guided)];
+    let others: [Target; 4] =
+        [("values", values::run), ("handlers", clusters::run), ("kafka", kafka::run), ("guided", guided)];
     *ALL.iter()
         .chain(&others)
         .find(|(target, _)| *target == name)
@@ -44,7 +46,7 @@ fn guided(input: &[u8]) {
 
 fuzz_target!(|input: &[u8]| {
     let (name, run) = CHOSEN.get_or_init(choose);
-    let bytes_max = if *name == "handlers" { CLUSTERS_BYTES_MAX } else { MEMORY_BYTES_MAX };
+    let bytes_max = if ["handlers", "kafka"].contains(name) { CLUSTERS_BYTES_MAX } else { MEMORY_BYTES_MAX };
     // If an allocation exceeds this limit, the process aborts. libFuzzer reports this like any other crash.
     MEMORY.set_limit(MEMORY.allocated() + bytes_max).expect("a limit above what is in use");
     run(input);

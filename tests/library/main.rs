@@ -9,6 +9,7 @@ mod encodings;
 mod feeds;
 mod history;
 mod jobs;
+mod kafka;
 mod members;
 mod monitoring;
 mod on_disk;
