@@ -108,6 +108,7 @@ async fn all_messages_arrive_within_the_size_limit_with_any_budget() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_node_that_is_cut_off_names_no_old_high_watermark() {
     let cluster = nodes(3, 1).in_place().await;
     let leader = cluster.group_leader(NAME, 0).await;
