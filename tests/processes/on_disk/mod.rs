@@ -1,6 +1,7 @@
 //! States on disk, with real files: both stores alone, and in the processes of `programs/ledger`.
 
 mod conformance;
+mod deletion;
 mod full_disk;
 mod kills;
 mod ledger;

@@ -4,6 +4,7 @@ use lovebird::GroupId;
 use lovebird_storage::rescue::{Join, JoinedGroup};
 use serde_json::json;
 
+use super::rescue_groups::without_deleted;
 use crate::output::Answer;
 use crate::render;
 
@@ -26,7 +27,8 @@ pub(super) fn holes(join: &Join) -> Option<String> {
 /// The groups of which nothing is kept. No directory shows those above the highest id.
 fn lost(join: &Join) -> Vec<GroupId> {
     let ids = 0..=join.groups().keys().next_back().copied().unwrap_or(0);
-    ids.filter(|id| join.groups().get(id).is_none_or(|group| group.last_index.is_none())).collect()
+    let lost = ids.filter(|id| join.groups().get(id).is_none_or(|group| group.last_index.is_none()));
+    without_deleted(lost.collect(), join.directory())
 }
 
 pub(super) fn verdict(join: &Join) -> String {
@@ -46,8 +48,9 @@ pub(super) fn verdict(join: &Join) -> String {
             render::ranges(&groups)
         ),
     };
-    if !lost(join).is_empty() {
-        text += &format!(". No survivor holds these groups: {}", render::ranges(&lost(join)));
+    let lost = lost(join);
+    if !lost.is_empty() {
+        text += &format!(". No survivor holds these groups: {}", render::ranges(&lost));
     }
     if let Some(highest @ 1..) = join.groups().keys().next_back() {
         text += &format!(". If the cluster had groups with ids above {highest}, they are lost");
@@ -61,6 +64,7 @@ pub(super) fn add_to(answer: &mut Answer, join: &Join) {
     answer.json["joined"] = join.groups().iter().map(of_group).collect();
     answer.json["lost_from"] = json!(join.groups()[&0].lost_from);
     if let Some(groups) = answer.json.get_mut("groups") {
-        (groups["on_no_survivor"], groups["lost_in_rescue"]) = (json!(lost(join)), json!(lost(join)));
+        let lost = lost(join);
+        (groups["on_no_survivor"], groups["lost_in_rescue"]) = (json!(lost), json!(lost));
     }
 }

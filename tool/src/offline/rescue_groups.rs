@@ -1,8 +1,13 @@
 //! Describes the further groups for `rescue`. The groups appear by id, because only a running node can read their names.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use lovebird::GroupId;
 use lovebird::directory::DIRECTORY_GROUP;
-use lovebird_storage::rescue::{Comparison, GroupComparison, Standing};
+use lovebird_core::node::groups::read_directory;
+use lovebird_storage::ReadOnlyDisk;
+use lovebird_storage::rescue::{Comparison, GroupComparison, Standing, StoredHistory};
 use serde::Serialize;
 
 use crate::render;
@@ -34,6 +39,18 @@ impl Holdings {
     }
 }
 
+/// Leaves out the groups that the survivor in `data` knows to be deleted: they are no loss. Keeps all if its files cannot be read.
+pub(super) fn without_deleted(mut groups: Vec<GroupId>, data: &Path) -> Vec<GroupId> {
+    if !groups.is_empty()
+        && let Ok(stored) = StoredHistory::open(Arc::new(ReadOnlyDisk), data)
+        && let Ok(Some(past)) = stored.past(DIRECTORY_GROUP)
+        && let Ok(directory) = read_directory(Arc::new(past))
+    {
+        groups.retain(|group| directory.deleted_name_of(*group).is_none());
+    }
+    groups
+}
+
 /// The further groups in which acknowledged data is lost or may be lost.
 #[derive(Serialize)]
 pub(super) struct GroupLosses {
@@ -50,10 +67,12 @@ impl GroupLosses {
         let ids = DIRECTORY_GROUP..=*comparison.groups.keys().next_back()?;
         let standing =
             |id: &GroupId| comparison.groups.get(id).map(|group| group.standing(comparison.chosen));
+        let lost = ids.filter(|id| standing(id).is_none_or(|is| is == Standing::Missing)).collect();
+        let lost = without_deleted(lost, &comparison.directory);
         Some(GroupLosses {
             without_majority: select(comparison, |group| !group.is_majority),
-            on_no_survivor: ids.clone().filter(|id| standing(id).is_none()).collect(),
-            lost_in_rescue: ids.filter(|id| standing(id).is_none_or(|is| is == Standing::Missing)).collect(),
+            on_no_survivor: lost.iter().copied().filter(|id| standing(id).is_none()).collect(),
+            lost_in_rescue: lost,
         })
     }
 

@@ -4,3 +4,4 @@ pub(crate) mod nodes;
 
 mod running;
 mod disasters;
+mod deletion;
