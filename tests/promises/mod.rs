@@ -7,7 +7,7 @@
 //! | the release's examples | `scripts/examples.py` builds them against the present crates, and runs their tests |
 //! | flags, routes, exit codes, JSON fields | `interface/` lists them. `scripts/interface.py` uses the programs, and compares |
 //! | no new closed type | `tests/rules/open_types.rs` |
-//! | data directories and backups | [`data`] and `format_5` to `format_7` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
+//! | data directories and backups | [`data`] and `format_5` to `format_8` open `fixtures/`. Those of 0.1 are in `tests/library/upgrades`. `tests/library/feeds` opens format 3, and `tool/tests/commands/feeds_restored.rs` format 4 |
 //! | old and new nodes in one cluster | `.ci/upgrade` |
 //!
 //! # After a release
@@ -21,6 +21,7 @@ pub mod data;
 mod format_5;
 mod format_6;
 mod format_7;
+mod format_8;
 
 #[path = "fixtures/writer/diary.rs"]
 mod diary;
