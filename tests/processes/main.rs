@@ -23,6 +23,7 @@ mod rolling_restart;
 #[cfg(target_os = "linux")]
 mod slow_world;
 mod snapshots;
+mod table;
 
 mod cache_memory;
 mod hand_overs;

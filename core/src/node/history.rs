@@ -104,7 +104,7 @@ pub(super) async fn watch_subscribers(first: Arc<Instance>, all: impl Fn() -> Ve
     let endangered = first.replica.telemetry().labels.gauge(metrics::ENDANGERED_SUBSCRIBERS);
     for check in (0..CHECKS_PER_SAVE).cycle() {
         endangered
-            .set(all().iter().map(|one| one.instance.history.retention.warn_of_subscribers()).sum::<usize>()
+            .set(all().iter().map(|one| one.instance.history.keeper.warn_of_subscribers()).sum::<usize>()
                 as f64);
         if check == 0
             && let Err(error) = bookmarks.save().await

@@ -122,7 +122,7 @@ async fn answer(
                     .map_err(|error| TransportError::refused("the subscriber cannot be stored", &error))?,
             }
             if need.is_none() {
-                history.retention.warn_of_subscribers();
+                history.keeper.warn_of_subscribers();
             }
             Ok(HistoryReply::Registered(if incarnation == 0 {
                 others.register(&name, need).await

@@ -1,0 +1,7 @@
+//! Jobs: event time, joins, and reprocessing.
+
+pub mod counts;
+mod declarations;
+mod joins;
+mod reprocessing;
+mod time;
