@@ -177,6 +177,7 @@ class Clusters(Case):
         with closing(self.python()) as consumer:
             self.assertEqual(take(consumer, 1), [1])
             self.assertRaises(errors.PolicyViolationError, consumer.commit)
+        cluster.tool("export", cluster.folder / "with-one-port")
         cluster.kill(1)
         cluster.start(without_port=(1,)).kill()
         cluster.start()

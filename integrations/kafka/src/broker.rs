@@ -106,6 +106,9 @@ impl Broker {
     }
 }
 
+/// Shorter than the 5 s for which kcat waits for metadata.
+const CREATION_WAIT: Duration = Duration::from_secs(3);
+
 /// The broker as one request may see it.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
@@ -120,7 +123,17 @@ impl<'a> View<'a> {
         Ok((topic, self.broker.groups(&topic.groups)?))
     }
 
+    /// Gives a new cluster a moment to create the groups of these topics. Some clients give up after a few quick retries.
+    pub(crate) async fn wait_for_groups(self, topics: &[&str]) {
+        let deadline = Instant::now() + CREATION_WAIT;
+        let is_pending = || topics.iter().any(|name| Code::of(&self.topic(name)) == Code::LeaderNotAvailable);
+        while is_pending() && Instant::now() < deadline {
+            tokio::time::sleep(CREATION_WAIT / 100).await;
+        }
+    }
+
     async fn partition(self, (name, number): PartitionId<'_>) -> Result<Partition, Code> {
+        self.wait_for_groups(&[name]).await;
         // Not all clients retry a fetch after `LeaderNotAvailable`.
         let retried = |code| if code == Code::LeaderNotAvailable { Code::NotLeaderOrFollower } else { code };
         let (topic, groups) = self.topic(name).map_err(retried)?;

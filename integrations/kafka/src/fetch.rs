@@ -152,7 +152,7 @@ impl Open {
         // A leader that has caught up once stays ahead. It need not ask the others for each long poll, which would keep the group awake.
         let leads =
             broker.has_leader() && broker.node.replica(partition.group).is_some_and(|replica| replica.leads);
-        let is_ahead = leads && known.as_ref().is_some_and(|open| open.has_led);
+        let is_ahead = leads && known.as_ref().is_some_and(|open| open.has_led && offset <= open.cursor.end);
         let end = partition.topic.offset_of(partition.backlog(0, !is_ahead).await?.end.index() + 1);
         let start = partition.topic.offset_of(partition.first_index().await?);
         let (mut cursor, held) =

@@ -22,6 +22,10 @@ pub(crate) fn versions(code: Code, out: &mut Response) {
 
 pub(crate) async fn topics<'a>(view: View<'a>, asked: Option<BTreeSet<&'a str>>, out: &mut Response) {
     let broker = view.broker;
+    let declared = broker.settings.topics.keys().map(|name| &**name);
+    let wanted: Vec<&str> =
+        declared.filter(|name| asked.as_ref().is_none_or(|asked| asked.contains(name))).collect();
+    view.wait_for_groups(&wanted).await;
     let (peers, directory) = (broker.peers().await, broker.node.directory());
     let status = broker.endpoint.status(0).await;
     out.throttle(3).count(peers.addresses.len());

@@ -126,7 +126,11 @@ impl<'a> Statement<'a> {
     }
 
     /// `visit` returns whether it wants more rows.
-    pub(crate) fn run(&mut self, parameters: impl Params, visit: &mut dyn FnMut(&Row<'_>) -> bool) -> Result<usize> {
+    pub(crate) fn run(
+        &mut self,
+        parameters: impl Params,
+        visit: &mut dyn FnMut(&Row<'_>) -> bool,
+    ) -> Result<usize> {
         let session = self.session;
         if self.generation != session.generation.get() {
             *self = Statement::new(session, &self.sql)?;

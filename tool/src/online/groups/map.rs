@@ -9,6 +9,7 @@ use lovebird::{
     Directory, GroupId, GroupsReport, NodeId, OperatorError, ReplicaActivity, ReplicaStatus, Role,
     TransportError,
 };
+use lovebird_core::format::directory::KAFKA_NAME;
 use lovebird_core::ports::runtime::{self, Instant};
 use serde::Serialize;
 
@@ -272,7 +273,12 @@ fn combine(answers: Vec<NodeAnswer>) -> Result<Option<GroupMap>, OperatorError> 
     let Some(directory) = newest.cloned() else {
         let errors = || answers.iter().filter_map(|(_, answer)| answer.as_ref().err());
         return match (reports().next(), errors().find(|error| matches!(error, TransportError::Denied(_)))) {
-            _ if cluster.is_none() && reports().any(|report| report.machines.is_empty()) => Ok(None),
+            // `--kafka` alone causes a directory only when all nodes have it.
+            _ if cluster.is_none()
+                && reports().any(|report| report.machines.iter().all(|name| name == KAFKA_NAME)) =>
+            {
+                Ok(None)
+            }
             (Some(_), _) => Err(OperatorError::Unavailable(
                 "no node has the directory of the groups yet; a new cluster creates it when all nodes run"
                     .to_owned(),
