@@ -1,5 +1,7 @@
 //! The HTTP routes. Any node answers each of them.
 
+use std::time::Duration;
+
 use lovebird::jobs::JobClient;
 use lovebird::serve::axum::extract::{Path, Query, State};
 use lovebird::serve::axum::http::StatusCode;
@@ -56,21 +58,26 @@ async fn add_view(site: Site, call: Call) -> Reply {
         return Err(Failure::invalid("a view needs an id, and its time may be at most an hour ahead"));
     }
     let views = groups::<Views>(&site, &call, "views").await?;
-    let key = OnceKey::plain(view.id.clone());
+    let key = OnceKey::plain(json!([view.member, view.id]).to_string());
     Ok(Json(json!({ "index": views.propose_once(&key, view).await?.index })))
 }
 
-async fn add_sample(site: Site, call: Call) -> Reply {
-    let members = TableClient::from(groups::<Members>(&site, &call, "members").await?);
+/// A new cluster may still be creating its groups.
+async fn patient<S: Service>(site: &Site, name: &str) -> Result<GroupClient<S>, Failure> {
+    Ok(site.node().lazy_groups(name).with_timeout(Duration::from_secs(60)).connected().await?)
+}
+
+async fn add_sample(site: Site, _: Call) -> Reply {
+    let members = TableClient::from(patient::<Members>(&site, "members").await?);
     for (name, member) in sample::members() {
         members.put(name, &member).await?;
     }
-    let postings = TableClient::from(groups::<Postings>(&site, &call, "postings").await?);
+    let postings = TableClient::from(patient::<Postings>(&site, "postings").await?);
     for (number, posting) in sample::postings() {
         postings.put(&number, &posting).await?;
     }
     let views = sample::views();
-    for outcome in groups::<Views>(&site, &call, "views").await?.propose_all(&views).await {
+    for outcome in patient::<Views>(&site, "views").await?.propose_all(&views).await {
         outcome?;
     }
     Ok(Json(json!({ "views": views.len() })))
