@@ -401,6 +401,11 @@ impl Pump {
             (Failure::Lost(reason), _) if is_view => {
                 (format!("the view is lost: {reason}; let it begin with a state"), None, true)
             }
+            (Failure::Lost(reason), _) if self.task.feed.job.is_some() => {
+                let reset = format!("`lovebird feeds reset {name} --group {group} --from now`");
+                let advice = format!("{reset} goes on with a gap; then reprocess the job with a new version");
+                (format!("the job's input is lost: {reason}; {advice}"), None, true)
+            }
             (Failure::Lost(reason), _) => {
                 (format!("the feed is lost: {reason}; {}", advice_for_lost(name, group)), None, true)
             }

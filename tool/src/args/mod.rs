@@ -16,8 +16,8 @@ use lovebird::{MembershipVersion, NodeId};
 
 use crate::output::Format;
 pub(crate) use feeds::{Beginning, FeedsCommand};
-pub(crate) use jobs::{JobVersion, JobsCommand};
 pub(crate) use groups::{GroupOption, GroupsCommand, NewName, Recreation};
+pub(crate) use jobs::{JobVersion, JobsCommand};
 pub(crate) use repair::Repair;
 
 const EXIT_CODES: &str =

@@ -49,6 +49,11 @@ pub(super) async fn list(cluster: &Cluster) -> Result<Answer, Failure> {
     }];
     for VersionStatus { job, version, stage, trouble, .. } in &versions {
         lines.extend(trouble.iter().map(|trouble| format!("! {job}.v{version}: {trouble}")));
+        let has_live = versions.iter().any(|other| other.job == *job && other.stage == Stage::Live);
+        if *stage == Stage::Standby && !has_live {
+            let switch = cluster.command_line(&format!("jobs switch {job} {version}"));
+            lines.push(format!("! No version of {job} is live. To use this one: {switch}"));
+        }
         if *stage == Stage::Waiting
             && versions.iter().any(|other| other.job == *job && other.stage != Stage::Waiting)
         {

@@ -80,7 +80,10 @@ impl<S: Service> LazyGroups<S> {
                     let mut attempt = lock(&self.attempt);
                     attempt.take_if(|attempt| matches!(attempt.peek(), Some(Err(_))));
                     let is_own = attempt.is_none();
-                    (attempt.get_or_insert_with(|| (self.connect)(self.name.clone()).shared()).clone(), is_own)
+                    (
+                        attempt.get_or_insert_with(|| (self.connect)(self.name.clone()).shared()).clone(),
+                        is_own,
+                    )
                 };
                 // The failure of an earlier attempt may be out of date.
                 match attempt.await {
