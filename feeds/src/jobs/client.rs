@@ -153,7 +153,7 @@ impl<S: StateMachine<Query: Clone>> JobClient<S> {
             let (group, query) = (groups.group(number), JobQuery(query.clone()));
             async move {
                 let JobAnswer(answer) = group.query(query, Read::Linearizable).await?.answer;
-                Ok::<_, QueryError>(if let Answer::Answer(answer) = answer { Some(answer) } else { None })
+                Ok::<_, QueryError>(if let Answer::Value(answer) = answer { Some(answer) } else { None })
             }
         });
         Ok(try_join_all(askings).await?.into_iter().collect())

@@ -74,7 +74,7 @@ pub(super) enum Query<Q> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Answer<A> {
-    Answer(A),
+    Value(A),
     NotLive,
     Progress(Progress),
     /// `None` if the group has no such lane.
@@ -192,7 +192,7 @@ impl<S: StateMachine> StateMachine for Job<S> {
             Query::IfLive(query) | Query::Always(query) => {
                 let mut context = context.clone();
                 context.move_to(self.progress.calls, Duration::from_nanos(self.progress.watermark));
-                Answer::Answer(self.machine.query(&context, query))
+                Answer::Value(self.machine.query(&context, query))
             }
             Query::Progress => Answer::Progress(self.progress.clone()),
             Query::Receipt(lane, needs) => {

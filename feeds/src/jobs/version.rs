@@ -255,7 +255,7 @@ fn ask<S: StateMachine>(
             .await
             .map(|answered| answered.answer.0)
         {
-            Ok(Answer::Answer(answer))
+            Ok(Answer::Value(answer))
                 if answer.describe(&mut text).is_ok() && text.len() <= ANSWER_BYTES_MAX =>
             {
                 Ok(String::from_utf8_lossy(&text).into_owned())

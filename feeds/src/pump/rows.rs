@@ -34,12 +34,12 @@ impl Pump {
         let log =
             table.backlog(resumed.map_or(0, Position::index), true).await.map_err(Failure::Unreadable)?;
         let (first, end) = match resumed {
-            Some(at) if at.index() > 0 && at.log() != log.end.log() => {
+            Some(at) if at.index() > 0 && !is_in_log(&table, at, log.end).await? => {
                 return Err(Failure::Lost(
                     "its table was restored or created anew before it had read all rows".to_owned(),
                 ));
             }
-            Some(at) => (at, Position::new(at.log(), at.index(), log.time_ns.unwrap_or(0))),
+            Some(at) => (at, Position::new(log.end.log(), at.index(), log.time_ns.unwrap_or(0))),
             None => (Scan::begin(log.end), log.end),
         };
         let first = if end.index() == 0 { end } else { first };
@@ -69,4 +69,14 @@ impl Pump {
         }
         Ok(Some(end))
     }
+}
+
+/// Whether a position is from the log that ends at `end`. A new log changes its identity once, around its first records.
+async fn is_in_log(table: &AnyClient, position: Position, end: Position) -> Result<bool, Failure> {
+    if position.log() == end.log() {
+        return Ok(true);
+    }
+    let mut reader = table.reader_from(end.index() + 1);
+    reader.connect().await?;
+    Ok(!reader.is_from_before_restore(position))
 }

@@ -145,8 +145,11 @@ impl<K: TableKey, V: Data> GroupReader<K, V> {
 
     async fn follow(&mut self, place: Place) -> Result<(Vec<Change<K, V>>, Place)> {
         // An error drops the reader, which may be ahead of `place` by then.
-        let mut log =
-            self.log.take().unwrap_or_else(|| self.client.reader().after(place.base).with_outputs());
+        let mut log = self.log.take().unwrap_or_else(|| {
+            // An empty log has no identity yet.
+            let reader = self.client.reader().with_outputs();
+            if place.base.index() == 0 { reader } else { reader.after(place.base) }
+        });
         let mut next = match log.next().await {
             Ok(Item::Record(record)) => Some(record),
             Ok(Item::State { .. }) | Err(SubscribeError::Purged { .. }) => {
@@ -203,7 +206,9 @@ async fn end_of_log<K: TableKey, V: Data>(
     }
     let log =
         log.map_err(|reason| QueryError::Unavailable { reason, cause: Cause::Temporary, applied: None })?;
-    let continues = |known: Position| known.log() == log.end.log() || log.time_ns == Some(known.time_ns());
+    let continues = |known: Position| {
+        known.index() == 0 || known.log() == log.end.log() || log.time_ns == Some(known.time_ns())
+    };
     if known.is_none_or(continues) { Ok(log.end) } else { Err(ChangelogError::OtherLog) }
 }
 

@@ -24,6 +24,7 @@ pub struct Query<K>(pub(super) Result<Question<K>, CodecError>);
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "K: TableKey", rename_all = "snake_case", deny_unknown_fields)]
+#[allow(clippy::large_enum_variant, reason = "a question lives only for one call")]
 pub(super) enum Question<K> {
     Get { key: Key<K> },
     Range(Range<K>),

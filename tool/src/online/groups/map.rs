@@ -262,8 +262,8 @@ async fn report_of(cluster: &Cluster, address: &str) -> Result<GroupsReport, Tra
     }
 }
 
-/// Builds the map for the cluster of the first node that has a directory. Returns `None` only if a node's program has no groups, because
-/// then no directory can exist.
+/// Builds the map for the cluster of the first node that has a directory. Returns `None` only if a node's program has no groups of its own,
+/// and no node has a directory.
 fn combine(answers: Vec<NodeAnswer>) -> Result<Option<GroupMap>, OperatorError> {
     let reports = || answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let directories = || reports().filter_map(|report| report.directory.as_ref());
