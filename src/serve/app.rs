@@ -242,15 +242,13 @@ impl<S: Service> App<S> {
 
     pub(super) async fn client_of(&self, call: &Call, group: Option<u32>) -> Result<Client<S>, Failure> {
         let Some(group) = group else { return Ok(self.node().client().with_timeout(call.time_left())) };
-        let groups = self.0.groups.with_timeout(call.time_left()).connected().await.map_err(|error| {
-            match self.node().groups_report().directory.zip(self.routing().groups()) {
-                // No retry can help. A client that was connected before the deletion gets the same status.
-                Some((directory, name)) if directory.is_deleted(name) => {
-                    Failure::new(StatusCode::FORBIDDEN, error).with("outcome", "not-committed")
-                }
-                _ => Failure::from(error),
-            }
-        })?;
+        if let Some((directory, name)) = self.node().access().directory().zip(self.routing().groups())
+            && directory.is_deleted(name)
+        {
+            let text = format!("{name} was deleted with all its groups");
+            return Err(Failure::new(StatusCode::FORBIDDEN, text).with("outcome", "not-committed"));
+        }
+        let groups = self.0.groups.with_timeout(call.time_left()).connected().await?;
         // With another number, this node would look in the wrong groups.
         if groups.count() != self.routing().count {
             let text =
