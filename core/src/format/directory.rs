@@ -111,7 +111,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Whether an operator has [deleted](crate::client::Operator::delete_groups) this name.
+    /// Whether an operator has [deleted](crate::client::operator::Operator::delete_groups) this name.
     pub fn is_deleted(&self, name: &str) -> bool {
         self.names.contains_key(&tombstone(name))
     }
