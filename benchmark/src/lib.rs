@@ -8,7 +8,7 @@
 //! cargo bench -p lovebird-benchmark --bench cluster --features peers
 //! ```
 //!
-//! The last command also measures etcd, ZooKeeper, NATS and Redis, if they are installed, and builds and measures hiqlite.
+//! The last command also measures etcd, ZooKeeper, NATS, Redis and hashicorp/raft, if they are installed, and builds and measures hiqlite.
 //!
 //! # Method
 //!

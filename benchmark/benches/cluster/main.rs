@@ -23,6 +23,7 @@ mod limits;
 
 // Load and measurements.
 mod load;
+mod meter;
 mod parts;
 
 // Results.
@@ -32,9 +33,12 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use lovebird_benchmark::{Table, cores, file_system, goals, load as machine_load};
+use clap::ValueEnum;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use lovebird_benchmark::{Table, cores, file_system, goals, load as machine_load, lock};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
@@ -89,65 +93,55 @@ async fn begin() -> ExitCode {
 async fn run(options: &Options) -> Outcome<()> {
     let dir = directory(options.dir.as_deref())?;
     let scale = options.scale();
-    let mut report = Report::begin(dir.path(), options.smoke)?;
-    let subjects = subjects(dir.path(), options).await?;
-    report.systems(&subjects)?;
-    for subject in &subjects {
-        warm_up(subject.as_ref(), &scale).await?;
+    let report = Report::begin(dir.path(), options.smoke)?;
+    let mut wanted: Vec<PartName> =
+        PartName::value_variants().iter().copied().filter(|part| options.wants(*part)).collect();
+    if scale.parts_at_once > 1 {
+        // The last parts take longest, so they begin first.
+        wanted.reverse();
     }
-    beside(&subjects, options, &scale, dir.path(), &mut report).await?;
-    // Stops the measured systems, because their heartbeats would disturb the remaining parts. These parts measure only new clusters of our
-    // system.
-    drop(subjects);
-    if options.wants(PartName::Trace) {
-        report.add(parts::trace::measure(&dir.path().join("trace"), &scale).await?)?;
-    }
-    if options.wants(PartName::Snapshots) {
-        report.add(parts::snapshots::measure(&dir.path().join("snapshots"), &scale).await?)?;
-    }
-    if options.wants(PartName::Tls) {
-        report.add(parts::tls::measure(&dir.path().join("tls"), &scale).await?)?;
-    }
-    if options.wants(PartName::Failover) {
-        report.add(parts::failover::measure(&dir.path().join("failover"), &scale).await?)?;
-    }
-    if options.wants(PartName::Log) {
-        report.add(parts::log::measure(&dir.path().join("log"), &scale).await?)?;
-    }
-    if options.wants(PartName::Overload) {
-        report.add(parts::overload::measure(&dir.path().join("overload"), &scale).await?)?;
-    }
-    if options.wants(PartName::Memory) {
-        report.add(parts::log::memory(&dir.path().join("memory"), &scale).await?)?;
-    }
-    if options.wants(PartName::Encoding) {
-        report.add(parts::encoding::measure(&dir.path().join("encoding"), &scale).await?)?;
-    }
-    if options.wants(PartName::Scrub) {
-        report.add(parts::scrub::measure(&dir.path().join("scrub"), &scale).await?)?;
-    }
-    if options.wants(PartName::History) {
-        report.add(parts::history::measure(&dir.path().join("history"), &scale).await?)?;
-    }
-    if options.wants(PartName::Groups) {
-        report.add(parts::groups::measure(&dir.path().join("groups"), &scale, &options.rows).await?)?;
-    }
-    if options.wants(PartName::Feeds) {
-        report.add(parts::feeds::measure(&dir.path().join("feeds"), &scale, &options.feed_rows).await?)?;
-    }
-    if options.wants(PartName::Streams) {
-        report
-            .add(parts::streams::measure(&dir.path().join("streams"), &scale, &options.stream_rows).await?)?;
-    }
-    if options.wants(PartName::OnDisk) {
-        let with_hiqlite = cfg!(feature = "peers") && !options.smoke && options.wants_system("hiqlite");
-        let dir = dir.path().join("on-disk");
-        report.add(parts::on_disk::measure(&dir, &scale, &options.disk_rows, with_hiqlite).await?)?;
-    }
+    let others =
+        wanted.into_iter().map(|part| alone(part, options, &scale, dir.path(), &report).boxed_local());
+    let all = [beside(options, &scale, dir.path(), &report).boxed_local()].into_iter().chain(others);
+    stream::iter(all).buffer_unordered(scale.parts_at_once).try_collect::<()>().await?;
     report.end(options)?;
     // Closes the directory explicitly, so that an error is reported.
     dir.close()?;
     Ok(())
+}
+
+/// Runs a part that starts its own clusters. Does nothing for the parts of [`beside`].
+async fn alone(part: PartName, options: &Options, scale: &Scale, dir: &Path, report: &Report) -> Outcome<()> {
+    let dir = &dir.join(format!("{part:?}"));
+    let measuring = match part {
+        PartName::Limits
+        | PartName::Writes
+        | PartName::Connections
+        | PartName::Payloads
+        | PartName::Paced
+        | PartName::Reads => return Ok(()),
+        PartName::Libraries => parts::libraries::measure(dir, scale, options).boxed_local(),
+        PartName::Round => parts::round::measure(dir, scale).boxed_local(),
+        PartName::Nodes => parts::nodes::measure(dir, scale).boxed_local(),
+        PartName::Log => parts::log::measure(dir, scale).boxed_local(),
+        PartName::Snapshots => parts::snapshots::measure(dir, scale).boxed_local(),
+        PartName::Trace => parts::trace::measure(dir, scale).boxed_local(),
+        PartName::Tls => parts::tls::measure(dir, scale).boxed_local(),
+        PartName::Failover => parts::failover::measure(dir, scale).boxed_local(),
+        PartName::Overload => parts::overload::measure(dir, scale).boxed_local(),
+        PartName::History => parts::history::measure(dir, scale).boxed_local(),
+        PartName::Scrub => parts::scrub::measure(dir, scale).boxed_local(),
+        PartName::Encoding => parts::encoding::measure(dir, scale).boxed_local(),
+        PartName::Memory => parts::log::memory(dir, scale).boxed_local(),
+        PartName::Groups => parts::groups::measure(dir, scale, &options.rows).boxed_local(),
+        PartName::Feeds => parts::feeds::measure(dir, scale, &options.feed_rows).boxed_local(),
+        PartName::Streams => parts::streams::measure(dir, scale, &options.stream_rows).boxed_local(),
+        PartName::OnDisk => {
+            parts::on_disk::measure(dir, scale, &options.disk_rows, options.wants_library("hiqlite"))
+                .boxed_local()
+        }
+    };
+    report.add(measuring.await.map_err(|error| format!("{part:?}: {error}"))?)
 }
 
 /// Starts all selected systems. Other projects' systems are left out if they are not installed.
@@ -197,14 +191,13 @@ async fn warm_up(subject: &dyn Subject, scale: &Scale) -> Outcome<()> {
     Ok(())
 }
 
-/// Runs the parts that compare systems with each other.
-async fn beside(
-    subjects: &[Box<dyn Subject>],
-    options: &Options,
-    scale: &Scale,
-    dir: &Path,
-    report: &mut Report,
-) -> Outcome<()> {
+/// Runs the parts that compare systems with each other. Then stops these systems, because their heartbeats would disturb the other parts.
+async fn beside(options: &Options, scale: &Scale, dir: &Path, report: &Report) -> Outcome<()> {
+    let subjects = &subjects(dir, options).await?;
+    report.systems(subjects)?;
+    for subject in subjects {
+        warm_up(subject.as_ref(), scale).await?;
+    }
     // The limits are measured while the other systems run. So the heartbeats of these systems affect the limits in the same way as they
     // affect the following parts.
     if options.wants(PartName::Limits) {
@@ -235,8 +228,8 @@ async fn beside(
 
 /// Collects the results that were printed so far, for the summary at the end.
 struct Report {
-    met: Vec<lovebird_benchmark::Goal>,
-    figures: Map<String, Value>,
+    met: Mutex<Vec<lovebird_benchmark::Goal>>,
+    figures: Mutex<Map<String, Value>>,
 }
 
 impl Report {
@@ -251,7 +244,7 @@ impl Report {
         figures.insert("file_system".to_owned(), json!(file_system));
         figures.insert("load".to_owned(), json!(load));
         figures.insert("smoke".to_owned(), json!(smoke));
-        Ok(Report { met: Vec::new(), figures })
+        Ok(Report { met: Mutex::default(), figures: Mutex::new(figures) })
     }
 
     fn systems(&self, subjects: &[Box<dyn Subject>]) -> Outcome<()> {
@@ -266,21 +259,22 @@ impl Report {
         print(&table.to_string())
     }
 
-    fn add(&mut self, part: Part) -> Outcome<()> {
+    fn add(&self, part: Part) -> Outcome<()> {
         for table in &part.tables {
             print(&table.to_string())?;
         }
-        self.met.extend(part.goals);
-        self.figures.insert(part.name.to_owned(), part.figures);
+        lock(&self.met).extend(part.goals);
+        lock(&self.figures).insert(part.name.to_owned(), part.figures);
         Ok(())
     }
 
     fn end(self, options: &Options) -> Outcome<()> {
-        if !self.met.is_empty() {
-            print(&goals(&self.met).to_string())?;
+        let met = lock(&self.met);
+        if !met.is_empty() {
+            print(&goals(&met).to_string())?;
         }
         if let Some(file) = &options.json {
-            fs::write(file, format!("{:#}\n", Value::Object(self.figures)))?;
+            fs::write(file, format!("{:#}\n", Value::Object(lock(&self.figures).clone())))?;
         }
         Ok(())
     }

@@ -30,6 +30,12 @@ pub(crate) enum PartName {
     Paced,
     /// Reads of every freshness. They go to the leader or to all nodes. Some measurements mix them with writes.
     Reads,
+    /// Writes from inside the leader's process, beside hashicorp/raft and hiqlite.
+    Libraries,
+    /// What a round of consensus costs each node. Some counts need `ss`, `perf`, or the feature `allocations`.
+    Round,
+    /// What a write costs on 3, 6 and 12 nodes. Some counts need `ss` or `perf`.
+    Nodes,
     /// Appends batches of records to the log and reads them back.
     Log,
     /// Writes while the nodes take large snapshots.
@@ -108,6 +114,10 @@ pub(crate) struct Options {
     #[arg(long)]
     seconds: Option<f64>,
 
+    /// Leaves out the turns under `perf` in the parts `round` and `nodes`.
+    #[arg(long)]
+    without_perf: bool,
+
     /// Writes all results to this file, as JSON.
     #[arg(long)]
     pub(crate) json: Option<PathBuf>,
@@ -139,7 +149,7 @@ pub(crate) enum Child {
     #[command(hide = true)]
     GroupNode(GroupNodeOptions),
 
-    /// A Lovebird node whose state is on disk.
+    /// A Lovebird node that follows orders.
     #[command(hide = true)]
     DiskNode(DiskNodeOptions),
 
@@ -183,8 +193,14 @@ impl Options {
         self.systems.is_empty() || self.systems.iter().any(|wanted| is_named(name, wanted))
     }
 
+    /// Whether to build and measure another library. It is a program of its own, so `--systems` can name it even without the feature `peers`.
+    pub(crate) fn wants_library(&self, name: &str) -> bool {
+        if self.systems.is_empty() { cfg!(feature = "peers") && !self.smoke } else { self.wants_system(name) }
+    }
+
     pub(crate) fn scale(&self) -> Scale {
         let mut scale = if self.smoke { Scale::smoke() } else { Scale::full() };
+        scale.uses_perf &= !self.without_perf;
         if let Some(rounds) = self.rounds {
             scale.rounds = rounds as usize;
         }
@@ -202,6 +218,7 @@ impl Options {
                 &mut scale.connections,
                 &mut scale.payload_callers,
                 &mut scale.read_callers,
+                &mut scale.library_callers,
             ];
             for callers in all {
                 callers.clone_from(&self.callers);

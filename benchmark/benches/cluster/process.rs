@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::io::Write;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
@@ -54,6 +55,12 @@ impl Process {
     /// Process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Writes a line to the standard input of a process from [`Process::start`].
+    pub(crate) fn tell(&self, line: &str) -> Outcome<()> {
+        let mut input = self.child.stdin.as_ref().ok_or("the process has no input")?;
+        Ok(input.write_all(format!("{line}\n").as_bytes())?)
     }
 
     /// Returns an error if the process has ended.
@@ -111,6 +118,8 @@ pub(crate) fn free_ports<const N: usize>() -> Outcome<[u16; N]> {
 pub(crate) struct Usage {
     /// CPU time of all threads, in user space and in the kernel, in steps of 10 ms.
     pub(crate) cpu: Duration,
+    /// The part of `cpu` in the kernel.
+    pub(crate) system: Duration,
     /// Resident memory at the moment.
     pub(crate) resident_bytes: u64,
     /// Context switches of all running threads, voluntary or not.
@@ -133,6 +142,7 @@ impl Usage {
                 return Err(format!("/proc/{process}/stat has no CPU times").into());
             };
             sum.cpu += Duration::from_millis((user + system) * 1_000 / TICKS_PER_SECOND);
+            sum.system += Duration::from_millis(system * 1_000 / TICKS_PER_SECOND);
             sum.resident_bytes += field(&read("status")?, "VmRSS:").unwrap_or(0) << 10;
             for thread in fs::read_dir(format!("/proc/{process}/task"))? {
                 // A thread may end while it is being listed.
@@ -148,6 +158,7 @@ impl Usage {
     pub(crate) fn since(&self, earlier: &Usage) -> Usage {
         Usage {
             cpu: self.cpu.saturating_sub(earlier.cpu),
+            system: self.system.saturating_sub(earlier.system),
             resident_bytes: self.resident_bytes,
             switches: self.switches.saturating_sub(earlier.switches),
         }

@@ -14,6 +14,8 @@ pub(crate) struct Scale {
     pub(crate) payload_callers: Vec<usize>,
     /// Number of callers for the peak rate. With more callers, the latency grows, but the rate hardly changes.
     pub(crate) peak_callers: usize,
+    /// Numbers of callers inside the leader's process.
+    pub(crate) library_callers: Vec<usize>,
     /// Numbers of callers that read.
     pub(crate) read_callers: Vec<usize>,
     /// Number of callers that write while snapshots are taken.
@@ -36,8 +38,15 @@ pub(crate) struct Scale {
     pub(crate) many_groups: u32,
     /// Commands a second that a limited name may write.
     pub(crate) group_limit: u64,
-    /// Number of rows of the parts `groups`, `feeds` and `on-disk` that run at once. They mostly wait for elections, but disturb each other.
-    pub(crate) rows_at_once: usize,
+    /// The sizes of the clusters of the part `nodes`, the smallest first.
+    pub(crate) nodes: Vec<u32>,
+    pub(crate) groups_per_node: u32,
+    /// Whether the parts `round` and `nodes` add turns under `perf`.
+    pub(crate) uses_perf: bool,
+    /// Number of parts that run at once. With tiny sizes, a part mostly waits: each new cluster listens for seconds before it forms.
+    pub(crate) parts_at_once: usize,
+    /// Pause between two writes of a group while a node joins.
+    pub(crate) join_pause: Duration,
     /// Time for which an idle cluster is measured.
     pub(crate) idle: Duration,
     /// Each of the two warm-ups of ZooKeeper, whose Java virtual machine needs time to compile hot code. Other systems get a tenth of it.
@@ -112,6 +121,7 @@ impl Scale {
             connections: vec![64, 256],
             payload_callers: vec![1, 64, 256, 1_024],
             peak_callers: 1_024,
+            library_callers: vec![1, 64, 1_024],
             read_callers: vec![1, 256],
             snapshot_callers: 64,
             ballast_mib: 256,
@@ -123,7 +133,11 @@ impl Scale {
             more_groups: 64,
             many_groups: 1_000,
             group_limit: 500,
-            rows_at_once: 1,
+            nodes: vec![3, 6, 12],
+            groups_per_node: 4,
+            uses_perf: true,
+            parts_at_once: 1,
+            join_pause: Duration::ZERO,
             idle: Duration::from_secs(15),
             first_warm_up: Duration::from_secs(15),
             warm_up: Duration::from_millis(200),
@@ -164,22 +178,27 @@ impl Scale {
             connections: vec![8],
             payload_callers: vec![8],
             peak_callers: 8,
+            library_callers: vec![8],
             read_callers: vec![8],
             snapshot_callers: 8,
-            ballast_mib: 4,
+            ballast_mib: 1,
             consensus_callers: vec![16],
-            log_records: 20_000,
-            memory_commands: vec![10_000, 120_000],
+            log_records: 3_000,
+            memory_commands: vec![2_000, 5_000],
             kills: 1,
             few_groups: 2,
-            more_groups: 4,
-            many_groups: 6,
+            more_groups: 3,
+            many_groups: 3,
             group_limit: 50,
-            rows_at_once: 7,
+            nodes: vec![3, 4],
+            groups_per_node: 1,
+            uses_perf: false,
+            parts_at_once: 4,
+            join_pause: Duration::from_millis(500),
             idle: Duration::from_millis(300),
             first_warm_up: Duration::from_millis(20),
             warm_up: Duration::from_millis(20),
-            slice: Duration::from_millis(100),
+            slice: Duration::from_millis(50),
             feeds: FeedsScale {
                 read_records: 2_000,
                 link_records: 2_000,

@@ -25,9 +25,9 @@ impl Facts {
     }
 }
 
-/// Whether a full name, such as "etcd 3.4.23", belongs to the system with this short name.
+/// Whether a full name, such as "etcd 3.4.23" or "hashicorp/raft 1.1.2", belongs to the system with this short name.
 pub(crate) fn is_named(full: &str, name: &str) -> bool {
-    full.split(' ').next().is_some_and(|first| first.eq_ignore_ascii_case(name))
+    full.split([' ', '/']).next().is_some_and(|first| first.eq_ignore_ascii_case(name))
 }
 
 /// The node that a client talks to.

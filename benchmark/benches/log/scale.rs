@@ -48,13 +48,13 @@ impl Scale {
     /// Small sizes that check within seconds that everything works.
     pub(crate) const SMOKE: Scale = Scale {
         slice: Duration::from_millis(20),
-        slice_entries_max: 16 << 10,
+        slice_entries_max: 4 << 10,
         pause: Duration::ZERO,
-        entries: 20_000,
+        entries: 5_000,
         openings: 1,
         reads: 200,
         reads_before: 10,
-        snapshot_bytes: 24 << 20,
+        snapshot_bytes: 8 << 20,
         snapshots: 1,
         idle: Duration::from_millis(50),
         ..Scale::FULL

@@ -21,6 +21,9 @@ const GOAL: u32 = 2;
 /// Number of callers that write.
 const CALLERS: u32 = 64;
 
+/// The run fails if no write succeeds for this long after the kill.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
 /// The result of one kill.
 struct Failover {
     /// Time from the kill to the first acknowledgement of a write that began after the kill.
@@ -116,13 +119,19 @@ async fn kill(dir: &Path, scale: &Scale) -> Outcome<Failover> {
     let callers: Vec<_> =
         (0..CALLERS).map(|key| tokio::spawn(write(client.clone(), key, ack_times.clone()))).collect();
     tokio::time::sleep(scale.slice).await;
-    let leader = system.leader().await.ok_or("no node of ours leads")?;
+    let leader = system.await_leader().await?;
     // Forgets all gaps before the kill. For example, there was a gap while the clients connected.
     lock(&ack_times.last_and_gap).1 = Duration::ZERO;
     system.kill(leader)?;
     let killed = ack_times.begun.elapsed();
     ack_times.from.store(killed.as_nanos() as u64, Ordering::SeqCst);
-    tokio::time::sleep(scale.slice + Duration::from_secs(3)).await;
+    while ack_times.first_behind.load(Ordering::SeqCst) == u64::MAX
+        && ack_times.begun.elapsed() < killed + WAIT_MAX
+    {
+        tokio::time::sleep(scale.slice).await;
+    }
+    // A second election would show as a gap in this time.
+    tokio::time::sleep(scale.slice * 4).await;
     ack_times.over.store(true, Ordering::SeqCst);
     for caller in callers {
         let (key, last) = caller.await??;

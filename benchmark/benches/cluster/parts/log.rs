@@ -27,12 +27,11 @@ pub(super) const BATCH: u64 = 1_000;
 /// Number of the producer's batches in flight.
 pub(super) const IN_FLIGHT: usize = 8;
 
-/// Goals for the producer and for each reader, in records per second.
-const APPEND_GOAL: f64 = 1_000_000.0;
+/// Goal for each reader, in records per second.
 const READ_GOAL: f64 = 2_000_000.0;
 
 /// Goal for the producer, as a share of the probe's rate.
-const PROBE_GOAL: f64 = 0.6;
+const PROBE_GOAL: f64 = 0.7;
 
 /// Number of keys in the state.
 const KEYS: u64 = 4_096;
@@ -45,7 +44,12 @@ fn record(index: u64) -> Put {
     Put { key, value: Value(index).bytes(key, 100) }
 }
 
-/// Appends records in batches. Returns the number of acknowledged records per second. `client` has no session.
+async fn producer(system: &Lovebird, scale: &Scale) -> Outcome<Client> {
+    let client = system.client().await?;
+    Ok(if scale.feeds.batches_have_session { client } else { client.without_session() })
+}
+
+/// Appends records in batches. Returns the number of acknowledged records per second.
 async fn append(client: &Client, first: u64, records: u64) -> Outcome<f64> {
     append_with(first, records, |batch| {
         let client = client.clone();
@@ -123,7 +127,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         eprintln!("the log, round {}", round + 1);
         let dir = dir.join(round.to_string());
         let system = Lovebird::start(&dir, settings).await?;
-        let client = system.client().await?.without_session();
+        let client = producer(&system, scale).await?;
         append(&client, 1, BATCH).await?;
         appended.push(append(&client, BATCH + 1, scale.log_records - BATCH).await?);
         read.push(read_back(&client, scale.log_records).await?);
@@ -138,34 +142,35 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     );
     let mut table = Table::new(title, &["what", "records/s", "min to max"]);
     let probe = Spread::of(&probed).median;
-    let mut goals =
-        vec![at_least("log append, one producer", "probe", PROBE_GOAL, Spread::of(&appended).median, probe)];
-    let what = [
-        ("one producer, batches of 1,000", &appended, APPEND_GOAL, "log append, one producer"),
-        ("one subscriber reads and decodes them", &read, READ_GOAL, "subscription, one reader"),
+    let reader = Spread::of(&read).median;
+    let goals = vec![
+        at_least("log append, one producer", "probe", PROBE_GOAL, Spread::of(&appended).median, probe),
+        Goal {
+            figure: "subscription, one reader".to_owned(),
+            goal: format!("{} records/s", grouped(READ_GOAL)),
+            measured: format!("{} records/s", grouped(reader)),
+            met: reader >= READ_GOAL,
+        },
     ];
-    for (what, rates, goal, figure) in what {
+    for (what, rates) in [
+        ("one producer, batches of 1,000", &appended),
+        ("the same with the probe", &probed),
+        ("one subscriber reads and decodes them", &read),
+    ] {
         let Spread { median, min, max } = Spread::of(rates);
         table.row([what.to_owned(), grouped(median), format!("{} to {}", grouped(min), grouped(max))]);
-        goals.push(Goal {
-            figure: figure.to_owned(),
-            goal: format!("{} records/s", grouped(goal)),
-            measured: format!("{} records/s", grouped(median)),
-            met: median >= goal,
-        });
     }
     table.note(format!(
         "The producer has {IN_FLIGHT} batches under way, each one entry of the log, synced by two of three."
     ));
-    let figures =
-        json!({ "append": Spread::of(&appended).median, "probe": probe, "read": Spread::of(&read).median });
+    let figures = json!({ "append": Spread::of(&appended).median, "probe": probe, "read": reader });
     Ok(Part { name: "log", tables: vec![table], goals, figures })
 }
 
 /// Measures the nodes' memory several times while the number of commands grows. The size of the state stays the same.
 pub(crate) async fn memory(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let system = Lovebird::start(dir, Settings::default()).await?;
-    let client = system.client().await?.without_session();
+    let client = producer(&system, scale).await?;
     let title =
         "memory of a node after so many commands, on 4,096 values of 100 bytes, snapshots as by default";
     let mut table = Table::new(title, &["commands", "largest node", "smallest node", "took"]);

@@ -49,7 +49,8 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let subject = RunningSystem::new(system, dir);
     let (warm_up, time) = (scale.warm_up, scale.slice);
     let peak = ClosedLoop { callers: scale.peak_callers, mix: Mix::writes(100), warm_up, time };
-    let peak = subject.closed(Clients::Shared, peak).await?.rate;
+    // A very short slice may end before the first answer, and then nothing would be offered.
+    let peak = subject.closed(Clients::Shared, peak).await?.rate.max(1.0 / time.as_secs_f64());
     let before = Usage::of(&processes)?.resident_bytes;
     let stats = Arc::new(CallStats::default());
     let begun = Instant::now();

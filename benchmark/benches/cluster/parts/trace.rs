@@ -121,8 +121,9 @@ impl Traces {
     }
 }
 
-/// Traces one load. Returns the median of each hop in µs, then the context switches, packets and polls for each call.
-async fn column(dir: &Path, load: ClosedLoop) -> Outcome<Vec<f64>> {
+/// Traces one load. Returns the median of each hop in µs, then the context switches, packets and polls for each call. Returns `None`
+/// if the trace has no complete call, which can happen on a busy machine.
+async fn column(dir: &Path, load: ClosedLoop) -> Outcome<Option<Vec<f64>>> {
     let system = Lovebird::start(dir, Settings { is_traced: true, ..Settings::default() }).await?;
     let subject = RunningSystem::new(system, dir);
     subject
@@ -135,7 +136,7 @@ async fn column(dir: &Path, load: ClosedLoop) -> Outcome<Vec<f64>> {
     let measured = subject.closed(Clients::Shared, load).await?;
     let (client, client_polls) = trace::stop();
     let system = subject.into_system();
-    let leader = system.leader().await.ok_or("no node of ours leads")?;
+    let leader = system.await_leader().await?;
     let mut nodes = system.traces(dir)?;
     std::fs::remove_dir_all(dir)?;
     let polls = client_polls + nodes.iter().map(|(_, polls)| polls).sum::<u64>();
@@ -153,7 +154,7 @@ async fn column(dir: &Path, load: ClosedLoop) -> Outcome<Vec<f64>> {
     };
     let packets = measured.packets.map_or(f64::NAN, |packets| packets as f64);
     let counts = [measured.switches(), measured.per_call(packets), measured.per_call(polls as f64)];
-    Ok((1..ways.first().ok_or("the trace has no complete call")?.len()).map(median).chain(counts).collect())
+    Ok(ways.first().map(|way| (1..way.len()).map(median).chain(counts).collect()))
 }
 
 pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
@@ -166,7 +167,11 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
         for callers in [1, many] {
             eprintln!("tracing a {name}, {callers} callers");
             let load = ClosedLoop { callers, mix, warm_up: Duration::ZERO, time: scale.slice * 3 };
-            columns.push(column(dir, load).await?);
+            let mut found = column(dir, load).await?;
+            if found.is_none() {
+                found = column(dir, ClosedLoop { time: load.time * 10, ..load }).await?;
+            }
+            columns.push(found.ok_or("the trace has no complete call")?);
         }
         let title = format!("trace of a {name}: median µs for each hop, then counts for each call");
         let mut table = Table::new(title, &["hop", "1 caller", &format!("{many} callers")]);

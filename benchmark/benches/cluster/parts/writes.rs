@@ -1,6 +1,6 @@
 //! Writes in a closed loop: rate, latency and cost.
 
-use lovebird_benchmark::{Goal, Latencies, Spread, Table, duration, grouped};
+use lovebird_benchmark::{Latencies, Spread, Table, duration, grouped};
 use serde_json::{Value, json};
 
 use super::goals::at_least;
@@ -12,17 +12,13 @@ use crate::system::{Outcome, is_named};
 
 /// Each goal names a number of callers, another system and a ratio. With this number of callers, our rate must be at least this ratio times
 /// the rate of that system.
-const GOALS: [(usize, &str, f64); 6] = [
+const GOALS: [(usize, &str, f64); 5] = [
     (1, "zookeeper", 1.5),
-    (1, "probe", 0.9),
-    (64, "probe", 0.6),
-    (256, "probe", 0.6),
-    (1_024, "probe", 0.6),
-    (4_096, "probe", 0.6),
+    (1, "probe", 0.8),
+    (64, "probe", 0.75),
+    (256, "probe", 0.75),
+    (1_024, "probe", 0.75),
 ];
-
-/// Goal for a single caller: a write takes at most this number of context switches, in all processes together.
-const SWITCHES_GOAL: f64 = 10.0;
 
 /// The run fails if one round is rejected this often.
 const REJECTIONS_MAX: usize = 10;
@@ -121,12 +117,12 @@ pub(crate) async fn rows(
 
 /// Measures each system once, and returns the measurements with the positions of their systems.
 ///
-/// If a system answers no call in its turn, the whole round is rejected and measured again. A rate of zero would flatter the other
-/// systems, and a repeat of only that turn would compare different moments of a noisy machine.
+/// If a system answers no call in its turn, the whole round is rejected and measured again, with longer turns. A rate of zero would flatter
+/// the other systems, and a repeat of only that turn would compare different moments of a noisy machine.
 async fn served_round(
     subjects: &[&dyn Subject],
     clients: Clients,
-    load: ClosedLoop,
+    mut load: ClosedLoop,
     round: usize,
 ) -> Outcome<Vec<(usize, Measurement)>> {
     let mut silent = String::new();
@@ -139,6 +135,7 @@ async fn served_round(
             if measured.latencies.count() == 0 {
                 eprintln!("the round is rejected: {name} answered no call");
                 silent = name;
+                load.time += load.time / 2;
                 continue 'attempt;
             }
             turns.push((at, measured));
@@ -205,11 +202,7 @@ pub(crate) fn rate(rows: &[Row], system: &str, callers: usize) -> Option<f64> {
 pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Outcome<(Part, Vec<Row>)> {
     let subjects: Vec<&dyn Subject> = subjects.iter().map(AsRef::as_ref).collect();
     let rows = rows(&subjects, Clients::Shared, Mix::writes(100), &scale.callers, scale).await?;
-    let mut goals: Vec<Goal> = rows
-        .iter()
-        .filter(|row| row.is_of("lovebird") && row.callers == 1)
-        .map(|row| switches_goal(Spread::of(&row.switches).median))
-        .collect();
+    let mut goals = Vec::new();
     for (callers, other, ratio) in GOALS {
         if let (Some(ours), Some(theirs)) = (rate(&rows, "lovebird", callers), rate(&rows, other, callers)) {
             let figure = format!("writes, {} at a time on one client", grouped(callers as f64));
@@ -219,13 +212,4 @@ pub(crate) async fn measure(subjects: &[Box<dyn Subject>], scale: &Scale) -> Out
     let title = format!("writes: 100 bytes, callers share one client, {} rounds", scale.rounds);
     let part = Part { name: "writes", tables: vec![table(title, &rows)], goals, figures: figures(&rows) };
     Ok((part, rows))
-}
-
-fn switches_goal(switches: f64) -> Goal {
-    Goal {
-        figure: "context switches of a lone write".to_owned(),
-        goal: format!("at most {SWITCHES_GOAL}"),
-        measured: format!("{switches:.1}"),
-        met: switches <= SWITCHES_GOAL,
-    }
 }

@@ -12,8 +12,9 @@ use lovebird::{
     ReplicaStatus, Role, Service, Standing,
 };
 
+use super::feeds;
 use super::streams::{Setup, bind_kafka};
-use super::{feeds, until_input_ends};
+use crate::meter::count_until_input_ends;
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
@@ -26,10 +27,10 @@ pub(crate) const VALUES: &str = "values";
 /// Timeout of each call and of each wait. It is far longer than any goal, so that a missed goal is still measured.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Pause between two requests for the nodes' reports. A report of many groups costs the node some time.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Pause between two requests for the nodes' reports. A report of many groups costs the node some time, above all in a debug build.
+const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 250 } else { 50 });
 
-/// Number of nodes at the start.
+/// The usual number of nodes at the start.
 const FOUNDERS: NodeId = 3;
 
 /// Arguments of a node.
@@ -42,6 +43,9 @@ pub(crate) struct GroupNodeOptions {
     /// The addresses of all nodes, in the order of their ids.
     #[arg(long = "address")]
     addresses: Vec<String>,
+    /// Number of nodes at the start.
+    #[arg(long)]
+    founders: NodeId,
     /// Number of groups of the name `values`.
     #[arg(long)]
     groups: u32,
@@ -59,6 +63,7 @@ pub(crate) struct GroupNodeOptions {
 #[derive(Debug)]
 pub(crate) struct GroupCluster {
     dir: PathBuf,
+    founders: NodeId,
     groups: u32,
     feeds: Vec<String>,
     setup: Option<Setup>,
@@ -75,14 +80,20 @@ impl GroupCluster {
         Self::start_with_feeds(dir, groups, &[]).await
     }
 
+    /// Like [`GroupCluster::start`], with this number of nodes.
+    pub(crate) async fn start_with_nodes(dir: &Path, groups: u32, nodes: NodeId) -> Outcome<Self> {
+        Self::start_with(dir, nodes, groups, &[], None).await
+    }
+
     /// Like [`GroupCluster::start`], with the [`feeds`] of these names on each node.
     pub(crate) async fn start_with_feeds(dir: &Path, groups: u32, feeds: &[&str]) -> Outcome<Self> {
-        Self::start_with(dir, groups, feeds, None).await
+        Self::start_with(dir, FOUNDERS, groups, feeds, None).await
     }
 
     /// Like [`GroupCluster::start`], with the topics, tables or jobs of `setup`.
     pub(crate) async fn start_with_setup(dir: &Path, setup: Setup) -> Outcome<Self> {
-        let (mut cluster, names) = (Self::start_with(dir, 1, &[], Some(setup)).await?, setup.names());
+        let (mut cluster, names) =
+            (Self::start_with(dir, FOUNDERS, 1, &[], Some(setup)).await?, setup.names());
         let has_names = |report: &GroupsReport| {
             report
                 .directory
@@ -95,12 +106,20 @@ impl GroupCluster {
         Ok(cluster)
     }
 
-    async fn start_with(dir: &Path, groups: u32, feeds: &[&str], setup: Option<Setup>) -> Outcome<Self> {
+    async fn start_with(
+        dir: &Path,
+        founders: NodeId,
+        groups: u32,
+        feeds: &[&str],
+        setup: Option<Setup>,
+    ) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
         let feeds = feeds.iter().map(ToString::to_string).collect();
-        let addresses = free_ports::<{ FOUNDERS as usize }>()?.map(address).to_vec();
+        let addresses =
+            (0..founders).map(|_| free_ports().map(|[port]| address(port))).collect::<Outcome<_>>()?;
         let mut cluster = GroupCluster {
             dir: dir.to_owned(),
+            founders,
             groups,
             feeds,
             setup,
@@ -108,7 +127,7 @@ impl GroupCluster {
             kafka_addresses: Vec::new(),
             nodes: BTreeMap::new(),
         };
-        (1..=FOUNDERS).try_for_each(|id| cluster.start_node(id))?;
+        (1..=founders).try_for_each(|id| cluster.start_node(id))?;
         cluster.settle().await?;
         Ok(cluster)
     }
@@ -117,6 +136,7 @@ impl GroupCluster {
     pub(crate) fn start_node(&mut self, id: NodeId) -> Outcome<()> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["group-node", "--id", &id.to_string(), "--groups", &self.groups.to_string()]);
+        command.args(["--founders", &self.founders.to_string()]);
         command.arg("--data").arg(self.dir.join(id.to_string()));
         command.args(self.addresses.iter().flat_map(|address| ["--address", address]));
         command.args(self.feeds.iter().flat_map(|feed| ["--feed", feed]));
@@ -160,6 +180,11 @@ impl GroupCluster {
     /// A new client of the groups of `name`.
     pub(crate) async fn client<S: Service>(&self, name: &str) -> Outcome<GroupClient<S>> {
         connect(&self.addresses, name).await
+    }
+
+    /// The running nodes.
+    pub(crate) fn nodes(&self) -> Vec<&Process> {
+        self.nodes.values().collect()
     }
 
     /// The directory with the data of all nodes.
@@ -280,7 +305,7 @@ impl Client for GroupHandle {
 
 /// Runs in a node's process until its standard input ends.
 pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
-    let founders = &options.addresses[..FOUNDERS as usize];
+    let founders = &options.addresses[..options.founders as usize];
     let mut builder = NodeBuilder::new(<Values>::default)
         .groups(VALUES, options.groups, |_| <Values>::default())
         .replicas(3)
@@ -293,7 +318,7 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
     if let Some(setup) = options.setup {
         builder = setup.add(builder);
     }
-    if options.id > FOUNDERS {
+    if options.id > options.founders {
         builder = builder.join(founders);
     } else {
         builder = (1..).zip(founders).fold(builder, |builder, (id, address)| builder.member(id, address));
@@ -308,6 +333,6 @@ pub(crate) async fn run(options: GroupNodeOptions) -> Outcome<()> {
     }
     tokio::select! {
         stopped = node.stopped() => Err(format!("the node stopped: {stopped}").into()),
-        ended = until_input_ends() => Ok(ended?),
+        ended = count_until_input_ends() => ended,
     }
 }

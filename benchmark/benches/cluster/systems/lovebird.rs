@@ -11,13 +11,15 @@ use lovebird_tool::certificates::Authority;
 use lovebird_transport::{GrpcTransport, Security};
 use tokio::io::AsyncReadExt;
 
+use super::groups::WAIT_MAX;
+use crate::meter::count_until_input_ends;
 use crate::process::{Process, free_ports};
 use crate::service::{Put, Values};
 use crate::system::{Client, Facts, Freshness, Outcome, System, Target};
 use lovebird_core::ports::runtime::trace;
 
-/// Timeout for forming a cluster.
-const START_MAX: Duration = Duration::from_secs(20);
+/// Pause between two searches for the leader. Each opens a connection to every node.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Three nodes.
 #[derive(Debug)]
@@ -132,10 +134,10 @@ impl Lovebird {
             for node in &mut started.nodes {
                 node.check()?;
             }
-            if begun.elapsed() > START_MAX {
+            if begun.elapsed() > WAIT_MAX {
                 return Err("no node of ours leads".into());
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(started)
     }
@@ -146,6 +148,22 @@ impl Lovebird {
         statuses
             .iter()
             .position(|(_, status)| status.as_ref().is_ok_and(|status| status.role == Role::Leader))
+    }
+
+    /// Like [`Lovebird::leader`], but waits for the end of an election.
+    pub(crate) async fn await_leader(&self) -> Outcome<usize> {
+        let begun = Instant::now();
+        while begun.elapsed() < WAIT_MAX {
+            if let Some(leader) = self.leader().await {
+                return Ok(leader);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Err("no node of ours leads".into())
+    }
+
+    pub(crate) fn nodes(&self) -> Vec<&Process> {
+        self.nodes.iter().collect()
     }
 
     /// Creates a client with its own connection to the leader.
@@ -209,14 +227,17 @@ impl System for Lovebird {
     }
 
     async fn connect(&self, place: Target) -> Outcome<Handle> {
-        let leader = async { self.leader().await.ok_or_else(|| "no node of ours leads".into()) };
-        let first = place.among(self.addresses.len(), leader).await?;
+        let first = place.among(self.addresses.len(), self.await_leader()).await?;
         // The client also gets the addresses of the other nodes, in case the first node dies.
         let mut addresses = self.addresses.clone();
         addresses.rotate_left(first);
         Ok(match self.describes {
-            false => Handle::Bincode(lovebird::Client::over(&self.transport(), addresses).monotonic()),
-            true => Handle::Described(lovebird::Client::over(&self.transport(), addresses).monotonic()),
+            false => Handle::Bincode(
+                lovebird::Client::over(&self.transport(), addresses).with_timeout(WAIT_MAX).monotonic(),
+            ),
+            true => Handle::Described(
+                lovebird::Client::over(&self.transport(), addresses).with_timeout(WAIT_MAX).monotonic(),
+            ),
         })
     }
 }
@@ -292,7 +313,7 @@ async fn run_with<const DESCRIBES: bool>(options: NodeOptions) -> Outcome<()> {
     }
     tokio::select! {
         stopped = node.stopped() => return Err(format!("the node stopped: {stopped}").into()),
-        ended = until_input_ends() => ended?,
+        ended = count_until_input_ends() => ended?,
     }
     if let Some(file) = options.trace {
         fs::write(file, serde_json::to_vec(&trace::stop())?)?;

@@ -45,7 +45,7 @@ pub(crate) enum FeedsRow {
 /// Measures these rows, or all rows if `rows` is empty.
 pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[FeedsRow]) -> Outcome<Part> {
     let wanted = FeedsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
-    let parts = stream::iter(wanted).map(|row| async move {
+    let parts = stream::iter(wanted).then(|row| async move {
         eprintln!("feeds: {row:?}");
         let dir = dir.join(format!("{row:?}"));
         let part = match row {
@@ -59,7 +59,7 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[FeedsRow]) -> Out
         };
         part.map_err(|error| format!("feeds, {row:?}: {error}"))
     });
-    Ok(Part::of_rows("feeds", parts.buffer_unordered(scale.rows_at_once).try_collect().await?))
+    Ok(Part::of_rows("feeds", parts.try_collect().await?))
 }
 
 pub(super) fn median(rounds: &[f64]) -> f64 {

@@ -26,8 +26,9 @@ pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let client = cluster.connect(Target::Leader).await?;
     write_all(&client, Value(0)).await?;
     let is_over = Arc::new(AtomicBool::new(false));
-    let callers: Vec<_> =
-        (0..groups).map(|number| tokio::spawn(call(client.clone(), number, is_over.clone()))).collect();
+    let callers: Vec<_> = (0..groups)
+        .map(|number| tokio::spawn(call(client.clone(), number, scale.join_pause, is_over.clone())))
+        .collect();
     tokio::time::sleep(scale.slice * 3).await;
     let begun = Instant::now();
     let reports = join(&mut cluster).await?;
@@ -90,12 +91,20 @@ async fn join(cluster: &mut GroupCluster) -> Outcome<Vec<GroupsReport>> {
 }
 
 /// Writes to one group until the measurement is over, and checks the last write. Returns the gaps between the acknowledgements.
-async fn call(client: GroupHandle, number: u32, is_over: Arc<AtomicBool>) -> Outcome<Latencies> {
+async fn call(
+    client: GroupHandle,
+    number: u32,
+    pause: Duration,
+    is_over: Arc<AtomicBool>,
+) -> Outcome<Latencies> {
     let (mut gaps, mut value, mut last) = (Latencies::new(), Value(0), Instant::now());
     while !is_over.load(Ordering::Relaxed) {
         value.0 += 1;
         write(&client, number, value).await?;
         gaps.record(std::mem::replace(&mut last, Instant::now()).elapsed());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
     }
     check(&client, number, value).await?;
     Ok(gaps)

@@ -42,7 +42,7 @@ pub(crate) enum GroupsRow {
 /// Measures these rows, or all rows if `rows` is empty.
 pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Outcome<Part> {
     let wanted = GroupsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
-    let parts = stream::iter(wanted).map(|row| async move {
+    let parts = stream::iter(wanted).then(|row| async move {
         eprintln!("groups: {row:?}");
         let dir = dir.join(format!("{row:?}"));
         let part = match row {
@@ -54,22 +54,22 @@ pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[GroupsRow]) -> Ou
         };
         part.map_err(|error| format!("groups, {row:?}: {error}"))
     });
-    Ok(Part::of_rows("groups", parts.buffered(scale.rows_at_once).try_collect().await?))
+    Ok(Part::of_rows("groups", parts.try_collect().await?))
 }
 
 /// Writes `value` to the group with this number. Returns the log index.
-async fn write(client: &GroupHandle, number: u32, value: Value) -> Outcome<u64> {
+pub(super) async fn write(client: &GroupHandle, number: u32, value: Value) -> Outcome<u64> {
     let put = Put { key: 0, value: value.bytes(number, VALUE_BYTES) };
     Ok(client.0.group(number).propose(put).await?.index)
 }
 
 /// Writes `value` to all groups at the same time. Returns the log indexes.
-async fn write_all(client: &GroupHandle, value: Value) -> Outcome<Vec<u64>> {
+pub(super) async fn write_all(client: &GroupHandle, value: Value) -> Outcome<Vec<u64>> {
     try_join_all((0..client.0.count()).map(|number| write(client, number, value))).await
 }
 
 /// Checks that the group with this number holds `acknowledged`, its last write.
-async fn check(client: &GroupHandle, number: u32, acknowledged: Value) -> Outcome<()> {
+pub(super) async fn check(client: &GroupHandle, number: u32, acknowledged: Value) -> Outcome<()> {
     let found = client.0.group(number).query(0, Read::Linearizable).await?.answer;
     match found.map(|bytes| Value::read(number, &bytes)).transpose()? {
         Some(found) if found == acknowledged => Ok(()),

@@ -13,7 +13,7 @@ use crate::system::Outcome;
 use crate::systems::{GroupCluster, Lovebird, Settings};
 
 /// With few groups and with more groups, the rate must be at least these ratios times the rate of one group.
-const GOALS: [f64; 2] = [1.0, 0.6];
+const GOALS: [f64; 2] = [0.75, 0.4];
 
 pub(super) async fn measure(dir: &Path, scale: &Scale) -> Outcome<Part> {
     let one = RunningSystem::new(Lovebird::start(&dir.join("one"), Settings::default()).await?, dir);

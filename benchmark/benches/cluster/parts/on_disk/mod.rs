@@ -34,7 +34,7 @@ pub(crate) async fn measure(
     with_hiqlite: bool,
 ) -> Outcome<Part> {
     let wanted = DiskRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
-    let parts = stream::iter(wanted).map(|row| async move {
+    let parts = stream::iter(wanted).then(|row| async move {
         let dir = dir.join(format!("{row:?}"));
         let part = match row {
             DiskRow::Inserts => inserts::measure(&dir, scale, with_hiqlite).await,
@@ -43,5 +43,5 @@ pub(crate) async fn measure(
         };
         part.map_err(|error| format!("on disk, {row:?}: {error}"))
     });
-    Ok(Part::of_rows("on_disk", parts.buffered(scale.rows_at_once).try_collect().await?))
+    Ok(Part::of_rows("on_disk", parts.try_collect().await?))
 }

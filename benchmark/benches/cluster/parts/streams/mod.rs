@@ -35,7 +35,6 @@ pub(crate) enum StreamsRow {
 /// Measures these rows, or all rows if `rows` is empty.
 pub(crate) async fn measure(dir: &Path, scale: &Scale, rows: &[StreamsRow]) -> Outcome<Part> {
     let wanted = StreamsRow::value_variants().iter().filter(|row| rows.is_empty() || rows.contains(row));
-    // Even a smoke run takes one row at a time. On a busy machine, the leaders of so many groups would not settle.
     let parts = stream::iter(wanted).then(|row| async move {
         eprintln!("streams: {row:?}");
         let dir = dir.join(format!("{row:?}"));

@@ -12,7 +12,7 @@ use lovebird_benchmark::Latencies;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
-use super::orders;
+use super::{Program, orders};
 use crate::process::{Process, free_ports};
 use crate::system::Outcome;
 
@@ -24,35 +24,6 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The run fails if a new node has not caught up by then.
 const FILL_MAX: Duration = Duration::from_secs(1_800);
-
-/// What the nodes run.
-#[derive(Debug)]
-pub(crate) enum Program {
-    /// This program, with the database of that name.
-    Lovebird(&'static str),
-    Hiqlite(PathBuf),
-}
-
-impl Program {
-    /// Builds the crate in `benchmark/hiqlite`. The first build takes minutes.
-    pub(crate) fn hiqlite() -> Outcome<Program> {
-        let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("hiqlite");
-        let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--release", "--locked", "--target-dir"]).arg(&target);
-        match build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/hiqlite")).status()? {
-            status if status.success() => Ok(Program::Hiqlite(target.join("release/hiqlite-node"))),
-            status => Err(format!("the build of hiqlite has ended with {status}").into()),
-        }
-    }
-
-    /// The name in the tables.
-    pub(crate) fn name(&self) -> String {
-        match self {
-            Program::Lovebird(database) => format!("lovebird-{database}"),
-            Program::Hiqlite(_) => "hiqlite".to_owned(),
-        }
-    }
-}
 
 /// Three nodes or more, with one table.
 #[derive(Debug)]
@@ -70,7 +41,9 @@ impl DiskCluster {
     pub(crate) async fn start(dir: &Path, program: Program) -> Outcome<Self> {
         fs::create_dir_all(dir)?;
         let addresses = match program {
-            Program::Lovebird(_) => free_ports::<FOUNDERS>()?.map(address).to_vec(),
+            Program::Lovebird(_) | Program::Hashicorp { .. } => {
+                free_ports::<FOUNDERS>()?.map(address).to_vec()
+            }
             Program::Hiqlite(_) => free_ports::<{ 2 * FOUNDERS }>()?.map(address).to_vec(),
         };
         let mut cluster = DiskCluster {
@@ -89,7 +62,7 @@ impl DiskCluster {
     fn spawn(&self, place: usize) -> Outcome<(Process, BufReader<UnixStream>)> {
         let (file, role) = match &self.program {
             Program::Lovebird(database) => (std::env::current_exe()?, vec!["disk-node", database]),
-            Program::Hiqlite(file) => (file.clone(), Vec::new()),
+            Program::Hiqlite(file) | Program::Hashicorp { file, .. } => (file.clone(), Vec::new()),
         };
         let (mut command, id) = (Command::new(file), (place + 1).to_string());
         command.args(role).arg(&id).arg(self.data(place)).args(&self.addresses);

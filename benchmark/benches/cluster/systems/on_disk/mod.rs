@@ -1,12 +1,15 @@
-//! Replicated databases with one table: Lovebird with SQLite or redb, and hiqlite.
+//! Replicated databases with one table: Lovebird with SQLite or redb, and hiqlite. For the part `libraries`, Lovebird and hashicorp/raft
+//! follow the same orders with a state in memory.
 
 // Inside a node's process.
 mod orders;
 mod node;
 mod sqlite;
 mod redb;
+mod memory;
 
 // Inside the benchmark's process.
+mod program;
 mod cluster;
 mod client;
 
@@ -17,9 +20,11 @@ use lovebird::DiskStateMachine;
 pub(crate) use self::redb::Redb;
 use crate::system::Outcome;
 pub(crate) use client::Inserter;
-pub(crate) use cluster::{DiskCluster, Program};
+pub(crate) use cluster::DiskCluster;
+pub(crate) use memory::MEMORY;
 pub(crate) use node::{DiskNodeOptions, run};
 pub(crate) use orders::VALUE_BYTES;
+pub(crate) use program::{GO_PACKAGES, Program};
 pub(crate) use sqlite::Sqlite;
 
 /// Size of a value that [`Database::generate`] makes. Such a row fills one page in both stores.

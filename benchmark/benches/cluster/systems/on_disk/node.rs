@@ -1,13 +1,15 @@
-//! The process of a Lovebird node whose state is on disk. It has the default settings.
+//! The process of a Lovebird node that follows orders. It has the default settings.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lovebird::{Client, Node, NodeBuilder, NodeId, OnDisk, Read, Role};
+use lovebird::{Client, Node, NodeBuilder, NodeId, OnDisk, Read, Role, Service};
 
 use super::cluster::{FOUNDERS, WAIT_MAX};
+use super::memory::{InMemory, MEMORY};
 use super::orders::{LocalNode, follow};
 use super::{Database, Redb, Sqlite};
+use crate::service::Values;
 use crate::system::Outcome;
 use crate::systems::groups::CLUSTER;
 
@@ -26,13 +28,24 @@ pub(crate) async fn run(options: DiskNodeOptions) -> Outcome<()> {
     match options.database.as_str() {
         Sqlite::NAME => run_with::<Sqlite>(options).await,
         Redb::NAME => run_with::<Redb>(options).await,
+        MEMORY => {
+            let node = start(NodeBuilder::new(<Values>::default), options).await?;
+            let local = Arc::new(InMemory { client: node.client().with_timeout(WAIT_MAX), node });
+            serve(&local.node, local.clone()).await
+        }
         other => Err(format!("unknown database: {other}").into()),
     }
 }
 
 async fn run_with<D: Database>(options: DiskNodeOptions) -> Outcome<()> {
+    let node = start(NodeBuilder::new(|| OnDisk::new(D::default())), options).await?;
+    let local = Arc::new(Local { client: node.client().with_timeout(WAIT_MAX), node });
+    serve(&local.node, local.clone()).await
+}
+
+async fn start<S: Service>(builder: NodeBuilder<S>, options: DiskNodeOptions) -> Outcome<Node<S>> {
     let (place, founders) = (usize::try_from(options.id - 1)?, &options.addresses[..FOUNDERS]);
-    let builder = NodeBuilder::new(|| OnDisk::new(D::default()))
+    let builder = builder
         .cluster(CLUSTER)
         .id(options.id)
         .listen(options.addresses[place].clone())
@@ -41,15 +54,17 @@ async fn run_with<D: Database>(options: DiskNodeOptions) -> Outcome<()> {
         true => (1..).zip(founders).fold(builder, |builder, (id, address)| builder.member(id, address)),
         false => builder.join(founders),
     };
-    let node = builder.start().await?;
-    let local = Arc::new(Local { client: node.client().with_timeout(WAIT_MAX), node });
+    Ok(builder.start().await?)
+}
+
+async fn serve<S: Service>(node: &Node<S>, local: Arc<impl LocalNode>) -> Outcome<()> {
     tokio::select! {
-        stopped = local.node.stopped() => {
+        stopped = node.stopped() => {
             eprintln!("the node stopped: {stopped}");
             // Returning would wait for the thread that reads the next order.
             std::process::exit(1)
         }
-        ended = follow(local.clone()) => ended,
+        ended = follow(local) => ended,
     }
 }
 

@@ -1,4 +1,5 @@
-//! What a node does on the benchmark's orders. hiqlite's node includes this file too, so both systems get the same load.
+//! What a node does on the benchmark's orders. hiqlite's node includes this file too, and `hashicorp/main.go` repeats it in Go.
+//! So all systems get the same load.
 //!
 //! Orders come on standard input, and answers go to standard output. Each is one line, and an answer consists of numbers.
 //!
@@ -11,7 +12,6 @@
 //! | `insert FIRST_ID CALLERS WARM_UP_MS TIME_MS` | the next free id, and the nanoseconds of each insert that has ended within the time |
 
 use std::error::Error;
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -70,10 +70,10 @@ pub(crate) fn parse(numbers: &str) -> Outcome<Vec<u64>> {
 
 /// An incompressible value for a single insert.
 pub(crate) fn value(id: u64) -> Vec<u8> {
-    let (mut value, mut hasher) = (vec![0; VALUE_BYTES], DefaultHasher::new());
+    let (mut value, mut noise) = (vec![0; VALUE_BYTES], !id);
     for piece in value.chunks_mut(8) {
-        hasher.write_u64(id);
-        piece.copy_from_slice(&hasher.finish().to_le_bytes()[..piece.len()]);
+        noise = (noise ^ (noise >> 29)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        piece.copy_from_slice(&noise.to_le_bytes()[..piece.len()]);
     }
     value
 }
