@@ -57,7 +57,6 @@
 //!   one leader, and its successor stands in the next term. So the receiver passes its own vote if the request is for the term after it.
 //! - A restarted voter keeps its lease by itself, which replaces [`leadership::former_lease`]. A leader without a quorum also holds its
 //!   entries back, which replaces the `Hello` in [`network`] for groups that do not sleep.
-//! - `openraft-rt-sim` has no stable version. The simulated runtime needs a watch channel in place of its `SimWatch`.
 
 mod types;
 mod patient_runtime;

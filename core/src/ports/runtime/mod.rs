@@ -8,6 +8,7 @@ mod patience;
 mod signal;
 mod sync;
 mod time_limit;
+mod watch;
 pub mod trace;
 #[cfg(not(madsim))]
 mod ordinary;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Either};
 use openraft_rt::{AsyncRuntime, Instant, OptionalSend};
-use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime, TokioWatch};
+use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::error::Elapsed;
 use tokio::time::{Sleep, Timeout};
 
-use crate::ports::runtime::trace;
+use crate::ports::runtime::{trace, watch};
 
 /// Starts a task. The task is boxed, so that tokio's code is not compiled again for each kind of task.
 pub(super) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
@@ -31,7 +31,7 @@ impl AsyncRuntime for Raft {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = TokioMpsc;
-    type Watch = TokioWatch;
+    type Watch = watch::Channels;
     type Oneshot = TokioOneshot;
     type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 

@@ -1,8 +1,6 @@
 //! The runtime for openraft in a simulation.
 //!
-//! Channels and mutexes are tokio's, which are deterministic on one thread. tokio's watch channel is not deterministic: it wakes its
-//! waiters in a random order that does not depend on the seed. So this runtime uses openraft's simulated watch channel. That channel wakes
-//! its waiters in the order in which they began to wait.
+//! Channels and mutexes are tokio's, which are deterministic on one thread. Its watch channel is not, so that is our own.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -11,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft_rt::{AsyncRuntime, OptionalSend};
-use openraft_rt_sim::SimWatch;
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
 
 use super::node::{self, Node};
@@ -32,7 +29,7 @@ impl AsyncRuntime for Raft {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = Random;
     type Mpsc = TokioMpsc;
-    type Watch = SimWatch;
+    type Watch = crate::ports::runtime::watch::Channels;
     type Oneshot = TokioOneshot;
     type Mutex<T: OptionalSend + 'static> = TokioMutex<T>;
 
