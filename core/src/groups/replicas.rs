@@ -40,7 +40,7 @@ const GROUPS_AT_ONCE: usize = 32;
 /// A node that shuts down waits this long for the state machines of its further groups.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) const STARTING: &str = "the group is still starting on this node";
+pub(super) const STARTING: &str = crate::ports::transport::ReplicaActivity::STARTING;
 
 /// The replicas of a node's further groups.
 pub(crate) struct Replicas {

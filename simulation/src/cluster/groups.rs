@@ -169,8 +169,7 @@ impl<S: Subject> Cluster<S> {
                 continue;
             }
             for status in report.replicas {
-                if let ReplicaActivity::Stopped(reason) = status.activity
-                    && !reason.contains("still starting")
+                if let Some(reason) = status.activity.failure()
                     && !(reason.contains("needs an upgrade") && self.has_moved_away(status.group, id))
                 {
                     let message = format!("the replica on node {id} stopped by itself: {reason}");

@@ -81,6 +81,19 @@ pub enum ReplicaActivity {
     Stopped(String),
 }
 
+impl ReplicaActivity {
+    /// The reason of a replica that has not failed, but does not run yet. Nodes of all releases send exactly this text.
+    pub(crate) const STARTING: &str = "the group is still starting on this node";
+
+    /// Why the replica has failed. `None` if it runs, or is still starting.
+    pub fn failure(&self) -> Option<&str> {
+        match self {
+            ReplicaActivity::Stopped(reason) if reason != Self::STARTING => Some(reason),
+            _ => None,
+        }
+    }
+}
+
 /// The result of an [`Arrangement`](crate::format::directory::Arrangement).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArrangeReply {

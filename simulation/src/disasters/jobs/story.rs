@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::future::{try_join, try_join3};
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::ReplicaActivity;
 
 use super::clients::{Clients, Phase};
 use super::faults::Faults;
@@ -125,10 +124,10 @@ async fn supervise(world: &Arc<World>) -> Result<(), Broken> {
                         return Err(format!("group {group} differs on node {id}: {found:?}").into());
                     }
                     for replica in node.groups_report().replicas {
-                        let ReplicaActivity::Stopped(reason) = replica.activity else { continue };
+                        let Some(reason) = replica.activity.failure() else { continue };
                         // A process outlives its power by a moment.
                         runtime::sleep(Duration::from_millis(1)).await;
-                        if machine.process() == process && !reason.contains("still starting") {
+                        if machine.process() == process {
                             return Err(
                                 format!("group {} stops on node {id}: {reason}", replica.group).into()
                             );

@@ -7,7 +7,6 @@ use std::time::Duration;
 use lovebird_core::format::identity::{GroupId, NodeId};
 use lovebird_core::node::Node;
 use lovebird_core::ports::runtime::{self, Instant};
-use lovebird_core::ports::transport::ReplicaActivity;
 use lovebird_core::sometimes;
 use lovebird_storage::repair;
 
@@ -170,14 +169,12 @@ impl<'a> Supervisor<'a> {
             }
         }
         for replica in node.groups_report().replicas {
-            if let ReplicaActivity::Stopped(reason) = replica.activity
-                && !reason.contains("still starting")
-            {
+            if let Some(reason) = replica.activity.failure() {
                 // A process outlives its power by a moment.
                 runtime::sleep(Duration::from_millis(1)).await;
                 if matches!(machine.state(), State::Running(_)) {
                     journal.record("stops", format!("group {} on node {id}: {reason}", replica.group));
-                    return self.on_stopped_group(machine, replica.group, &reason).await;
+                    return self.on_stopped_group(machine, replica.group, reason).await;
                 }
             }
         }
