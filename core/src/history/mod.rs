@@ -39,6 +39,7 @@ mod holds;
 mod retention;
 mod export;
 pub(crate) mod bookmarks;
+pub(crate) mod shortfall;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -70,6 +71,7 @@ pub(crate) use pool::{ReplayPool, Seat};
 pub(crate) use replay::ReplayError;
 use replay::Source;
 pub use retention::Retention;
+use shortfall::Shortfalls;
 
 /// Creates a service in its initial state.
 pub type MakeService = Arc<dyn Fn() -> Erased + Send + Sync>;
@@ -98,6 +100,7 @@ pub(crate) struct NodeHistory {
 pub(crate) struct History {
     pub(crate) node: Arc<NodeHistory>,
     pub(crate) keeper: Keeper,
+    pub(crate) shortfalls: Shortfalls,
     pub(crate) past: Arc<LivePast>,
     source: Mutex<Option<Arc<Source>>>,
     shares_state: OnceLock<bool>,
@@ -110,6 +113,7 @@ impl History {
             keeper: Keeper::new(past.clone(), node.clone(), keep),
             node,
             past,
+            shortfalls: Shortfalls::default(),
             source: Mutex::default(),
             shares_state: OnceLock::new(),
         }
@@ -149,7 +153,11 @@ impl History {
         let first_entry = self.past.log.state().purged.map_or(0, |last| last.raft_index + 1);
         let bytes =
             self.past.log.bytes_from(first_entry) + files.iter().map(|file| file.file_bytes).sum::<u64>();
-        HistoryStatus { first: self.first(), snapshots: files.len() as u64, bytes }
+        HistoryStatus {
+            first: self.first().max(self.shortfalls.first()),
+            snapshots: files.len() as u64,
+            bytes,
+        }
     }
 
     /// Waits until the limits of replays allow a copy of the live state.

@@ -55,8 +55,13 @@ impl Retention {
 
     /// The position of the oldest stretch that stays. `log_bytes` returns the size of the applied entries after a base.
     pub(super) fn oldest(&self, stretches: &[Stretch], log_bytes: impl Fn(&Base) -> u64) -> usize {
-        let frees_earlier = |next: &&Stretch| next.age >= self.time || log_bytes(&next.base) >= self.bytes;
+        let frees_earlier = |next: &&Stretch| self.is_filled_by(next.age, log_bytes(&next.base));
         stretches.iter().skip(1).take_while(frees_earlier).count()
+    }
+
+    /// Whether the records before a snapshot may go, if it has this age and so many bytes follow it.
+    pub(super) fn is_filled_by(&self, age: Duration, log_bytes: u64) -> bool {
+        age >= self.time || log_bytes >= self.bytes
     }
 
     /// Whether a snapshot should end the newest stretch, which has `log_bytes`.

@@ -13,6 +13,7 @@ mod options;
 mod lifecycle;
 mod wiring;
 mod rebuild;
+mod heirs;
 pub(crate) mod supervisor;
 mod tasks;
 

@@ -5,11 +5,12 @@
 //! - If this node had begun to replace its lost disk before a restart, it continues the replacement.
 //! - It notices when the node was removed, and stops the node.
 //! - If this node leads and its state machine is stuck or suspended, it hands leadership over to another node.
+//! - It does the same if another node can give a follower more of the history ([`heirs`]).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::Instance;
+use super::{Instance, heirs};
 use crate::error::Stopped;
 use crate::format::entry::EntryId;
 use crate::members::replace_lost_disk::{is_replacing, replace_lost_disk};
@@ -100,6 +101,14 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Runs until consensus has stopped.
     pub(crate) async fn run(self) {
+        tokio::select! {
+            biased;
+            () = self.watch() => {}
+            () = heirs::serve(&self.instance, self.election) => {}
+        }
+    }
+
+    async fn watch(&self) {
         let Instance { group, consensus, peers, changer, formation, leader_contact, stop, .. } =
             &*self.instance;
         let mut watch = consensus.watch();

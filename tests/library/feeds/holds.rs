@@ -77,6 +77,27 @@ async fn a_paused_feed_misses_nothing_although_all_nodes_restart_and_all_disks_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_disk_gets_the_held_records_although_a_repair_has_taken_the_snapshots_of_the_leader() {
+    let sink = Ledger::new();
+    let mut cluster =
+        purging(3).with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone())).started().await;
+    write(&cluster.client(), 0..70).await;
+    cluster.feeds_delivered().await;
+    until_purged(&cluster, 30).await;
+    pause(&cluster).await;
+    write(&cluster.client(), 70..130).await;
+    cluster.operator().repair(&cluster.network.transport("operator"), 1).await.unwrap();
+    cluster.operator().hand_over(Some(1)).await.unwrap();
+    cluster.kill(3).await;
+    cluster.lose_disk(3);
+    cluster.start_again(3, IfEmpty::Replace).await.unwrap();
+    let status =
+        until("the new disk is filled", || Some(cluster.node(3).status()).filter(|it| it.applied >= 130))
+            .await;
+    assert!(status.first <= 71, "{status:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_feed_of_another_process_holds_the_log_while_that_process_is_down() {
     let (ledger, mut plan) = (Ledger::new(), lovebird_feeds::runner::Plan::default());
     plan.add(ledger.at_least_once("report", sales(FIRST)));

@@ -3,6 +3,7 @@
 mod appends;
 mod retention;
 mod replicas;
+mod shortfalls;
 
 use std::ops::Range;
 use std::time::Duration;

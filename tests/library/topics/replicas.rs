@@ -9,10 +9,10 @@ use lovebird_tests::in_memory::ALL;
 use super::*;
 
 /// More than 90 items.
-const RETENTION: Retention = Retention::bytes(160_000);
+pub(super) const RETENTION: Retention = Retention::bytes(160_000);
 
 /// Starts the nodes, and appends up to 199. The oldest items are gone then, so a new replica needs a snapshot.
-async fn filled(cluster: Cluster) -> Cluster {
+pub(super) async fn filled(cluster: Cluster) -> Cluster {
     let cluster = cluster.in_place().await;
     append(&cluster, 1..200).await;
     pass(2).await;
@@ -20,7 +20,7 @@ async fn filled(cluster: Cluster) -> Cluster {
     cluster
 }
 
-async fn assert_all_retain(cluster: &Cluster, last: u64) {
+pub(super) async fn assert_all_retain(cluster: &Cluster, last: u64) {
     let firsts = firsts(cluster).await;
     assert!(firsts.iter().all(|first| (2..last - 90).contains(first)), "{firsts:?}");
     assert!(read_up_to(cluster, last).await < last - 90);

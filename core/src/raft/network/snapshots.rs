@@ -14,6 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{CONGESTED_BYTES_PER_SECOND, Connection};
 use crate::ports::log_store::Vote;
+use crate::ports::past::Base;
 use crate::ports::runtime::{self, Instant};
 use crate::ports::transport::{
     Hello, Route, SnapshotChunk, SnapshotOffer, SnapshotProgress, SnapshotReply, TransportError, refusal,
@@ -146,6 +147,11 @@ impl Connection {
         if self.machine.replica.is_suspended() {
             runtime::sleep(self.stall).await;
             return Err(RPCError::Network(NetworkError::from_string("this replica's state may be wrong")));
+        }
+        if let (Some(history), base) = (self.machine.history.get(), Base::of(&*file))
+            && !history.shortfalls.permits(self.target, base.index, history.keeper.better_than(base)).await
+        {
+            return Err(self.error(TransportError::Refused("the snapshot falls short".to_owned())));
         }
         let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.

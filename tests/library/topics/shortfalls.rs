@@ -1,0 +1,54 @@
+//! Damage takes the old snapshots of the replica that must fill a new disk.
+
+use std::path::PathBuf;
+
+use lovebird_storage::Disk;
+
+use super::replicas::{RETENTION, assert_all_retain, filled};
+use super::*;
+
+/// Changes a byte in the three oldest snapshots of a running node.
+fn damage_old_snapshots(cluster: &Cluster, node: u64) {
+    let (disk, folder) = (cluster.disk(node), PathBuf::from(format!("snapshots/group-{GROUP}")));
+    for name in &disk.list(&folder).unwrap()[..3] {
+        let file = disk.open(&folder.join(name)).unwrap();
+        file.write_at(file.len().unwrap() / 2, b"!?").and_then(|()| file.sync_data()).unwrap();
+    }
+}
+
+/// The leader, and then the other nodes.
+async fn roles(cluster: &Cluster) -> [u64; 3] {
+    let leader = status(cluster, 1).await.leader.unwrap();
+    [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
+}
+
+async fn troubles(cluster: &Cluster) -> String {
+    let reports = cluster.operator().reports().await;
+    reports.into_iter().flat_map(|(_, report)| report.unwrap().troubles).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_disk_gets_its_records_from_the_voter_that_has_the_oldest_snapshot() {
+    let mut cluster = filled(nodes(3, RETENTION)).await;
+    let [leader, _, new] = roles(&cluster).await;
+    damage_old_snapshots(&cluster, leader);
+    replace_disk(&mut cluster, new).await;
+    assert_all_retain(&cluster, 199).await;
+    assert!(!troubles(&cluster).await.contains("gets no records"));
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn without_such_a_voter_the_disk_is_filled_and_an_alarm_names_the_missing_records() {
+    let mut cluster = filled(nodes(3, RETENTION)).await;
+    let [leader, other, new] = roles(&cluster).await;
+    damage_old_snapshots(&cluster, leader);
+    damage_old_snapshots(&cluster, other);
+    replace_disk(&mut cluster, new).await;
+    let (missing, troubles) = (status(&cluster, new).await.first - 1, troubles(&cluster).await);
+    assert!(
+        troubles.contains(&format!("node {new} gets no records up to log index {missing},")),
+        "{troubles}"
+    );
+    assert!(status(&cluster, other).await.first < 109);
+}
