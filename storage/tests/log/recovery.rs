@@ -329,6 +329,17 @@ fn segments_prepared_in_advance_are_used_and_none_is_left_over() {
 }
 
 #[test]
+fn only_a_log_with_small_frames_fills_its_next_segment_with_zeros() {
+    for (batches, bytes, spares) in [(30, 20_000, 1), (2, 600_000, 0)] {
+        let disk = MemoryDisk::new();
+        let options = Options { prepare: Prepare::Reuse, segment_bytes: 2 << 20, ..options() };
+        let log = Log::open(Arc::new(disk.clone()), Path::new(DIR), &options).unwrap();
+        append_batches(&*log.group(0), batches, bytes);
+        assert_eq!(segments(&disk).len(), 1 + spares, "{:?}", segments(&disk));
+    }
+}
+
+#[test]
 fn swapped_and_foreign_files_are_refused() {
     let disk = MemoryDisk::new();
     append_batches(&*open(&disk).group(0), 100, 500);

@@ -2,9 +2,9 @@
 //! temporary name until the log uses it as a segment.
 //!
 //! The spare is filled with zeros and synced, so that all of its blocks are written. Later syncs then write only data, and no metadata of
-//! the file system. On ext4, we compared a spare with a file whose blocks are only reserved. With a spare, the median sync of a 768 KiB
-//! frame is about a third faster, and the slowest syncs are many times faster. For small frames there is no difference. The zeros are
-//! written and synced in small parts, so that they do not delay the log's own syncs for long.
+//! the file system. The zeros are synced in small parts, so that they do not delay the log's own syncs for long.
+//!
+//! Zeros save a fixed amount for each sync, but cost as much as data for each byte. So a log with large frames does without them.
 //!
 //! With [`Prepare::Reuse`], the file of a purged segment becomes a spare. Its blocks are already written, so it needs no zeros.
 //!
@@ -23,6 +23,12 @@ use crate::sync::lock;
 
 /// Number of bytes to write between two syncs.
 const PART_BYTES: u64 = 1 << 20;
+
+/// Size of one write of zeros. Linux caches it as one piece, and looks at the whole piece whenever a frame changes a part of it.
+const PIECE_BYTES: u64 = 16 << 10;
+
+/// From this mean size of the frames on, zeros cost more than they save.
+const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 /// Maximum number of spares, including those in preparation.
 const SPARES_MAX: usize = 2;
@@ -79,9 +85,15 @@ impl SparePool {
         self.stock.clone()
     }
 
-    /// Begins to fill a spare with zeros if the options require it and there is no spare yet.
-    pub(crate) fn begin(&mut self) {
-        if self.stock.prepare != Prepare::Reserve && self.task.is_none() && self.stock.reserve(1) {
+    /// Begins to fill a spare with zeros if the options require it and there is no spare yet. `frame_bytes` is the mean size of
+    /// the latest frames.
+    pub(crate) fn begin(&mut self, frame_bytes: u64) {
+        let wants_zeros = match self.stock.prepare {
+            Prepare::Reserve => false,
+            Prepare::Zeros => true,
+            Prepare::Reuse => frame_bytes < LARGE_FRAME_BYTES,
+        };
+        if wants_zeros && self.task.is_none() && self.stock.reserve(1) {
             let (stock, path) = (self.stock(), self.stock.path());
             let make = move || make(&*stock.disk, path, |file| fill(file, 0, stock.bytes, &stock.cancelled));
             self.task = Some(Background::begin("log-spare", self.drive, make));
@@ -218,16 +230,18 @@ fn make(
 /// Writes zeros from the offset `from` on, until the file is full or the log closes.
 fn fill(file: &dyn DiskFile, from: u64, bytes: u64, cancelled: &AtomicBool) -> io::Result<u64> {
     file.allocate(bytes)?;
-    let zeros = vec![0; PART_BYTES.min(bytes - from) as usize];
+    let zeros = vec![0; PIECE_BYTES as usize];
     let mut at = from;
     while at < bytes {
         if cancelled.load(Ordering::Relaxed) {
             return Err(io::Error::other("the log is closing"));
         }
-        let part = PART_BYTES.min(bytes - at);
-        file.write_at(at, &zeros[..part as usize])?;
+        let end = bytes.min(at + PART_BYTES);
+        for piece in (at..end).step_by(zeros.len()) {
+            file.write_at(piece, &zeros[..PIECE_BYTES.min(end - piece) as usize])?;
+        }
         file.sync_data()?;
-        at += part;
+        at = end;
     }
     Ok(bytes)
 }

@@ -49,6 +49,8 @@ pub(crate) struct Writer {
     /// Stream offset and sequence of the next frame.
     stream: u64,
     sequence: u64,
+    /// The same two numbers when this writer began with the last segment.
+    begun: (u64, u64),
     /// Everything before this stream offset is synced.
     durable: u64,
     /// Whether a mark follows the last frame.
@@ -118,6 +120,7 @@ impl Writer {
             capacity: end.capacity,
             stream: end.stream,
             sequence: end.sequence,
+            begun: (end.stream, end.sequence),
             durable: end.stream,
             marked: end.marked,
             is_reused: end.is_reused,
@@ -267,7 +270,7 @@ impl Writer {
             pending_footer.seal();
         }
         if self.end > self.capacity / 4 {
-            self.spares.begin();
+            self.spares.begin((self.stream - self.begun.0) / (self.sequence - self.begun.1).max(1));
         }
         self.remove_segments(shared)
     }
@@ -381,7 +384,7 @@ impl Writer {
             Arc::new(Segment { number, path: segment::path(&self.dir, number), file: spare.file.clone() });
         spare.file.write_at(0, &header.encode()).map_err(|e| failed("written", &segment, e))?;
         (self.end, self.capacity) = (SEGMENT_HEADER_BYTES as u64, spare.bytes);
-        self.is_reused = spare.reused;
+        (self.is_reused, self.begun) = (spare.reused, (stream, sequence));
         self.write_frame(&segment, &mut head)?;
         spare.file.sync_data().map_err(|e| failed("synced", &segment, e))?;
         self.disk.rename(&spare.path, &segment.path).map_err(|e| failed("named", &segment, e))?;
