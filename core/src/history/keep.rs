@@ -241,11 +241,11 @@ impl Keeper {
     }
 
     /// If feeds or the retention need records before this state, returns the latest log index at which a better history begins.
-    pub(crate) fn better_than(&self, base: Base) -> Option<u64> {
+    pub(crate) fn better_than(&self, base: Base, log_time: u64) -> Option<u64> {
         let (earlier, log_bytes) = (base.index.checked_sub(1)?, self.applied_bytes(&base));
         // After a start, the measured age may be too low.
         let measured = self.stretches().into_iter().find(|stretch| stretch.base.last == base.last);
-        let by_clock = Duration::from_nanos((self.settings.wall_clock)().saturating_sub(base.time));
+        let by_clock = Duration::from_nanos(log_time.saturating_sub(base.time));
         let age = measured.map_or(by_clock, |stretch| stretch.age.max(by_clock));
         if self.settings.retention.is_some_and(|retention| !retention.is_filled_by(age, log_bytes)) {
             return Some(earlier);

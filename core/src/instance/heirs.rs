@@ -24,52 +24,57 @@ const ALARM_TIME: Duration = Duration::from_secs(3600);
 /// Decides about each shortfall. Runs for ever.
 pub(super) async fn serve(instance: &Instance, election: Duration) {
     loop {
-        let shortfall = instance.history.shortfalls.next().await;
-        if must_send(instance, &shortfall, election).await {
-            let Shortfall { follower: RaftId { node, .. }, index, permit, .. } = shortfall;
-            // A feed that loses records says so itself.
-            if permit.send(()).is_ok() && instance.history.keeper.retains() {
-                let text = format!(
-                    "node {node} gets no records up to log index {index}, although the retention keeps them: no voter with an older snapshot could lead. Read them from the other nodes before their disks are replaced"
-                );
-                instance.replica.telemetry().raise_alarm(&format!("records for {node}"), text, ALARM_TIME);
-            }
-        }
+        decide(instance, instance.history.shortfalls.next().await, election).await;
     }
 }
 
-async fn must_send(instance: &Instance, shortfall: &Shortfall, election: Duration) -> bool {
-    let Instance { consensus, peers, changer, .. } = instance;
+async fn decide(instance: &Instance, shortfall: Shortfall, election: Duration) {
+    let Instance { consensus, peers, changer, log, history, replica, .. } = instance;
+    let Shortfall { follower, index, better, permit } = shortfall;
+    let (mut voters, mut failed) = (Vec::new(), BTreeSet::new());
     for _ in 0..ATTEMPTS {
         let membership = &consensus.membership();
         // A follower that is down is no reason for an election, or for an alarm.
-        if shortfall.permit.is_closed()
-            || peers.greet(shortfall.follower, membership, election).await.is_none()
-        {
-            return false;
+        if permit.is_closed() || peers.greet(follower, membership, election).await.is_none() {
+            return;
         }
-        let is_candidate = |id: &RaftId| {
+        let is_other_voter = |id: &RaftId| {
             membership.standing(*id) == Standing::Voter
-                && ![peers.local().node, shortfall.follower.node].contains(&id.node)
+                && ![peers.local().node, follower.node].contains(&id.node)
         };
-        let first_of =
-            |id| async move { Some((peers.status(id, membership, election).await?.history?.first, id)) };
-        let candidates: Vec<RaftId> = membership.members.keys().copied().filter(is_candidate).collect();
-        let firsts = join_all(candidates.into_iter().map(first_of)).await;
-        match firsts.iter().flatten().min().copied().filter(|(first, _)| *first <= shortfall.better) {
-            Some((_, heir)) => {
-                if let Some(on_demand) = consensus.on_demand() {
-                    on_demand.decline_for(election * DECLINE_ELECTIONS);
-                }
-                if changer.hand_over.run(Some(BTreeSet::from([heir]))).await.is_ok() {
-                    crate::sometimes!("a leader hands over to a voter with a longer history");
-                    return false;
-                }
+        let ask = |id| async move { Some((id, peers.status(id, membership, election).await?)) };
+        let others: Vec<RaftId> = membership.members.keys().copied().filter(is_other_voter).collect();
+        voters = join_all(others.into_iter().map(ask)).await;
+        let best = voters
+            .iter()
+            .flatten()
+            .filter_map(|(id, status)| Some((failed.contains(id), status.history.as_ref()?.first, *id)))
+            .filter(|(_, first, _)| *first <= better)
+            .min();
+        if let Some((_, _, heir)) = best {
+            if let Some(on_demand) = consensus.on_demand() {
+                on_demand.decline_for(election * DECLINE_ELECTIONS);
             }
-            None if firsts.contains(&None) => {}
-            None => break,
+            if changer.hand_over.run(Some(BTreeSet::from([heir]))).await.is_ok() {
+                crate::sometimes!("a leader hands over to a voter with a longer history");
+                return;
+            }
+            failed.insert(heir);
+        } else if voters.iter().all(Option::is_some) {
+            break;
         }
         runtime::sleep(election).await;
     }
-    true
+    // After a restore, or with a retention that has grown, no node has the records.
+    let may_exist = log.state().first_index <= index
+        || voters.iter().any(|voter| voter.as_ref().is_none_or(|(_, status)| status.first <= index));
+    // A feed that loses records says so itself.
+    if permit.send(()).is_ok() && may_exist && history.keeper.retains() {
+        let node = follower.node;
+        let text = format!(
+            "node {node} gets no records up to log index {index}, although the retention keeps them: no voter with an older snapshot \
+             could lead. Read them from the other nodes before their disks are replaced"
+        );
+        replica.telemetry().raise_alarm(&format!("records for {node}"), text, ALARM_TIME);
+    }
 }

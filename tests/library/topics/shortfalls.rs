@@ -52,3 +52,15 @@ async fn without_such_a_voter_the_disk_is_filled_and_an_alarm_names_the_missing_
     );
     assert!(status(&cluster, other).await.first < 109);
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn records_that_went_before_the_retention_grew_raise_no_alarm() {
+    let mut cluster = filled(nodes(3, RETENTION)).await.with_retention(NAME, Retention::forever());
+    cluster.kill_all().await;
+    cluster.start_all([1, 2, 3]).await;
+    cluster.until_in_place().await;
+    replace_disk(&mut cluster, 3).await;
+    assert_all_retain(&cluster, 199).await;
+    assert!(!troubles(&cluster).await.contains("gets no records"));
+}

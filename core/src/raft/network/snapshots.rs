@@ -148,8 +148,12 @@ impl Connection {
             runtime::sleep(self.stall).await;
             return Err(RPCError::Network(NetworkError::from_string("this replica's state may be wrong")));
         }
+        let log_time = self.clock.now(from_raft_vote(&vote).term);
         if let (Some(history), base) = (self.machine.history.get(), Base::of(&*file))
-            && !history.shortfalls.permits(self.target, base.index, history.keeper.better_than(base)).await
+            && !history
+                .shortfalls
+                .permits(self.target, base.index, history.keeper.better_than(base, log_time))
+                .await
         {
             return Err(self.error(TransportError::Refused("the snapshot falls short".to_owned())));
         }
