@@ -14,6 +14,8 @@ use tokio::net::TcpStream;
 use tonic::codegen::{Service, StdError};
 use tonic::transport::Uri;
 
+use crate::gathering::Gathering;
+
 /// The timeout doubles at most this often. With a longer one, TCP would pause for long before it notices that a node is back.
 const DOUBLINGS_MAX: u32 = 2;
 
@@ -65,7 +67,7 @@ impl Dialer {
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Gathering<TcpStream>>;
     type Error = StdError;
     type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
 
@@ -75,6 +77,6 @@ impl Service<Uri> for Dialer {
 
     fn call(&mut self, address: Uri) -> Self::Future {
         let this = self.clone();
-        Box::pin(async move { this.dial(&address).await.map(TokioIo::new) })
+        Box::pin(async move { this.dial(&address).await.map(Gathering::new).map(TokioIo::new) })
     }
 }

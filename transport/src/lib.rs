@@ -78,6 +78,8 @@ mod tls;
 mod connection;
 #[cfg(not(madsim))]
 mod dial;
+#[cfg(not(madsim))]
+mod gathering;
 mod calls;
 mod lanes;
 pub mod limits;

@@ -7,7 +7,7 @@
 //!    change immediately, before it is on disk.
 //! 2. The writer (`write::writer`) puts all queued operations into one frame (`format::frame`) and appends this frame to the last segment
 //!    (`format::segment`). The writer syncs once, then calls the completions in order. Operations that arrive during the sync form the next
-//!    batch. No batch waits for a timer.
+//!    batch. A busy log also lets the caller's runtime finish its turn, for at most 2 ms.
 //! 3. A new commit index alone does not wake the writer. The commit index goes to disk with the next frame, or when the log is closed.
 //! 4. When the queue is empty, the writer adds a mark after the last frame. The mark says that everything before the mark is durable. The
 //!    next frame overwrites the mark. With [`Drive::Thread`], the writer adds the mark only after about 2 ms without work.
@@ -136,8 +136,8 @@ pub enum Prepare {
     /// segment. The first segment of a new log is an exception: the log reserves its blocks, but does not fill it with zeros.
     Zeros,
     /// Keep the files of up to two purged segments, and overwrite them with new segments. If there is no such file, act like
-    /// [`Prepare::Zeros`]. So a log that is purged regularly writes each segment only once. The log needs disk space for up to two more
-    /// segments. Purged entries stay in these files until the log overwrites them.
+    /// [`Prepare::Zeros`] while the writes are small, and like [`Prepare::Reserve`] while they are large. The log needs disk space for up
+    /// to two more segments. Purged entries stay in these files until the log overwrites them.
     Reuse,
 }
 

@@ -109,3 +109,16 @@ fn readers_see_one_history_while_entries_come_and_go() {
     let reopened = Log::open(Arc::new(disk), Path::new(DIR), &options).unwrap().group(0);
     assert_eq!(reopened.read(0..u64::MAX, usize::MAX).unwrap(), held);
 }
+
+#[test]
+fn a_task_that_blocks_until_its_append_is_durable_does_not_wait_for_its_own_turn() {
+    let options = Options { drive: Drive::Thread, ..options() };
+    let log = Log::open(Arc::new(MemoryDisk::new()), Path::new(DIR), &options).unwrap();
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+        for _ in 0..20 {
+            let (done, durable) = std::sync::mpsc::channel();
+            log.group(0).append(Vec::new(), Box::new(move |result| done.send(result).unwrap())).unwrap();
+            durable.recv_timeout(std::time::Duration::from_secs(30)).unwrap().unwrap();
+        }
+    });
+}

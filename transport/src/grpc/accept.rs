@@ -22,6 +22,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection_limit::{Registry, Remote};
 use crate::connection::{Connection, Socket};
+use crate::gathering::Gathering;
 use crate::limits::{
     HANDSHAKE_TIMEOUT, NEW_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_MAX, STRANGER_BYTES_MAX,
     STRANGER_CONNECTIONS_MAX,
@@ -173,7 +174,7 @@ impl Acceptor {
         };
         let registration = registry.register(&self.endpoint, caller)?;
         let shutdown = self.close_signal.clone();
-        Some(Connection::new(socket, registration.remote.clone(), async move {
+        Some(Connection::new(Box::new(Gathering::new(socket)), registration.remote.clone(), async move {
             tokio::select! {
                 biased;
                 () = shutdown => {}

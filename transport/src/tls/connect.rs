@@ -27,6 +27,7 @@ use super::credentials::Credentials;
 use super::{ALPN, PeerCertificate, Tls};
 use crate::connection::Connection;
 use crate::dial::Dialer;
+use crate::gathering::Gathering;
 
 /// The reason why a handshake has failed, and will fail again until an operator acts.
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +111,7 @@ fn explain(alert: AlertDescription) -> String {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Connection<()>>;
+    type Response = TokioIo<Gathering<Connection<()>>>;
     type Error = StdError;
     type Future = BoxFuture<'static, Result<Self::Response, StdError>>;
 
@@ -120,7 +121,7 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let this = self.clone();
-        Box::pin(async move { this.connect(&uri).await.map(TokioIo::new) })
+        Box::pin(async move { this.connect(&uri).await.map(Gathering::new).map(TokioIo::new) })
     }
 }
 

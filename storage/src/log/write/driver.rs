@@ -51,7 +51,7 @@ impl Driver {
     }
 
     /// Called after an operation was queued and the group's lock was released.
-    pub(crate) fn wake(&self, shared: &SharedState) {
+    pub(crate) fn wake(&self, shared: &Arc<SharedState>) {
         match self {
             #[cfg(not(madsim))]
             Driver::Thread(_) => shared.wake_thread(),

@@ -68,6 +68,9 @@ struct Queue {
     /// Whether the writer's thread sleeps and no caller has woken it yet.
     #[cfg(not(madsim))]
     sleeping: bool,
+    /// Whether that sleep ends by itself.
+    #[cfg(not(madsim))]
+    has_timeout: bool,
 }
 
 impl Queue {
@@ -174,12 +177,21 @@ impl SharedState {
 
     /// Wakes the writer's thread if it sleeps and has work. The caller must not hold a group's lock. Otherwise the thread would wake up
     /// only to wait for this lock.
+    ///
+    /// A thread that has just worked is woken after the caller's turn, so that the other groups get into the same frame. Its own timeout
+    /// limits that delay.
     #[cfg(not(madsim))]
-    pub(crate) fn wake_thread(&self) {
+    pub(crate) fn wake_thread(self: &Arc<Self>) {
         let mut queue = lock(&self.queue);
         let must_wake = queue.urgent > 0 && std::mem::take(&mut queue.sleeping);
+        let has_timeout = queue.has_timeout;
         drop(queue);
-        if must_wake {
+        if must_wake && has_timeout {
+            let shared = Arc::downgrade(self);
+            lovebird_core::ports::runtime::after_turn(move || {
+                drop(shared.upgrade().inspect(|shared| shared.wake.notify_one()))
+            });
+        } else if must_wake {
             self.wake.notify_one();
         }
     }
@@ -192,7 +204,8 @@ impl SharedState {
             queue.sleeping = queue.urgent == 0 && !queue.closing;
             queue.sleeping
         };
-        let queue = lock(&self.queue);
+        let mut queue = lock(&self.queue);
+        queue.has_timeout = timeout.is_some();
         let mut queue = match timeout {
             Some(timeout) => self.wake.wait_timeout_while(queue, timeout, sleeps).expect(POISONED).0,
             None => self.wake.wait_while(queue, sleeps).expect(POISONED),

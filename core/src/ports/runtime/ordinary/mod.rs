@@ -6,6 +6,7 @@ mod pool;
 mod raft;
 #[cfg(target_os = "linux")]
 pub(super) mod suspend;
+mod turns;
 mod virtual_time;
 
 use std::cell::Cell;
@@ -19,6 +20,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Elapsed;
 pub use pool::WorkerPool;
 pub use raft::Raft;
+pub use turns::after_turn;
 pub use virtual_time::{is_virtual, wait_in_job};
 
 /// A point in time. The clock never goes back. The value has no meaning outside this process.

@@ -3,17 +3,23 @@
 //! The pool starts one thread for each core. A job may block its thread for long. So if a worker has waited for [`WAIT_MAX`], the pool
 //! starts another thread. If all threads are blocked, the pool grows by half. At worst, each busy worker has a thread of its own. Idle
 //! threads end.
+//!
+//! A wake costs more than a short job. So a busy pool wakes one thread for all jobs of a [turn](after_turn). A thread calls for help after
+//! each [`HELP_INTERVAL`] of work. If it blocks, or the turn does not end, the watcher wakes the others.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Job, Threads, Worker, rest, start_thread, virtual_time};
+use super::{Job, Threads, Worker, after_turn, rest, start_thread, virtual_time};
 use crate::ports::runtime::{Instant, lock};
 
 /// Longest time for which a worker waits for a thread, before the pool starts another one.
 const WAIT_MAX: Duration = Duration::from_millis(4);
+
+/// A thread that has worked for this time wakes another one, if workers still wait.
+const HELP_INTERVAL: Duration = Duration::from_micros(300);
 
 /// A thread ends after this time without work.
 const IDLE_MAX: Duration = Duration::from_secs(2);
@@ -66,17 +72,22 @@ impl Pool {
     fn schedule(self: &Arc<Self>, queue: Arc<JobQueue>) {
         let mut state = lock(&self.state);
         state.ready.push_back((Instant::real(), queue));
-        if state.idle >= state.ready.len() {
-            drop(state);
-            return self.has_work.notify_one();
-        }
-        if state.threads < self.cores {
+        let (is_first, lacks_threads) = (state.ready.len() == 1, state.idle < state.ready.len());
+        if lacks_threads && state.threads < self.cores {
             self.add_thread(&mut state);
         }
-        if !state.is_watched {
+        if (lacks_threads || !is_first) && !state.is_watched {
             let pool = self.clone();
             // If the system refuses the thread, the next job tries again.
             state.is_watched = start_thread(self.name, move || pool.watch()).is_ok();
+        }
+        let is_watched = state.is_watched;
+        drop(state);
+        if !is_watched {
+            self.has_work.notify_one();
+        } else if is_first {
+            let pool = self.clone();
+            after_turn(move || pool.has_work.notify_one());
         }
     }
 
@@ -89,35 +100,53 @@ impl Pool {
     }
 
     fn work(&self) {
-        let mut state = lock(&self.state);
+        let (mut state, mut worked) = (lock(&self.state), Duration::ZERO);
         loop {
             let waited = self.has_work.wait_timeout_while(state, IDLE_MAX, |state| state.ready.is_empty());
             (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
             state.idle -= 1;
             let Some((_, queue)) = state.ready.pop_front() else { return state.threads -= 1 };
+            let others_wait = !state.ready.is_empty();
             drop(state);
+            if !others_wait {
+                worked = Duration::ZERO;
+            } else if worked >= HELP_INTERVAL {
+                worked = Duration::ZERO;
+                self.has_work.notify_one();
+            }
+            let begun = Instant::real();
             let unfinished = queue.run_one();
+            worked += begun.until(Instant::real());
             state = lock(&self.state);
             (state.idle, state.finished) = (state.idle + 1, state.finished + 1);
             state.ready.extend(unfinished.map(|queue| (Instant::real(), queue)));
         }
     }
 
-    /// Adds threads while workers wait too long. Ends when no worker has waited for a while.
+    /// Wakes and adds threads while workers wait too long. Ends when no worker has waited for a while.
     fn watch(self: &Arc<Self>) {
         let (mut last_wait, mut finished) = (Instant::real(), 0);
         loop {
             rest(WAIT_MAX / 2);
             let (mut state, now) = (lock(&self.state), Instant::real());
             let is_blocked = std::mem::replace(&mut finished, state.finished) == state.finished;
+            if state.ready.front().is_some_and(|(since, _)| since.until(now) >= WAIT_MAX / 2) {
+                let wanted = if is_blocked && state.idle < state.threads { state.ready.len() } else { 1 };
+                (0..wanted.min(state.idle)).for_each(|_| self.has_work.notify_one());
+            }
             match state.ready.get(state.idle) {
-                Some((since, _)) if since.until(now) >= WAIT_MAX => {
+                Some((since, _))
+                    if since.until(now) >= WAIT_MAX && (state.idle < state.threads || state.threads == 0) =>
+                {
                     let wanted = if is_blocked { state.threads / 2 } else { 1 };
                     (0..wanted.clamp(1, state.ready.len() - state.idle))
                         .for_each(|_| self.add_thread(&mut state));
                 }
                 Some(_) => {}
-                None if last_wait.until(now) > IDLE_MAX / 10 => return state.is_watched = false,
+                None if state.ready.len() > 1 => {}
+                None if state.ready.is_empty() && last_wait.until(now) > IDLE_MAX / 10 => {
+                    return state.is_watched = false;
+                }
                 None => continue,
             }
             last_wait = now;
@@ -187,6 +216,18 @@ mod tests {
         pool.worker().submit(move || done.send(()).unwrap());
         ran.recv_timeout(LONG).unwrap();
         drop(gates);
+    }
+
+    #[tokio::test]
+    async fn jobs_that_wait_for_each_other_run_although_the_turn_never_ends() {
+        let pool = WorkerPool::new("test");
+        for _ in 0..20 {
+            let (barrier, (done, ran)) = (Arc::new(std::sync::Barrier::new(4)), mpsc::channel());
+            for (barrier, done) in vec![(barrier, done); 4] {
+                pool.worker().submit(move || _ = done.send(barrier.wait()));
+            }
+            (0..4).for_each(|_| _ = ran.recv_timeout(LONG).unwrap());
+        }
     }
 
     #[test]
