@@ -164,8 +164,10 @@ fn usual_seeds_reach_the_required_marks() {
     assert!(output.status.success(), "{text}");
     assert!(text.contains("marks were reached in 80 runs"), "{text}");
     for mark in REQUIRED_MARKS {
+        // One mark may begin with the text of another.
+        let whole = format!("  {mark} (");
         let line =
-            text.lines().find(|line| line.contains(mark)).unwrap_or_else(|| panic!("no mark {mark:?}"));
+            text.lines().find(|line| line.contains(&whole)).unwrap_or_else(|| panic!("no mark {mark:?}"));
         assert!(!line.contains("NEVER"), "{line}");
     }
 }
