@@ -1,4 +1,4 @@
-"""Three processes of the example on this machine, and the operator's tool."""
+"""Three processes of the example on this machine, and the operator's tool. They talk to each other with TLS."""
 
 import json
 import random
@@ -31,6 +31,12 @@ class Cluster:
         self.reservations = ExitStack()
         self.http = {node: self.reserve_port() for node in NODES}
         self.raft = {node: self.reserve_port() for node in NODES}
+        owners = ["--cluster=job-views", "--nodes=1,2,3", "--operators=admin"]
+        subprocess.run([programs / "lovebird", "certificates", *owners, f"--out={folder}/certs"], check=True, stdout=subprocess.DEVNULL)
+
+    def tls(self, owner: str) -> list[str]:
+        files = self.folder / "certs"
+        return [f"--tls-ca={files}/ca.pem", f"--tls-cert={files}/{owner}.pem", f"--tls-key={files}/{owner}.key"]
 
     def reserve_port(self) -> int:
         """Linux gives a bound port to nobody else, but lets a node listen on it."""
@@ -47,7 +53,7 @@ class Cluster:
             command = [str(self.programs / "job-views"), "node", f"--id={node}", f"--data={self.folder / str(node)}"]
             command += [f"--http={HOST}:{self.http[node]}", f"--raft={HOST}:{self.raft[node]}"]
             command += [f"--peer={peer}={HOST}:{port}" for peer, port in self.raft.items()]
-            command += ["--snapshot-records=100", "--keep-records=10", "--until-stdin-ends"]
+            command += ["--snapshot-records=100", "--keep-records=10", "--until-stdin-ends", *self.tls(f"node-{node}")]
             with self.log(node).open("ab") as log:
                 self.processes[node] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
@@ -82,7 +88,7 @@ class Cluster:
 
     def tool(self, *arguments: str) -> Any:
         """Repeats a command until it succeeds, as an operator does after a node has failed."""
-        command = [str(self.programs / "lovebird"), *arguments, "--json"]
+        command = [str(self.programs / "lovebird"), *arguments, "--json", *self.tls("operator-admin")]
         command += [f"--node={HOST}:{port}" for port in self.raft.values()]
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (done := subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)).returncode:
