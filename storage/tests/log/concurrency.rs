@@ -115,7 +115,9 @@ fn a_task_that_blocks_until_its_append_is_durable_does_not_wait_for_its_own_turn
     let options = Options { drive: Drive::Thread, ..options() };
     let log = Log::open(Arc::new(MemoryDisk::new()), Path::new(DIR), &options).unwrap();
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
-        for _ in 0..20 {
+        for pause_ms in 0..20 {
+            // After a short pause the writer still has its timeout. After a long one, it sleeps without.
+            std::thread::sleep(std::time::Duration::from_millis(pause_ms));
             let (done, durable) = std::sync::mpsc::channel();
             log.group(0).append(Vec::new(), Box::new(move |result| done.send(result).unwrap())).unwrap();
             durable.recv_timeout(std::time::Duration::from_secs(30)).unwrap().unwrap();

@@ -221,12 +221,14 @@ mod tests {
     #[tokio::test]
     async fn jobs_that_wait_for_each_other_run_although_the_turn_never_ends() {
         let pool = WorkerPool::new("test");
-        for _ in 0..20 {
+        // Without a wake, a thread still finds the job after `IDLE_MAX`. So all rounds share one deadline.
+        let deadline = Instant::real() + LONG;
+        for _ in 0..50 {
             let (barrier, (done, ran)) = (Arc::new(std::sync::Barrier::new(4)), mpsc::channel());
             for (barrier, done) in vec![(barrier, done); 4] {
                 pool.worker().submit(move || _ = done.send(barrier.wait()));
             }
-            (0..4).for_each(|_| _ = ran.recv_timeout(LONG).unwrap());
+            (0..4).for_each(|_| _ = ran.recv_timeout(Instant::real().until(deadline)).unwrap());
         }
     }
 
