@@ -4,7 +4,8 @@
 //! The spare is filled with zeros and synced, so that all of its blocks are written. Later syncs then write only data, and no metadata of
 //! the file system. The zeros are synced in small parts, so that they do not delay the log's own syncs for long.
 //!
-//! Zeros save a fixed amount for each sync, but cost as much as data for each byte. So a log with large frames does without them.
+//! Zeros double the bytes that the disk takes. So a log with large frames does without them, although they would make its syncs about a
+//! third shorter on ext4, and its slowest syncs much shorter.
 //!
 //! With [`Prepare::Reuse`], the file of a purged segment becomes a spare. Its blocks are already written, so it needs no zeros.
 //!
@@ -27,7 +28,7 @@ const PART_BYTES: u64 = 1 << 20;
 /// Size of one write of zeros. Linux caches it as one piece, and looks at the whole piece whenever a frame changes a part of it.
 const PIECE_BYTES: u64 = 16 << 10;
 
-/// From this mean size of the frames on, zeros cost more than they save.
+/// From this mean size of the frames on, zeros cost more processor time than they save.
 const LARGE_FRAME_BYTES: u64 = 128 << 10;
 
 /// Maximum number of spares, including those in preparation.
