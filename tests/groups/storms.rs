@@ -53,7 +53,9 @@ async fn overload_starts_no_election() {
     let terms = sum_of_terms(&cluster);
     processors.lock().unwrap().cost = Duration::from_millis(5);
     let callers = clients.iter().flat_map(|client| keys(client).into_iter().map(move |key| (client, key)));
-    join_all(callers.map(async |(client, key)| {
+    join_all(callers.zip(0..).map(async |((client, key), nth)| {
+        // If all began at one instant, no node would get any answer for a second. That looks like a partition, and not like overload.
+        sleep(Duration::from_millis(40) * nth).await;
         for _ in 0..8 {
             client.propose(count(&key)).await.unwrap();
         }
