@@ -1,5 +1,6 @@
 //! The runtime for openraft in production: tokio, with tasks that the trace can count.
 
+use std::cell::Cell;
 use std::future::{Future, Ready, ready};
 use std::time::Duration;
 
@@ -16,6 +17,17 @@ use crate::ports::runtime::{trace, watch};
 pub(super) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     let task: BoxFuture<'static, T> = Box::pin(task);
     tokio::spawn(trace::counted(task))
+}
+
+/// openraft's tick repeats a sleep until its deadline has passed. But a paused clock moves only if a sleep is real.
+fn may_skip_sleep(now: TokioInstant) -> bool {
+    const SKIPS_AT_ONE_INSTANT_MAX: u32 = 1000;
+    thread_local! {
+        static SKIPS: Cell<Option<(TokioInstant, u32)>> = const { Cell::new(None) };
+    }
+    let skips = SKIPS.get().filter(|(instant, _)| *instant == now).map_or(0, |(_, skips)| skips + 1);
+    SKIPS.set(Some((now, skips)));
+    skips < SKIPS_AT_ONE_INSTANT_MAX
 }
 
 /// The runtime for openraft. Only openraft's test suite creates a value of this type.
@@ -49,7 +61,8 @@ impl AsyncRuntime for Raft {
 
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
         // If two syncs end together, openraft sleeps for 1 µs. tokio's timer would extend this sleep to 1 or 2 ms.
-        match deadline > <TokioInstant as Instant>::now() + Duration::from_micros(1) {
+        let now = <TokioInstant as Instant>::now();
+        match deadline > now + Duration::from_micros(1) || !may_skip_sleep(now) {
             true => Either::Right(TokioRuntime::sleep_until(deadline)),
             false => Either::Left(ready(())),
         }
@@ -77,5 +90,19 @@ impl AsyncRuntime for Raft {
 
     fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
         self.0.block_on(future)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loop_of_tiny_sleeps_lets_a_paused_clock_reach_its_deadline() {
+        let deadline = <TokioInstant as Instant>::now() + Duration::from_nanos(400);
+        for _ in 0..2000 {
+            Raft::sleep_until(deadline).await;
+        }
+        assert!(<TokioInstant as Instant>::now() >= deadline);
     }
 }
