@@ -60,6 +60,27 @@ async fn quiet_groups_send_no_messages_even_with_subscribers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_lost_heartbeat_does_not_mute_a_quiet_leader() {
+    let (firewall, network) = Firewall::closed(Fault::Loss, |message| message.kind == "append reply");
+    firewall.open();
+    let mut cluster = defining(3, |_| vec![counts(1, None)]).on(network);
+    cluster.options = lovebird::Options::default();
+    let cluster = cluster.in_place().await;
+    let (leader, lease) = (cluster.leaders()[&FIRST], cluster.options.election);
+    let client = cluster.nodes[&leader].groups(super::support::NAME).await.unwrap().with_timeout(lease / 10);
+    let key = keys(&client).remove(0);
+    tokio::time::sleep(lease * 10).await;
+    firewall.close();
+    client.query(Get(key.clone()), Read::Lease).await.unwrap_err();
+    tokio::time::sleep(lease / 2).await;
+    firewall.open();
+    for _ in 0..2 {
+        tokio::time::sleep(lease * 3 / 2).await;
+        client.query(Get(key.clone()), Read::Lease).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_wakes_its_group_without_an_election_or_an_error() {
     let mut cluster = defining(3, |_| vec![counts(3, None)]);
     cluster.options.election = Duration::from_secs(1);

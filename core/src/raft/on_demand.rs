@@ -89,18 +89,23 @@ pub(super) enum Probes {
     #[default]
     Answered,
     Since(Instant),
-    MutedUntil(Instant),
+    Muted {
+        since: Instant,
+        until: Instant,
+    },
 }
 
 impl Probes {
     /// Whether the leader may send a heartbeat now. `is_answered` says whether a majority has answered a message since a given time.
     fn allow(&mut self, now: Instant, lease: Duration, is_answered: impl Fn(Instant) -> bool) -> bool {
         *self = match *self {
-            Probes::MutedUntil(end) if now < end => *self,
+            Probes::Muted { since, until } if now < until && !is_answered(since) => *self,
             Probes::Since(first) if !is_answered(first) && first.until(now) < lease => *self,
             // After a longer pause, the followers have already had their time.
             Probes::Since(first) if !is_answered(first) && first.until(now) < lease * 3 => {
-                Probes::MutedUntil(now + lease * 3)
+                // A quiet group may have lost its only heartbeat. So a last one leaves, and its answer ends the muting.
+                *self = Probes::Muted { since: now, until: now + lease * 3 };
+                return true;
             }
             _ => Probes::Since(now),
         };
@@ -252,7 +257,16 @@ mod tests {
         let allowed: Vec<u64> = (0..25)
             .filter(|step| probes.allow(start + Duration::from_millis(step * 100), LEASE, |_| false))
             .collect();
-        assert_eq!(allowed, [0, 1, 2, 3, 4, 20, 21, 22, 23, 24]);
+        assert_eq!(allowed, [0, 1, 2, 3, 4, 5, 20, 21, 22, 23, 24]);
+    }
+
+    #[test]
+    fn quiet_leader_that_has_lost_one_heartbeat_may_send_the_next_after_any_pause() {
+        for pause in (1..20).map(|step| LEASE * step / 5) {
+            let (mut probes, start) = (Probes::default(), Instant::now());
+            assert!(probes.allow(start, LEASE, |_| false));
+            assert!(probes.allow(start + pause, LEASE, |_| false), "{pause:?}");
+        }
     }
 
     #[test]
