@@ -282,6 +282,19 @@ class Clusters(Case):
         own = dict(ssl_cafile=f"{files}/ca.pem", ssl_certfile=f"{files}/client-app.pem", ssl_keyfile=f"{files}/client-app.key")
         self.assertEqual(take(self.python(security_protocol="SSL", **own), 1), [1])
 
+    def test_the_short_end_of_a_long_response_leaves_with_tls(self) -> None:
+        """The port flushes only once, so its socket must not gather."""
+        cluster = self.new(size=1)
+        files = cluster.folder / "certs"
+        run(PROGRAMS / "lovebird", "certificates", "--cluster", TOPIC, "--nodes=1", "--clients=app", "--out", files)
+        cluster.flags += [f"--tls-ca={files}/ca.pem", f"--tls-cert={files}/node-1.pem", f"--tls-key={files}/node-1.key"]
+        cluster.start()
+        # The response is a little longer than one piece of 256 KiB.
+        for _ in range(33):
+            cluster.write("x" * 4000 + "+=1")
+        own = [f"-Xssl.certificate.location={files}/client-app.pem", f"-Xssl.key.location={files}/client-app.key"]
+        self.assertEqual(len(cluster.kcat("-Xsecurity.protocol=SSL", f"-Xssl.ca.location={files}/ca.pem", *own, *OFFSETS)), 33)
+
     def test_connections_are_limited_and_silent_ones_take_no_place(self) -> None:
         cluster = self.new("--kafka-connections=2", size=1).start()
         address = (HOST, int(cluster.kafka[1].split(":")[1]))
