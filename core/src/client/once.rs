@@ -23,8 +23,7 @@ use crate::session::EXPIRY_MS_MAX;
 /// [`ONCE_KEYS_MAX`](crate::session::ONCE_KEYS_MAX) keys, in less than 256 MiB, and never forgets one early: it refuses new keys instead. It
 /// keeps 32 MiB of their replies.
 ///
-/// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. That takes up to an election
-/// timeout, and all members must answer.
+/// The first such key switches its group to [version 4](crate::format::versions) of the library's rules. All members must answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OnceKey {
     text: String,

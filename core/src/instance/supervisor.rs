@@ -165,7 +165,11 @@ impl Supervisor {
                 }
                 progress.at = Instant::now();
             } else {
-                let _ = peers.patience().timeout(self.election, watch.changed()).await;
+                tokio::select! {
+                    biased;
+                    _ = peers.patience().timeout(self.election, watch.changed()) => {}
+                    () = self.instance.replica.needs_keys.arisen() => {}
+                }
             }
             if watch.has_ended() || consensus.fatal().is_some() {
                 return;

@@ -117,7 +117,9 @@ impl Foundation {
         let mut replica =
             Replica::new(&identity, group, machine, policy, digests, stop.clone(), surroundings);
         replica.offers_links = shared_history.extension.as_ref().is_some_and(|feeds| feeds.uses_links());
-        replica.needs_keys = Arc::new(shared_history.expects_keys.into());
+        if shared_history.expects_keys {
+            replica.needs_keys.set();
+        }
         let replica = Arc::new(replica);
         if let Some(store) = replica.store() {
             let no_folders = || {

@@ -34,6 +34,7 @@ mod replies;
 mod state;
 mod rebuild;
 pub(crate) mod stop;
+pub(crate) mod need;
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -199,7 +200,7 @@ pub(crate) struct Replica {
     /// Whether the node's program uses links.
     pub(crate) offers_links: bool,
     /// Whether this node, as the leader, has seen a key that needs [`KEYS_VERSION`].
-    pub(crate) needs_keys: Arc<AtomicBool>,
+    pub(crate) needs_keys: Arc<need::Need>,
     /// `None` after the node has ended.
     worker: Mutex<Option<Worker>>,
     applying: Arc<AppliedState>,
@@ -298,7 +299,7 @@ impl Replica {
 
     /// The versions to which this replica switches its group if it leads.
     pub(crate) fn wanted_versions(&self) -> Versions {
-        let library = if self.needs_keys.load(Ordering::Relaxed) { KEYS_VERSION } else { 0 };
+        let library = if self.needs_keys.is_set() { KEYS_VERSION } else { 0 };
         self.supported().latest(Versions { library, service: 0 })
     }
 

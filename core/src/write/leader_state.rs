@@ -8,7 +8,6 @@
 //! [`crate::service::primary_backup`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -30,6 +29,7 @@ use crate::ports::transport::outcome::not_committed;
 use crate::ports::transport::refusal::{Code, SESSIONS_FULL};
 use crate::ports::transport::{Outcome, ProposalKind};
 use crate::replica::LeaderStart;
+use crate::replica::need::Need;
 use crate::service::Model;
 use crate::service::context::Context;
 use crate::service::machine::{Validator, WorkingCopy, check_version};
@@ -81,7 +81,7 @@ pub(crate) struct LeaderState {
     /// `None` in a group without a name.
     door: Option<Arc<Door>>,
     /// Asks the supervisor for the version that keys need.
-    needs_keys: Arc<AtomicBool>,
+    needs_keys: Arc<Need>,
 }
 
 /// The decision about one record, or about several consecutive records that enter the log.
@@ -157,7 +157,7 @@ impl LeaderState {
     }
 
     /// Makes the leader keep the limits of a name, and report its need for a version.
-    pub(crate) fn behind(self, door: Option<Arc<Door>>, needs_keys: Arc<AtomicBool>) -> Self {
+    pub(crate) fn behind(self, door: Option<Arc<Door>>, needs_keys: Arc<Need>) -> Self {
         LeaderState { door, needs_keys, ..self }
     }
 
@@ -174,7 +174,7 @@ impl LeaderState {
         self.sessions.once.advance(self.time, drop);
         // A busy caller may use one of many groups only seldom. Its name must outlive an expiry there.
         if self.door.is_some() && self.sessions.has_names() {
-            self.needs_keys.store(true, Ordering::Relaxed);
+            self.needs_keys.set();
         }
         match batch.kind {
             ProposalKind::Openings => self.openings(batch),
@@ -376,7 +376,7 @@ impl LeaderState {
             if self.version_entry.hold.is_some() {
                 return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
             }
-            self.needs_keys.store(true, Ordering::Relaxed);
+            self.needs_keys.set();
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         if let Some(stored) = self.sessions.once.other_form(key.id) {

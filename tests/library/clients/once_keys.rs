@@ -76,3 +76,15 @@ async fn a_name_continues_in_a_group_in_which_it_has_expired() {
     assert!(matches!(add(5).await, Err(ProposeError::KeyTooOld)));
     assert_eq!(add(7).await.unwrap(), 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_key_waits_for_no_timer() {
+    let options = lovebird::Options { heartbeat: HOUR / 600, election: HOUR / 120, ..steady() };
+    for size in [1, 3] {
+        let cluster = Cluster::start_with(size, options, |_| Sum::default()).await;
+        let client = cluster.node(cluster.leader().await).client();
+        client.propose(1).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(add(&client, &OnceKey::plain("first")).await, (2, 11));
+    }
+}
