@@ -25,16 +25,13 @@ use crate::format::entry::{EntryKind, Header};
 use crate::planted::{self, Bug};
 
 /// Identifies the entries that one leader proposes after one barrier. Never used twice.
-///
-/// The upper 32 bits of `counter` are the number of times that a node has opened the data directory. The lower 32 bits count the tokens
-/// since the node was started. So `counter` does not repeat after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Token {
     /// The id of the leader's node.
     pub node: u64,
     /// The incarnation of the node's data directory.
     pub incarnation: u64,
-    /// A counter that never repeats within the incarnation.
+    /// A counter that begins at a random number whenever the replica opens.
     pub counter: u64,
 }
 

@@ -213,8 +213,7 @@ pub struct Identity {
     pub id: RaftId,
     /// The model of the log in the directory.
     pub model: Model,
-    /// Number of times that a node has opened the directory, including this time. This number makes tokens unique (see
-    /// [`crate::format::fence`]).
+    /// Number of times that a node has opened the directory, including this time. Release 0.2.0 makes its tokens from this number.
     pub starts: u32,
 }
 

@@ -21,7 +21,7 @@ use crate::monitoring::journal::Severity;
 use crate::peers::liveness::Liveness;
 use crate::peers::metadata::NodeMetadata;
 use crate::peers::shares::{NodeShares, Shares};
-use crate::ports::runtime::{self, Signal, WorkerPool, lock};
+use crate::ports::runtime::{Signal, WorkerPool, lock};
 use crate::raft::write_first_entry;
 use crate::repair::Mend;
 use crate::service::{Erased, Service};
@@ -181,9 +181,7 @@ impl SharedParts {
             write_first_entry(&*log, group, voters).await.map_err(StartError::Storage)?;
         }
         let (first, worker, liveness) = (self.first.clone(), self.workers.worker(), self.liveness.clone());
-        // A repaired replica may have led in this run. Its tokens come from the number of starts, and none may be used twice.
-        let starts = if mend == Mend::Nothing { first.identity.starts } else { runtime::random_u64() as u32 };
-        let identity = Identity { id, model: service.0.model(), starts, ..first.identity.clone() };
+        let identity = Identity { id, model: service.0.model(), ..first.identity.clone() };
         let (options, metadata, shared_history) =
             (self.options, self.metadata.clone(), first.history.node.clone());
         let kind = GroupKind::Further {

@@ -316,7 +316,7 @@ fn start_writes(instance: &Arc<Instance>, door: Option<Arc<Door>>, election: Dur
         peers: peers.clone(),
         queue: queue.clone(),
         pause: changer.hand_over.pause.clone(),
-        tokens: Tokens::new(identity),
+        tokens: Tokens::new(identity.id),
         upgrade: changer.version_upgrade.clone(),
         door,
     };

@@ -137,7 +137,7 @@ fn plan(DirectoryState { survey, groups }: &DirectoryState, cluster: ClusterId) 
         )));
     }
     // This directory may be an old copy. After the copy was made, the node may have used the original directory and become leader. A leader
-    // creates its tokens from the number of starts. No token may be used twice, so replace the number of starts by a random number.
+    // of 0.2.0 creates its tokens from the number of starts. No token may be used twice, so replace that number by a random one.
     let starts = if is_done { before.starts } else { cluster.0 as u32 >> 1 };
     let identity = Identity { cluster, starts, ..before.clone() };
     let rescued = RescueReport {

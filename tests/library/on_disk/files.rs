@@ -29,6 +29,28 @@ async fn purge(cluster: &Cluster<Service>, index: u64) {
     until_purged(cluster, 1).await;
 }
 
+/// Returns the log index of the backup.
+async fn export(cluster: &Cluster<Service>, file: &Path) -> u64 {
+    let (mut export, mut pieces) = (operate([cluster.address(1)]).export().await.unwrap(), Vec::new());
+    while let Some(piece) = export.next().await {
+        pieces.push(piece.unwrap());
+    }
+    fs::write(file, pieces.iter().flat_map(|piece| piece.bytes.to_vec()).collect::<Vec<_>>()).unwrap();
+    pieces[0].index
+}
+
+fn restore(cluster: &Cluster<Service>, file: &Path, data: &Path) -> Result<(), String> {
+    let new = Import {
+        cluster: ClusterId(lovebird_core::ports::runtime::random_u64()),
+        cluster_name: "test".to_owned(),
+        node: 1,
+        incarnation: 8,
+        address: cluster.address(1),
+        model: Model::StateMachine,
+    };
+    import(&ReadOnlyDisk, file, Arc::new(RealDisk), data, &new).map(drop).map_err(|error| error.to_string())
+}
+
 fn files(dir: impl AsRef<Path>) -> Vec<PathBuf> {
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
@@ -132,42 +154,37 @@ async fn a_backup_under_writes_restores_exactly_its_records_and_keys() {
     client.propose_once(&key, Command::Sell(0)).await.unwrap();
     sell(&client, 1..10).await;
     purge(&cluster, 10).await;
-    let (index, ()) = tokio::join!(
-        async {
-            let (mut export, mut pieces) =
-                (operate([cluster.address(1)]).export().await.unwrap(), Vec::new());
-            while let Some(piece) = export.next().await {
-                pieces.push(piece.unwrap());
-            }
-            fs::write(&file, pieces.iter().flat_map(|piece| piece.bytes.to_vec()).collect::<Vec<_>>())
-                .unwrap();
-            pieces[0].index
-        },
-        sell(&client, 10..60)
-    );
+    let (index, ()) = tokio::join!(export(&cluster, &file), sell(&client, 10..60));
     cluster.kill(1).await;
 
-    let (cluster_name, address) = ("test".to_owned(), cluster.address(1));
-    let new = Import {
-        cluster: ClusterId(7),
-        cluster_name,
-        node: 1,
-        incarnation: 8,
-        address,
-        model: Model::StateMachine,
-    };
-    let restore = |file: &Path, data: &Path| import(&ReadOnlyDisk, file, Arc::new(RealDisk), data, &new);
     let refusal =
-        restore(&files(data.join("snapshots/group-0"))[0], &cluster.data_dir(3)).unwrap_err().to_string();
+        restore(&cluster, &files(data.join("snapshots/group-0"))[0], &cluster.data_dir(3)).unwrap_err();
     assert!(refusal.contains("has no data"), "{refusal}");
     remove_data(&data).unwrap();
-    restore(&file, &data).unwrap();
+    restore(&cluster, &file, &data).unwrap();
     for sold in index..index + 2 {
         cluster.restart(1).await;
         assert_eq!(cluster.node(1).client().propose_once(&key, Command::Sell(0)).await.unwrap().index, 1);
         sell(&cluster.node(1).client(), sold..sold + 1).await;
         cluster.kill(1).await;
     }
+}
+
+/// Each restored node has the same id and the same number of starts. Its sessions must still be new.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_restored_again_with_the_same_identity_serves() {
+    let mut cluster = started(1).await;
+    let (data, file) = (cluster.data_dir(1), cluster.data_dir(2));
+    for sold in 0..3 {
+        sell(&cluster.node(1).client(), sold..sold + 1).await;
+        export(&cluster, &file).await;
+        cluster.kill(1).await;
+        remove_data(&data).unwrap();
+        restore(&cluster, &file, &data).unwrap();
+        cluster.restart(1).await;
+    }
+    assert_eq!(sales(&cluster.node(1).client()).await, [0, 1, 2]);
+    cluster.kill(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

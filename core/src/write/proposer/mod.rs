@@ -33,7 +33,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::format::fence::Token;
-use crate::format::identity::{ClusterId, GroupId, Identity, RaftId};
+use crate::format::identity::{ClusterId, GroupId, RaftId};
 use crate::format::record::{Number, records_in};
 use crate::format::reply::{MESSAGE_REPLY_BYTES_MAX, leading_replies, split_replies};
 use crate::members::hand_over::ProposalPause;
@@ -68,26 +68,20 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 const REPLIES_TOO_LONG: &str = "the replies are too long for one message";
 
-/// Creates unique tokens. This node never uses a token twice, not even after a restart or with a new data directory.
+/// Creates unique tokens. Their counter begins at a random number, because a repair or a restore can turn any stored count back.
 pub(crate) struct Tokens {
     id: RaftId,
-    starts: u32,
     next: AtomicU64,
 }
 
 impl Tokens {
-    pub(crate) fn new(identity: &Identity) -> Self {
-        Tokens { id: identity.id, starts: identity.starts, next: AtomicU64::new(1) }
+    pub(crate) fn new(id: RaftId) -> Self {
+        Tokens { id, next: AtomicU64::new(runtime::random_u64()) }
     }
 
     fn create(&self) -> Token {
-        let count = self.next.fetch_add(1, Ordering::Relaxed);
-        assert!(count <= u64::from(u32::MAX), "this node has led {count} times since it started; restart it");
-        Token {
-            node: self.id.node,
-            incarnation: self.id.incarnation,
-            counter: (u64::from(self.starts) << 32) | count,
-        }
+        let counter = self.next.fetch_add(1, Ordering::Relaxed);
+        Token { node: self.id.node, incarnation: self.id.incarnation, counter }
     }
 }
 
