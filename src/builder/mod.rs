@@ -303,6 +303,12 @@ impl<S: Service> NodeBuilder<S> {
         self
     }
 
+    #[cfg(not(madsim))]
+    pub(crate) fn listen_before_founding(mut self, listens: bool) -> Self {
+        self.settings.options.listens_before_founding = listens;
+        self
+    }
+
     /// Prepares all groups for [`OnceKey`](crate::OnceKey) as soon as all members run. Otherwise a group's first such key fails while a
     /// member is down. The cluster can then no longer go back to release 0.2.0.
     pub fn expect_once_keys(mut self) -> Self {

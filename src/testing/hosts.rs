@@ -205,6 +205,7 @@ impl<S: Service> Cluster<S> {
             .election_timeout(options.election)
             .snapshot_every(options.snapshot_records, options.snapshot_bytes)
             .keep_records(options.keep_records)
+            .listen_before_founding(options.listens_before_founding)
             .with_feeds(self.plan(id));
         members.into_iter().fold(builder.join(contacts), |builder, (id, address)| builder.member(id, address))
     }
