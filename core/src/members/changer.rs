@@ -41,7 +41,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a majority to agree on a membership.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Pause between attempts while this leader waits for its first entry to be committed.
+/// Pause between attempts while this leader waits for its first entry to be committed, or for a new node to listen.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 const FINISH_DESCRIPTION: &str = "finish the change of an earlier leader";
@@ -304,8 +304,19 @@ impl Changer {
             _ => return Ok(None),
         };
         let endpoint = self.peers.endpoint_at(node, address);
-        let asked = endpoint.hello(self.peers.hello());
-        let hello = match self.peers.patience().timeout(REPLY_TIMEOUT, asked).await {
+        let mut unreachable = None;
+        let asked = async {
+            loop {
+                match endpoint.hello(self.peers.hello()).await {
+                    // A script adds a node right after it has started the process, which may not listen yet.
+                    Err(error @ TransportError::Unreachable { .. }) => unreachable = Some(error),
+                    answer => return answer,
+                }
+                runtime::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        let answer = self.peers.patience().timeout(REPLY_TIMEOUT, asked).await;
+        let hello = match answer.or_else(|late| unreachable.map(Err).ok_or(late)) {
             Ok(Ok(hello)) => hello,
             Ok(Err(TransportError::Denied(reason))) => return Err(Refusal::permanent(reason)),
             Ok(Err(error)) => {

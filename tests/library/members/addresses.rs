@@ -100,3 +100,18 @@ async fn a_follower_reads_although_it_was_given_a_dead_address_of_the_leader() {
     let read = cluster.node(3).client().with_timeout(LONG).query((), Read::Linearizable).await;
     assert_eq!(read.unwrap().answer, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_listens_a_moment_late_is_added() {
+    let mut cluster = in_memory::three_nodes::<Sum>(steady()).await;
+    cluster.join(4).await;
+    cluster.kill(4).await;
+    let operator = operator(&cluster, &[1, 2, 3]);
+    let change = Change::Add { node: 4, address: cluster.address(4), standing: Standing::Voter };
+    let (added, ()) = tokio::join!(operator.change(change, None, |_| {}), async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.start_again(4, lovebird_core::node::formation::IfEmpty::Wait).await.unwrap();
+    });
+    added.unwrap();
+    assert_eq!(cluster.node(4).client().propose(5).await.unwrap().reply, 5);
+}
