@@ -26,7 +26,7 @@ use crate::raft::Refusal;
 pub(super) const CAN_DELETE: &str = "(can delete)";
 
 const HELD: &str = "a hold keeps the way back to an older release open, and a deletion would close it: \
-                    release the hold with `lovebird versions`";
+                    release the hold with `lovebird versions --all --release`";
 
 impl Groups {
     /// Returns when this node's replica of the directory shows the deletion. The nodes erase their replicas in the background.
