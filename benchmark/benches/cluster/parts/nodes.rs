@@ -21,8 +21,8 @@ use crate::systems::{GroupCluster, GroupHandle};
 
 const COUNTS: [Count; 4] = [Count::CpuUs, Count::NetworkBytes, Count::FileBytes, Count::Syncs];
 
-/// The load of each group.
-const WRITES_PER_SECOND: f64 = 10.0;
+/// The load of each group. It must leave two cores some idle time, or the writes of the largest cluster would share syncs.
+const WRITES_PER_SECOND: f64 = 5.0;
 
 /// A turn lasts this many slices.
 const SLICES: u32 = 4;
