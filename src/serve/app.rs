@@ -10,7 +10,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::call::AnyKey;
 use super::{Call, Failure};
-use crate::directory::DIRECTORY_GROUP;
 use crate::{
     Answered, Cause, Client, Committed, LazyGroups, NoService, Node, OnceKey, ProposeError, Read, Service,
     group_of,
@@ -133,12 +132,8 @@ impl<S: Service> App<S> {
 
     /// Whether the node has a state from a time without groups. The new groups would not have it.
     pub(super) fn would_hide_data(&self) -> bool {
-        let report = self.node().groups_report();
-        let exists = |name| match &report.directory {
-            Some(directory) => directory.names.contains_key(name) || directory.is_deleted(name),
-            None => report.replicas.iter().any(|replica| replica.group != DIRECTORY_GROUP),
-        };
-        self.routing().groups().is_some_and(|name| !exists(name)) && self.node().status().last > 0
+        self.routing().groups().is_some_and(|name| !self.node().access().has_had(name))
+            && self.node().status().last > 0
     }
 
     /// Proposes a command as `POST /commands` does, under the call's key.

@@ -328,6 +328,16 @@ impl Groups {
         self.local.get()
     }
 
+    /// Whether this node's files show that the name exists, or has existed. The answer does not wait for any group to start. If the
+    /// directory is not applied yet, a stored replica of any name counts.
+    pub(crate) fn has_had(&self, name: &str) -> bool {
+        let directory = self.local.get();
+        match directory.index {
+            0 => self.parts.metadata.get().replicas.keys().any(|group| *group != DIRECTORY_GROUP),
+            _ => directory.names.contains_key(name) || directory.is_deleted(name),
+        }
+    }
+
     fn directory(&self) -> Option<Arc<Directory>> {
         self.local.of_cluster(self.first().identity.cluster)
     }

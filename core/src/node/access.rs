@@ -127,6 +127,11 @@ impl NodeAccess {
         self.handler.instance.consensus.clock().reading().log_time_ns
     }
 
+    /// Whether this node's files show that the name exists, or has existed.
+    pub fn has_had(&self, name: &str) -> bool {
+        self.further().is_some_and(|groups| groups.has_had(name))
+    }
+
     /// This node's state of the directory. It may be outdated, or still be that of the cluster before a restore.
     pub fn directory(&self) -> Option<Arc<Directory>> {
         Some(self.further()?.local_directory())

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use lovebird_tests::harness::node::LONG;
 use lovebird_tests::harness::{Cluster, until};
 
 use crate::support::{address, at, files, json, run, spawn};
@@ -93,4 +94,36 @@ fn the_backups_of_0_2_0_are_imported() {
             format!("--data {} --cluster copy --id 1 --address 127.0.0.1:1 --model {model}", data.display());
         assert_eq!(json(&format!("import {} {new}", backup.display()))["groups"], 4);
     }
+}
+
+/// Plain keys leave records in group 0. They must not look like data from a time without groups, however late the groups start.
+#[test]
+#[ignore = "slow"]
+fn a_server_with_groups_and_plain_keys_starts_after_each_restore() {
+    let mut cluster = Cluster::start_shared(1, &["--groups", "3"]);
+    let add = |cluster: &Cluster| {
+        cluster.http(1).keyed("a-plain-key-of-some-length", "x+=5", LONG).unwrap().body["value"].clone()
+    };
+    assert_eq!(add(&cluster), 5);
+    let directory = cluster.directory().join("backups");
+    let backup = json(&format!("export --out {} {}", directory.display(), at(&cluster, &[1])));
+    for _ in 0..12 {
+        let node = cluster.node(1);
+        node.kill();
+        fs::remove_dir_all(&node.data).unwrap();
+        let new = format!(
+            "--data {} --cluster {} --id 1 --address {}",
+            node.data.display(),
+            node.cluster,
+            node.raft
+        );
+        run(&format!("import {} {new}", backup["file"].as_str().unwrap())).done();
+        node.start();
+        until("the node serves", || {
+            assert!(!node.output().contains("--fresh"), "{}", node.output());
+            node.status()
+        });
+    }
+    cluster.node(1).wait_for_readiness(200);
+    assert_eq!(add(&cluster), 5);
 }
