@@ -376,7 +376,7 @@ impl LeaderState {
             if self.version_entry.hold.is_some() {
                 return Err(Decision::Refused(final_refusal(NO_KEYS_YET)));
             }
-            self.needs_keys.set();
+            self.needs_keys.urge();
             return Err(Decision::Refused(not_committed(NO_KEYS_YET)));
         }
         if let Some(stored) = self.sessions.once.other_form(key.id) {

@@ -82,9 +82,15 @@ async fn the_first_key_waits_for_no_timer() {
     let options = lovebird::Options { heartbeat: HOUR / 600, election: HOUR / 120, ..steady() };
     for size in [1, 3] {
         let cluster = Cluster::start_with(size, options, |_| Sum::default()).await;
-        let client = cluster.node(cluster.leader().await).client();
+        let leader = cluster.leader().await;
+        let client = cluster.node(leader).client();
         client.propose(1).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
+        if let Some(&member) = cluster.others(leader).first() {
+            cluster.cut(leader, member);
+            client.propose_once(&OnceKey::plain("first"), 10).await.unwrap_err();
+            cluster.heal(leader, member);
+        }
         assert_eq!(add(&client, &OnceKey::plain("first")).await, (2, 11));
     }
 }
