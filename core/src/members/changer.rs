@@ -319,9 +319,14 @@ impl Changer {
         let hello = match answer.or_else(|late| unreachable.map(Err).ok_or(late)) {
             Ok(Ok(hello)) => hello,
             Ok(Err(TransportError::Denied(reason))) => return Err(Refusal::permanent(reason)),
-            Ok(Err(error)) => {
+            Ok(Err(error @ TransportError::Unreachable { .. })) => {
                 return Err(Refusal::permanent(format!(
                     "node {node} must run before it is added, and at {address} nothing answers: {error}"
+                )));
+            }
+            Ok(Err(error)) => {
+                return Err(Refusal::permanent(format!(
+                    "node {node} must run before it is added, and {address} must be its port for other nodes: {error}"
                 )));
             }
             Err(_) => {
