@@ -46,7 +46,7 @@ async fn run() -> Outcome<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [id, data, addresses @ ..] = &arguments[..] else { return Err("usage: ID DATA ADDRESS…".into()) };
     let nodes = (1..).zip(addresses.as_chunks().0);
-    // Its defaults take a snapshot every 10,000 entries, send 128 at a time, and begin a new file every 2 MiB. That would slow it here.
+    // Fewer snapshots and larger messages than its defaults make it faster here. A larger `wal_size` makes it slower.
     let mut raft_config = NodeConfig::default_raft_config(100_000);
     raft_config.max_payload_entries = 1024;
     let config = NodeConfig {
@@ -60,7 +60,6 @@ async fn run() -> Outcome<()> {
         secret_raft: SECRET.to_owned(),
         secret_api: SECRET.to_owned(),
         wal_sync: LogSync::Immediate,
-        wal_size: 64 << 20,
         raft_config,
         ..NodeConfig::default()
     };
