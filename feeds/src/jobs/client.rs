@@ -103,7 +103,10 @@ impl<S: StateMachine<Query: Clone>> JobClient<S> {
                     Err(error) => failed = Some(error),
                 }
             }
-            let live = self.live(deadline).await.map_err(|error| failed.clone().unwrap_or(error))?;
+            // A version's error is final only if the catalog says that this version is live.
+            let live = self.live(deadline).await;
+            failed = failed.filter(|error| error.is_retryable() || matches!(live, Ok(Some(_))));
+            let live = live.map_err(|error| failed.clone().unwrap_or(error))?;
             if live != found.map(|(number, _)| number) {
                 let mut found = lock(&self.found);
                 *found = found

@@ -261,3 +261,23 @@ async fn an_input_can_be_reset_past_records() {
     site.process(0, &[3]).await;
     assert_eq!(outside.seen(), [(1, None), (3, None)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_of_a_deleted_version_may_retry_while_the_live_one_is_unknown() {
+    let outside = Outside::default();
+    let site = Site::start(3, [outside.version(1, 1), outside.version(2, 1)]).await;
+    let (operator, client) = (site.cluster.operator(), site.cluster.job::<Counts>("counts"));
+    let jobs = JobOperator::new(&operator);
+    site.process(0, &[1]).await;
+    assert_eq!(client.query("home".into()).await, Ok((1, 1)));
+    jobs.reprocess("counts", 2).await.unwrap();
+    jobs.switch("counts", 2).await.unwrap();
+    jobs.delete("counts", 1).await.unwrap();
+    sleep(Duration::from_secs(3)).await;
+    let links = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
+    links.into_iter().for_each(|(from, to)| site.cluster.cut(from, to));
+    let error = client.query("home".into()).await.unwrap_err();
+    assert!(error.is_retryable(), "{error}");
+    links.into_iter().for_each(|(from, to)| site.cluster.heal(from, to));
+    assert_eq!(client.query("home".into()).await, Ok((2, 1)));
+}
