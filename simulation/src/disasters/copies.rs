@@ -42,10 +42,33 @@ impl Copies {
         for machine in &world.machines {
             let durable = machine.disk.copy();
             durable.crash();
-            copies.read_log(&durable, &machine.path.join("log"))?;
-            copies.read_snapshots(&durable, &machine.path.join("snapshots"));
+            let mut own = Copies::default();
+            own.read_log(&durable, &machine.path.join("log"))?;
+            own.read_snapshots(&durable, &machine.path.join("snapshots"));
+            world.journal.note(format!("node {} has {}", machine.id, own.describe()));
+            // A running node may purge what its snapshot covers at any moment, without reading that snapshot again.
+            let is_safe = |(group, id, _): &&(GroupId, EntryId, Place)| {
+                machine.process().is_none() || !own.covers(*group, id.raft_index)
+            };
+            copies.entries.extend(own.entries.iter().filter(is_safe).cloned());
+            copies.snapshots.append(&mut own.snapshots);
+            copies.tails.append(&mut own.tails);
         }
         Ok(copies)
+    }
+
+    fn covers(&self, group: GroupId, raft_index: u64) -> bool {
+        self.snapshots.iter().any(|(of, last, _)| *of == group && *last >= raft_index)
+    }
+
+    fn describe(&self) -> String {
+        let mut logs = BTreeMap::new();
+        for (group, EntryId { raft_index, .. }, _) in &self.entries {
+            let (first, last) = logs.entry(group).or_insert((raft_index, raft_index));
+            (*first, *last) = (raft_index.min(first), raft_index.max(last));
+        }
+        let snapshots: Vec<_> = self.snapshots.iter().map(|(group, last, _)| (group, last)).collect();
+        format!("the entries {logs:?}, and the snapshots {snapshots:?}")
     }
 
     fn read_log(&mut self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
@@ -102,14 +125,12 @@ impl Copies {
         rest.snapshots.retain(|(.., place)| !place.contains(file, offset));
         let ids: BTreeSet<_> = rest.entries.iter().map(|(group, id, _)| (*group, *id)).collect();
         let indexes: BTreeSet<_> = ids.iter().map(|(group, id)| (*group, id.raft_index)).collect();
-        let is_covered =
-            |group, index| rest.snapshots.iter().any(|(of, last, _)| *of == group && *last >= index);
         let keeps_entries = self
             .entries
             .iter()
-            .all(|(group, id, _)| ids.contains(&(*group, *id)) || is_covered(*group, id.raft_index));
+            .all(|(group, id, _)| ids.contains(&(*group, *id)) || rest.covers(*group, id.raft_index));
         let keeps_states = self.snapshots.iter().all(|(group, last, _)| {
-            (0..=*last).all(|index| is_covered(*group, index) || indexes.contains(&(*group, index)))
+            (0..=*last).all(|index| rest.covers(*group, index) || indexes.contains(&(*group, index)))
         });
         (keeps_entries && keeps_states && !self.tails.iter().any(|tail| tail.contains(file, offset)))
             .then_some(rest)
