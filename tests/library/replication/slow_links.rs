@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use lovebird::{Options, Read, Role};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum};
+use lovebird_tests::in_memory::{Cluster, LONG, Sizes, Sum, increment, until};
 use lovebird_tests::network::{Fault, faulty_network};
 
 const LARGE: usize = 300_000;
@@ -55,4 +55,21 @@ async fn a_cluster_with_round_trips_of_a_second_serves_fails_over_and_says_what_
     }
     let troubles = cluster.node(cluster.leader().await).endpoint().report(0).await.unwrap().troubles;
     assert!(troubles.concat().contains("is slow: a round trip takes 11"), "{troubles:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_gets_a_snapshot_whose_offer_waits_behind_other_data() {
+    let late = Fault::Delay(Duration::from_secs(4));
+    let network = faulty_network(move |message| (message.kind == "snapshot opening").then_some(late));
+    let options = Options { snapshot_records: 5, keep_records: 0, ..Options::default() };
+    let mut cluster = Cluster::start_on(network, 3, options, |_| Sum::default()).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.others(leader)[0];
+    cluster.kill(follower).await;
+    increment(&cluster, &[leader], 10).await;
+    until("the log is purged", || (cluster.node(leader).status().first > 1).then_some(())).await;
+    cluster.restart(follower).await;
+    let begun = Instant::now();
+    cluster.applied(10).await;
+    assert!((4..8).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
 }

@@ -248,11 +248,8 @@ impl Connection {
         }
     }
 
-    /// Opens an append stream. If earlier appends have failed, first checks that the peer answers.
-    async fn open(
-        &self,
-        requests: BoxStream<'static, AppendRequest>,
-    ) -> Result<Replies<AppendReply>, RPCError<Types>> {
+    /// Checks that the peer answers, if earlier messages have failed.
+    async fn greet_if_suspect(&self) -> Result<(), RPCError<Types>> {
         if self.follower.is_suspect() {
             crate::sometimes!("a leader greets a follower after a failed append");
             let endpoint = self.endpoint();
@@ -260,6 +257,15 @@ impl Connection {
             self.call(RPCTypes::AppendEntries, self.stall, hello).await?;
             self.follower.suspect(false);
         }
+        Ok(())
+    }
+
+    /// Opens an append stream.
+    async fn open(
+        &self,
+        requests: BoxStream<'static, AppendRequest>,
+    ) -> Result<Replies<AppendReply>, RPCError<Types>> {
+        self.greet_if_suspect().await?;
         let endpoint = self.endpoint();
         let opening = endpoint.append(self.peers.route(self.target), requests);
         let opened = self.call(RPCTypes::AppendEntries, self.stall, opening).await;

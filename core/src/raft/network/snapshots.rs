@@ -43,6 +43,10 @@ const RESTORE_REPORTS_MAX: u32 = 10;
 /// If an image cannot be made or is refused, the next attempt waits this many times as long as a stream may stall.
 const REFUSAL_STALLS: u32 = 5;
 
+fn grace(bytes: usize) -> Duration {
+    CHUNK_GRACE_MAX.min(Duration::from_secs((bytes / CONGESTED_BYTES_PER_SECOND) as u64))
+}
+
 impl Connection {
     /// Reads the chunk of a snapshot file that begins at `offset`.
     async fn read_chunk(
@@ -157,6 +161,7 @@ impl Connection {
         {
             return Err(self.error(TransportError::Refused("the snapshot falls short".to_owned())));
         }
+        self.greet_if_suspect().await?;
         let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
         let file = self.machine.reopen(file.id()).await.map_err(|error| NetworkError::new(&error))?;
@@ -167,15 +172,15 @@ impl Connection {
         let route = self.peers.route(self.target);
         let action = RPCTypes::InstallSnapshot;
         let endpoint = self.endpoint();
-        let mut replies =
-            self.call(action, self.stall, endpoint.snapshot(route, offer, outgoing.boxed())).await?;
+        // The offer may wait behind entries that still fill the link. So it gets the time of a chunk.
+        let offering = endpoint.snapshot(route, offer, outgoing.boxed());
+        let accepted = self.call(action, self.stall + grace(CHUNK_BYTES_MIN), offering).await;
+        let mut replies = accepted.inspect_err(|_| self.follower.suspect(true))?;
         let mut chunks = Some(chunks);
         let mut sent = 0;
-        let (mut begun, mut awaited_bytes) = (None, 0);
+        let (mut begun, mut awaited_bytes) = (None, CHUNK_BYTES_MIN);
         loop {
-            let grace =
-                CHUNK_GRACE_MAX.min(Duration::from_secs((awaited_bytes / CONGESTED_BYTES_PER_SECOND) as u64));
-            let reply = match runtime::timeout(grace, replies.next()).await {
+            let reply = match runtime::timeout(grace(awaited_bytes), replies.next()).await {
                 Err(_) => self.reply_to(awaited_bytes, replies.next()).await,
                 reply => reply,
             };
