@@ -87,9 +87,6 @@ bugs! {
     ApplyBeforeCommit = "apply-before-commit",
     /// A leader does not check that it still leads before it answers linearizable reads (breaks promise 9).
     UnconfirmedRead = "unconfirmed-read",
-    /// A leader treats the reply to one message as a reply to later messages, too. So it trusts a lease that has expired (breaks promise
-    /// 9).
-    CountEarlyAnswers = "count-early-answers",
     /// The lease for a leader's reads never expires (breaks promise 9).
     EndlessLease = "endless-lease",
     /// If a peer does not answer, the candidate treats the peer's vote as granted. So one vote may be counted several times (breaks
@@ -106,9 +103,6 @@ bugs! {
     WaitForever = "wait-forever",
     /// If only the last replies of a stream are lost, the leader waits for them for ever.
     ForgetLostEnd = "forget-lost-end",
-    /// A follower needs entries that the leader has just purged from its log. The leader sends only the later entries, so the follower
-    /// misses some.
-    SendBehindGap = "send-behind-gap",
     /// When an entry carries a commit index that was held back, the leader reports this entry itself as committed (breaks promises 4 and 6).
     CommitCarrier = "commit-carrier",
     /// After a restart, a leader continues to lead in its old term. The leader may have lost entries that it had sent in that term (breaks

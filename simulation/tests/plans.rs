@@ -107,15 +107,3 @@ fn saved_plans_pass() {
         assert!(outcome.broken().is_none(), "{}: {}\n{outcome}", path.display(), saved.description);
     }
 }
-
-/// Usual seeds hardly ever find this bug, so a plan was written for it. The plan needs node 1 as its first leader, which most seeds give.
-#[test]
-#[cfg(feature = "planted")]
-fn a_paused_leader_shows_the_bug_count_early_answers() {
-    let plans = SavedPlan::all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept")).unwrap();
-    let (_, saved) = plans.into_iter().find(|(path, _)| path.ends_with("paused-leader-lease.json")).unwrap();
-    let scenario = all().into_iter().find(|scenario| scenario.name() == saved.plan.scenario).unwrap();
-    let bug = Some(lovebird_core::planted::Bug::CountEarlyAnswers);
-    let run = |seed| scenario.plan(Plan { seed, ..saved.plan.clone() }).with_bug(bug).run();
-    assert!((1..=5).any(|seed| run(seed).broken().is_some()));
-}

@@ -25,6 +25,7 @@ mod slow_world;
 mod snapshots;
 mod table;
 
+mod backlog_memory;
 mod cache_memory;
 mod hand_overs;
 mod snapshot_memory;

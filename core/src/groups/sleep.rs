@@ -293,13 +293,13 @@ impl Sleeper {
         let stands = self.on_demand().take_demand() || may_win;
         if may_win {
             let end = self.take_turn().await;
-            consensus.set_ticks(true);
+            consensus.set_campaigning(true);
             self.patience().sleep_until(end).await;
             return self.end_turn();
         }
         // An attempt that probably fails must not take the turn of one that can succeed.
         self.end_turn();
-        consensus.set_ticks(stands);
+        consensus.set_campaigning(stands);
         match stands {
             true => self.patience().sleep(self.election).await,
             false => self.sleep(news).await,
@@ -311,7 +311,7 @@ impl Sleeper {
         if let Some((_, end)) = *lock(&self.turn) {
             return end;
         }
-        self.instance.consensus.set_ticks(false);
+        self.instance.consensus.set_campaigning(false);
         // A term without a leader suggests that the nodes are too busy. Each such term halves the number of elections beside this one.
         let failed =
             self.instance.consensus.leadership().term.saturating_sub(self.led_term.load(Ordering::Relaxed));
@@ -327,7 +327,7 @@ impl Sleeper {
 
     /// Stops the election timer, and lets another replica of this node stand.
     fn end_turn(&self) {
-        self.instance.consensus.set_ticks(false);
+        self.instance.consensus.set_campaigning(false);
         *lock(&self.turn) = None;
     }
 }

@@ -320,9 +320,11 @@ fn start_writes(instance: &Arc<Instance>, door: Option<Arc<Door>>, election: Dur
         upgrade: changer.version_upgrade.clone(),
         door,
     };
-    let formation = instance.formation.clone();
-    let takes_part = async move { formation.wait_to_take_part().await };
-    tasks.add(spawn_critical(stop, consensus.clone().enable_elections(takes_part, election / 2)));
+    let (formation, candidate) = (instance.formation.clone(), consensus.clone());
+    tasks.add(spawn_critical(stop, async move {
+        formation.wait_to_take_part().await;
+        candidate.enable_elections();
+    }));
     tasks.add(spawn_critical(stop, proposer.run()));
     tasks.add(spawn_critical(stop, Supervisor { instance: instance.clone(), planner, election }.run()));
 }

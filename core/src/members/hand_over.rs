@@ -209,7 +209,7 @@ impl HandOver {
         // If the successor has not caught up after half an election timeout, the transfer begins anyway. openraft then waits a little
         // longer for the successor.
         self.wait_for(successor, 0, self.election() / 2).await;
-        // Only an election ends a transfer. If the successor was removed meanwhile, perhaps no other voter is left to start one. A removal
+        // Only an election ends a transfer. If the successor was removed meanwhile, a sleeping group may have no voter to start one. A removal
         // takes two steps, and no step begins during the pause. So a node that passes this check still votes when the transfer begins.
         let (_, membership) = self.consensus.membership_now().await.map_err(Refusal::permanent)?;
         if membership.standing(successor) != Standing::Voter {

@@ -1,7 +1,6 @@
 //! The handle through which the rest of the crate uses openraft.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,14 +14,13 @@ use openraft::impls::ProgressResponder;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 
 use openraft::raft::{
-    AppendEntriesRequest, ClientWriteResult, StreamAppendError, TransferLeaderRequest,
-    VoteRequest as RaftVoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, ClientWriteResult, TransferLeaderRequest, VoteRequest,
 };
 use openraft::{Config, Raft, SnapshotPolicy};
 
 use super::failed_reads::FailedReads;
+use super::leadership::elections::Timer;
 use super::leadership::followers::Followers;
-use super::leadership::former_lease::FormerLease;
 use super::leadership::{Leadership, LeadershipWatch, leadership_of};
 use super::log::LogAdapter;
 use super::machine::{MachineAdapter, SnapshotHandle, to_raft_snapshot};
@@ -42,11 +40,10 @@ use crate::peers::Peers;
 use crate::planted::{self, Bug};
 use crate::ports::log_store::{LogStore, Vote};
 use crate::ports::runtime::trace::{self, Point};
-use crate::ports::runtime::{self, Instant, Patience, Signal};
+use crate::ports::runtime::{Patience, Signal};
 use crate::ports::snapshot_store::SnapshotStore;
 use crate::ports::transport::{
-    AppendReply, AppendRequest, Replies, TransferRequest, TransportError, TransportResult, VoteReply,
-    VoteRequest,
+    AppendReply, AppendRequest, Replies, TransferRequest, TransportError, TransportResult,
 };
 use crate::raft::log_time::LogClock;
 use crate::replica::{AppliedEntry, Replica};
@@ -64,7 +61,7 @@ pub(crate) struct ConsensusConfig {
     pub(crate) election: Duration,
     /// The wall clock, as [`crate::node::Options::wall_clock`] describes it.
     pub(crate) wall_clock: fn() -> u64,
-    /// Whether the group runs without a regular tick ([`super::on_demand`]).
+    /// Whether the group runs without regular heartbeats ([`super::on_demand`]).
     pub(crate) may_sleep: bool,
 }
 
@@ -90,19 +87,17 @@ impl ConsensusConfig {
             election_timeout_min: (election / 2).max(heartbeat + 1),
             election_timeout_max: election,
             enable_pre_vote: Some(true),
-            enable_leader_restore: Some(planted::is(Bug::RestoreLeader)),
+            enable_leader_restore: Some(false),
             enable_tick: !self.may_sleep,
-            // Lovebird does not read these statistics. They would take 144 KiB in each group.
+            enable_elect: false,
+            // Lovebird does not read these statistics.
             log_stage_capacity: Some(1),
             install_snapshot_timeout: millis(self.stall()),
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            // The leader sends log entries even to a follower that lags far behind. The leader sends a snapshot only if its log no longer
-            // has the entries that the follower needs.
-            replication_lag_threshold: u64::MAX,
             // This maximum number of entries matters little, because the log adapter already limits the size of a message in bytes.
             max_payload_entries: 1024,
-            backoff: "20ms 50ms 100ms 200ms ...500ms".to_owned(),
+            backoff: Some("20ms 40ms 80ms ...320ms".to_owned()),
             ..Config::default()
         };
         config.validate().map_err(|e| {
@@ -150,7 +145,8 @@ impl ProposalHandle {
 pub(crate) struct Consensus {
     raft: Raft<Types, MachineAdapter>,
     machine: MachineAdapter,
-    former_lease: Option<FormerLease>,
+    watch: LeadershipWatch,
+    pub(super) election_timer: Arc<Mutex<Timer>>,
     clock: Arc<LogClock>,
     pub(super) followers: Followers,
     /// Duration of a leader's lease. It never grows: the leader cannot know how patient its followers are.
@@ -173,18 +169,17 @@ impl Consensus {
     ) -> Result<Self, StartError> {
         reconcile(&log, &snapshots).await.map_err(StartError::Storage)?;
         let id = peers.local();
-        let former_lease = FormerLease::new(log.state().vote, id, Instant::now(), config.election);
+        let stored = log.state();
         let clock = LogClock::new(config.wall_clock, config.heartbeat, &peers);
-        let mut machine = MachineAdapter::new(replica.clone(), snapshots, log.clone());
         let mut log = LogAdapter::new(log, group, replica.telemetry().clone());
         log.failed_reads = Arc::new(FailedReads::new(scrub));
-        log.unsynced = machine.unsynced.clone();
-        machine.failed_reads = log.failed_reads.clone();
+        log.unsynced = replica.store().map(|_| Arc::default());
+        let machine = MachineAdapter::new(replica, snapshots, log.clone());
         let (followers, lease, patience) = (Followers::default(), config.election, peers.patience().clone());
         let network =
             Network::new(peers, machine.clone(), clock.clone(), log.durable(), config, followers.clone());
         let on_demand = config.may_sleep.then(Arc::default);
-        let config = Config { enable_elect: false, ..config.to_raft(cluster_name)? };
+        let config = config.to_raft(cluster_name)?;
         let starting = Raft::new(id, Arc::new(config), network, log, machine.clone());
         let raft = on_clock(patience.clone(), Box::pin(starting)).await.map_err(|error| {
             tracing::debug!(%error, "consensus cannot start");
@@ -193,12 +188,18 @@ impl Consensus {
                     "the log cannot be written, or contradicts the snapshots: see `lovebird-log verify`",
                 )
             };
-            StartError::Storage(machine.failed_reads.first().unwrap_or_else(unknown))
+            StartError::Storage(machine.reader.failed_reads.first().unwrap_or_else(unknown))
         })?;
+        if planted::is(Bug::RestoreLeader)
+            && let Some(vote) = stored.vote.filter(|vote| vote.committed && vote.node == id)
+        {
+            let _ = raft.vote(VoteRequest::new(to_raft_vote(vote), stored.last.map(to_log_id))).await;
+        }
         Ok(Consensus {
+            watch: LeadershipWatch::start(raft.server_metrics()),
+            election_timer: Arc::default(),
             raft,
             machine,
-            former_lease,
             clock,
             followers,
             lease,
@@ -218,32 +219,15 @@ impl Consensus {
         &self.clock
     }
 
-    /// Waits for the future `takes_part`, and then allows this node to stand for election. Before this node restarted, it may have given a
-    /// lease to a leader. In this case, the node also waits until that lease has ended, and then for a random time of at most `spread`.
-    pub(crate) async fn enable_elections(self, takes_part: impl Future<Output = ()>, spread: Duration) {
-        takes_part.await;
-        if let Some(lease) = self.former_lease {
-            // Nodes that started together should not all stand for election at the same moment.
-            let later = spread.mul_f64(runtime::random_u64() as f64 / u64::MAX as f64);
-            runtime::sleep(lease.remaining(Instant::now()) + later).await;
-        }
-        self.raft.runtime_config().elect(true);
-    }
-
     pub(super) fn raft(&self) -> &Raft<Types, MachineAdapter> {
         &self.raft
     }
 
-    /// Stops consensus, and waits until it has stopped. The shutdown runs in a separate task, so it continues even if the caller drops this
-    /// future. If the shutdown were interrupted, openraft would panic at the next call.
+    /// Stops consensus, and waits until it has stopped.
     pub(crate) async fn shutdown(&self) {
-        let raft = self.raft.clone();
-        let shutdown = runtime::spawn(async move {
-            if let Err(error) = raft.shutdown().await {
-                tracing::warn!(%error, "consensus ended with a panic");
-            }
-        });
-        shutdown.ended().await;
+        if let Err(error) = self.raft.try_shutdown().await {
+            tracing::debug!(%error, "consensus has ended with a failure");
+        }
     }
 
     /// The reason why consensus has stopped. `None` if consensus still runs.
@@ -253,7 +237,7 @@ impl Consensus {
 
     /// The failed read that has stopped consensus.
     pub(crate) fn failed_read(&self) -> Option<String> {
-        self.machine.failed_reads.first().map(|error| error.to_string())
+        self.machine.reader.failed_reads.first().map(|error| error.to_string())
     }
 
     /// Waits until consensus has stopped, and returns the reason.
@@ -292,7 +276,7 @@ impl Consensus {
 
     /// Returns a watch that reports changes of the leadership.
     pub(crate) fn watch(&self) -> LeadershipWatch {
-        LeadershipWatch::new(self.raft.server_metrics())
+        self.watch.clone()
     }
 
     /// The last entry that this node knows to be committed.
@@ -391,46 +375,20 @@ impl Consensus {
                     trace::mark(Point::AcknowledgementSent, accepted.map_or(0, |last| last.index));
                     Ok(AppendReply::Accepted(accepted.map(from_log_id)))
                 }
-                Ok(Err(StreamAppendError::Conflict(id))) if planted::is(Bug::AcceptConflict) => {
+                Ok(Err(AppendError::Conflict { log_id: id, .. })) if planted::is(Bug::AcceptConflict) => {
                     Ok(AppendReply::Accepted(Some(from_log_id(id))))
                 }
-                Ok(Err(StreamAppendError::Conflict(id))) => {
+                Ok(Err(AppendError::Conflict { log_id: id, .. })) => {
                     crate::sometimes!("a follower lacks the previous entry of an append");
                     Ok(AppendReply::Conflict(from_log_id(id)))
                 }
-                Ok(Err(StreamAppendError::HigherVote(vote))) => {
+                Ok(Err(AppendError::HigherVote(vote))) => {
                     crate::sometimes!("a leader that was deposed is told of a higher vote");
                     Ok(AppendReply::HigherVote(from_raft_vote(&vote)))
                 }
                 Err(fatal) => Err(stopped(fatal)),
             })
             .boxed()
-    }
-
-    /// Before this node restarted, it may have given a lease to a leader. Returns a refusal if that lease still forbids the requested vote.
-    fn refusal(&self, request: &VoteRequest) -> Option<VoteReply> {
-        self.former_lease.filter(|lease| lease.forbids(request, Instant::now()))?;
-        crate::sometimes!("a restarted voter keeps to the lease that it gave before");
-        let vote = from_raft_vote(&self.raft.server_metrics().borrow_watched().vote);
-        Some(VoteReply { vote, granted: false, last: None, runs: Vec::new() })
-    }
-
-    pub(crate) async fn vote(&self, request: VoteRequest) -> TransportResult<VoteReply> {
-        if let Some(refusal) = self.refusal(&request) {
-            return Ok(refusal);
-        }
-        let reply = self.raft.vote(to_raft_vote_request(request)).await.map(from_vote_response);
-        crate::sometimes!(reply.as_ref().is_ok_and(|reply| !reply.granted), "a vote is refused");
-        reply.map_err(stopped)
-    }
-
-    pub(crate) async fn pre_vote(&self, request: VoteRequest) -> TransportResult<VoteReply> {
-        if let Some(refusal) = self.refusal(&request) {
-            return Ok(refusal);
-        }
-        let reply = self.raft.pre_vote(to_raft_vote_request(request)).await.map(from_vote_response);
-        crate::sometimes!(reply.as_ref().is_ok_and(|reply| !reply.granted), "a pre-vote is refused");
-        reply.map_err(stopped)
     }
 
     pub(crate) async fn transfer(&self, request: TransferRequest) -> TransportResult<()> {
@@ -447,7 +405,7 @@ impl Consensus {
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> TransportError {
+pub(super) fn stopped(error: impl std::fmt::Display) -> TransportError {
     // The node itself logs the reason when it stops.
     tracing::debug!(%error, "refuses a call");
     TransportError::Refused(STOPPED.to_owned())
@@ -465,20 +423,5 @@ fn to_raft_append(mut request: AppendRequest) -> AppendEntriesRequest<Types> {
         prev_log_id: request.previous.map(to_log_id),
         entries: request.entries.into_iter().map(LogEntry::new).collect(),
         leader_commit: request.committed.map(to_log_id),
-    }
-}
-
-fn to_raft_vote_request(request: VoteRequest) -> RaftVoteRequest<Types> {
-    let mut raft = RaftVoteRequest::<Types>::new(to_raft_vote(request.vote), request.last.map(to_log_id));
-    raft.leadership_transfer = request.leadership_transfer;
-    raft
-}
-
-fn from_vote_response(response: VoteResponse<Types>) -> VoteReply {
-    VoteReply {
-        vote: from_raft_vote(&response.vote),
-        granted: response.vote_granted,
-        last: response.last_log_id.map(from_log_id),
-        runs: Vec::new(),
     }
 }

@@ -60,7 +60,7 @@ impl Consensus {
                 entries,
                 leader_commit: None,
             };
-            match self.raft().append_entries(request).await.map_err(|_| super::STOPPED)?.is_success() {
+            match self.raft().append_entries(request).await.map_err(|_| super::STOPPED)?.is_ok() {
                 true => Ok(()),
                 false => Err("the replica has voted in a later term".to_owned()),
             }
@@ -86,7 +86,7 @@ impl Consensus {
             entries: vec![LogEntry::new(first_entry(voters))],
             leader_commit: None,
         };
-        match self.raft().append_entries(request).await.map_err(|error| error.to_string())?.is_success() {
+        match self.raft().append_entries(request).await.map_err(|error| error.to_string())?.is_ok() {
             true => Ok(()),
             false => Err("the replica has voted in a later term".to_owned()),
         }

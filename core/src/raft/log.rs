@@ -13,7 +13,7 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex};
 
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt};
 use openraft::alias::{LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -27,7 +27,7 @@ use crate::format::entry::{Entry, EntryId};
 use crate::format::identity::GroupId;
 use crate::monitoring::Telemetry;
 use crate::planted::{self, Bug};
-use crate::ports::log_store::LogStore;
+use crate::ports::log_store::{LogStore, Vote};
 use crate::ports::runtime;
 use crate::ports::runtime::lock;
 use crate::ports::runtime::trace::{self, Point};
@@ -58,7 +58,7 @@ impl LastDurable {
 /// Gives the log of one group the interface that openraft expects. Clones share the log.
 #[derive(Clone)]
 pub(crate) struct LogAdapter {
-    log: Arc<dyn LogStore>,
+    pub(super) log: Arc<dyn LogStore>,
     group: GroupId,
     durable: LastDurable,
     telemetry: Arc<Telemetry>,
@@ -98,8 +98,24 @@ impl LogAdapter {
         Ok(entries.into_iter().map(LogEntry::new).collect())
     }
 
-    /// Streams the entries of `raft_indexes`, a few megabytes at a time. So a replica that applies a long log does not load the whole log
-    /// into memory.
+    /// Removes the first of these consecutive entries, and returns them with their bodies. Reads a few megabytes at most.
+    pub(super) async fn take_whole(&self, entries: &mut Vec<LogEntry>) -> io::Result<Vec<LogEntry>> {
+        if entries.iter().all(LogEntry::is_whole) {
+            return Ok(std::mem::take(entries));
+        }
+        let first = entries[0].log_id();
+        let whole = self.read(first.index..first.index + entries.len() as u64, APPLY_BYTES).await?;
+        if whole.first().map(LogEntry::log_id) != Some(first) {
+            return Err(io::Error::other(format!(
+                "the log lacks the committed entry {}",
+                from_log_id(first)
+            )));
+        }
+        entries.drain(..whole.len());
+        Ok(whole)
+    }
+
+    /// Streams the entries of `raft_indexes`, a few megabytes at a time.
     fn stream(self, raft_indexes: Range<u64>) -> impl Stream<Item = Result<LogEntry, io::Error>> + Send {
         struct State {
             log: LogAdapter,
@@ -165,12 +181,12 @@ impl RaftLogReader<Types> for LogAdapter {
         if planted::is(Bug::ForgetVote) {
             return Ok(None);
         }
-        Ok(self.log.state().vote.map(to_raft_vote))
+        let remembered =
+            |vote: Vote| Vote { committed: vote.committed && !planted::is(Bug::ForgetLease), ..vote };
+        Ok(self.log.state().vote.map(remembered).map(to_raft_vote))
     }
 
-    /// Reads entries to send to a peer. A replication task that openraft has cancelled may still ask for entries that the log has purged.
-    /// In this case, this function returns no entries, and openraft sends a heartbeat. If this function returned only the entries after the
-    /// purged ones, openraft would send these entries, and the follower's log would get a gap.
+    /// Reads entries to send to a peer, but none from behind a gap. If there are none, openraft sends a heartbeat.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
         let entries = match (self.try_to_read(start..end, MESSAGE_BYTES).await, &self.failed_reads.scrub) {
             // The follower can wait for the repair.
@@ -181,14 +197,10 @@ impl RaftLogReader<Types> for LogAdapter {
             }
             (entries, _) => entries.inspect_err(|error| self.failed_reads.note(error))?,
         };
-        let follows =
-            planted::is(Bug::SendBehindGap) || entries.first().is_none_or(|first| first.index() == start);
-        if !follows {
-            crate::sometimes!("a follower needs entries that were just purged");
-        }
-        Ok(if follows { entries } else { Vec::new() })
+        Ok(if entries.first().is_some_and(|first| first.index() == start) { entries } else { Vec::new() })
     }
 
+    /// Reads entries to apply. openraft collects thousands of them, whatever their size. So they wait without their bodies.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -196,7 +208,7 @@ impl RaftLogReader<Types> for LogAdapter {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.clone().stream(to_range(&range))
+        self.clone().stream(to_range(&range)).map_ok(LogEntry::without_body)
     }
 }
 

@@ -1,18 +1,19 @@
 //! Implements openraft's state machine with a [`Replica`] and a [`SnapshotStore`].
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use futures_util::{Stream, StreamExt};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 
-use super::failed_reads::FailedReads;
+use super::log::LogAdapter;
 use super::snapshots::closed;
 use super::snapshots::images::Images;
 use super::types::{Types, to_log_id, to_raft_meta, to_stored_membership};
-use super::unsynced::Unsynced;
 use crate::format::entry::EntryId;
 use crate::history::History;
 use crate::planted::{self, Bug};
@@ -36,6 +37,7 @@ pub(crate) struct MachineAdapter {
     pub(super) replica: Arc<Replica>,
     snapshots: Arc<dyn SnapshotStore>,
     log: Arc<dyn LogStore>,
+    pub(super) reader: LogAdapter,
     /// Locked while a snapshot is checked. So if several callers report the same damaged snapshot, the node replaces this snapshot only
     /// once.
     checking: Arc<tokio::sync::Mutex<()>>,
@@ -45,32 +47,14 @@ pub(crate) struct MachineAdapter {
     pub(super) history: Arc<OnceLock<Arc<History>>>,
     /// A held snapshot that has turned out to be damaged.
     damaged: Arc<Mutex<Option<EntryId>>>,
-    pub(super) failed_reads: Arc<FailedReads>,
-    /// `None` if the state is in memory.
-    pub(super) unsynced: Option<Arc<Unsynced>>,
     pub(super) images: Arc<Images>,
 }
 
 impl MachineAdapter {
-    pub(crate) fn new(
-        replica: Arc<Replica>,
-        snapshots: Arc<dyn SnapshotStore>,
-        log: Arc<dyn LogStore>,
-    ) -> Self {
-        let (checking, written, history, damaged, failed_reads, images) = Default::default();
-        let unsynced = replica.store().map(|_| Arc::default());
-        MachineAdapter {
-            replica,
-            snapshots,
-            log,
-            checking,
-            written,
-            history,
-            damaged,
-            failed_reads,
-            unsynced,
-            images,
-        }
+    pub(crate) fn new(replica: Arc<Replica>, snapshots: Arc<dyn SnapshotStore>, reader: LogAdapter) -> Self {
+        let (checking, written, history, damaged, images) = Default::default();
+        let log = reader.log.clone();
+        MachineAdapter { replica, snapshots, log, reader, checking, written, history, damaged, images }
     }
 
     /// The snapshots that feeds or a retention need, oldest first. A follower gets the first one that opens, and the log after it.
@@ -186,24 +170,28 @@ impl RaftStateMachine<Types> for MachineAdapter {
     {
         let mut chunks = entries.ready_chunks(ENTRIES_AT_A_TIME);
         while let Some(chunk) = chunks.next().await {
-            let mut entries = Vec::with_capacity(chunk.len());
-            let mut responders = Vec::with_capacity(chunk.len());
-            for item in chunk {
-                let (entry, responder) = item?;
-                entries.push(CommittedEntry { entry: entry.into_entry(), is_awaited: responder.is_some() });
-                responders.push(responder);
-            }
-            if let Some((unsynced, last)) = self.unsynced.as_ref().zip(entries.last()) {
-                unsynced.wait_for(last.entry.header.raft_index).await;
+            let (mut waiting, responders): (Vec<_>, Vec<_>) = chunk.into_iter().collect::<io::Result<_>>()?;
+            if let Some((unsynced, last)) = self.reader.unsynced.as_ref().zip(waiting.last()) {
+                unsynced.wait_for(last.index()).await;
                 self.log.failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))?;
             }
-            let mut responders = responders.into_iter();
-            let tell = |applied| {
-                if let Some(Some(responder)) = responders.next() {
-                    responder.send(applied);
-                }
-            };
-            self.replica.apply(entries, tell).await.map_err(io::Error::other)?;
+            let mut responders = VecDeque::from(responders);
+            while !waiting.is_empty() {
+                let whole = self.reader.take_whole(&mut waiting).await?.into_iter().zip(&responders);
+                let entries: Vec<_> = whole
+                    .map(|(entry, responder)| CommittedEntry {
+                        entry: entry.into_entry(),
+                        is_awaited: responder.is_some(),
+                    })
+                    .collect();
+                let mut responders = responders.drain(..entries.len());
+                let tell = |applied| {
+                    if let Some(Some(responder)) = responders.next() {
+                        responder.send(applied);
+                    }
+                };
+                self.replica.apply(entries, tell).await.map_err(io::Error::other)?;
+            }
         }
         Ok(())
     }
@@ -236,7 +224,7 @@ impl RaftStateMachine<Types> for MachineAdapter {
             Ok(_) => io::Error::other(format!("the state machine cannot read its snapshot: {error}")),
             Err(damage) => io::Error::new(io::ErrorKind::InvalidData, format!("{damage}. {ADVICE}")),
         };
-        self.failed_reads.note(&error);
+        self.reader.failed_reads.note(&error);
         Err(error)
     }
 
@@ -261,7 +249,7 @@ impl RaftStateMachine<Types> for MachineAdapter {
         if file.is_err() && is_for_sending {
             file = self.write_snapshot().await.map(Some);
         }
-        Ok(file.inspect_err(|error| self.failed_reads.note(error))?.map(to_raft_snapshot))
+        Ok(file.inspect_err(|error| self.reader.failed_reads.note(error))?.map(to_raft_snapshot))
     }
 }
 

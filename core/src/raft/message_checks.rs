@@ -1,6 +1,5 @@
 //! Refuses messages that would make openraft panic. The terms in messages are checked in [`super::terms`].
 
-use crate::planted::{self, Bug};
 use crate::ports::log_store::Vote;
 use crate::ports::transport::{AppendRequest, Route, TransportError, TransportResult};
 
@@ -26,7 +25,7 @@ pub(crate) fn check_entries(request: &AppendRequest) -> TransportResult<()> {
     for entry in request.entries.iter().map(|entry| entry.id()) {
         let next = before.map_or(Some(0), |before| before.raft_index.checked_add(1));
         let follows = next == Some(entry.raft_index) && before.is_none_or(|before| before.term <= entry.term);
-        if !follows && !planted::is(Bug::SendBehindGap) {
+        if !follows {
             return Err(malformed("there is a gap between its entries"));
         }
         before = Some(entry);

@@ -1,24 +1,20 @@
 //! Connects openraft with the rest of the crate. Nothing here is public.
 //!
-//! openraft 0.10.0-alpha.37 elects leaders and decides the order of entries. Everything else is our code and uses our own types
+//! openraft 0.10.2 elects leaders and decides the order of entries. Everything else is our code and uses our own types
 //! ([`crate::format::entry`], [`crate::ports::log_store`], [`crate::ports::transport`]). The adapters in this module are thin on purpose.
 //! An entry keeps the same bytes everywhere: in the proposal, in openraft, in the log and on the network.
 //!
 //! # Gaps in openraft that we close
 //!
-//! - We use the leader id from openraft's module `leader_id_std`. The default leader id allows two leaders in one term. With it, a
-//!   delayed hand-over could also elect its successor during the lease of a newer leader, whose lease reads would then miss writes.
+//! - We use the leader id from openraft's module `leader_id_std`. The default leader id allows two leaders in one term.
 //! - Pre-vote is on, and [`network`] implements it. Without our implementation, openraft would grant every pre-vote.
-//! - `enable_leader_restore` is off. A leader sends entries before it has synced them. Suppose that such a leader is killed, restarts, and
-//!   leads again in the *same* term. Then it could write two different entries with the same raft index.
-//! - A restarted voter respects the lease that it gave to its leader ([`leadership::former_lease`]). Otherwise a lease read could miss a
-//!   write that another leader had acknowledged.
+//! - `enable_leader_restore` is off. A restarted leader must first learn whether it runs on an older copy ([`crate::formation`]).
 //! - `quorum_loss_probe_interval` is off, because it would keep a leader mute whose answers are only late. `on_demand::Probes` replaces it.
-//! - openraft's tick costs CPU even in an idle group. So the further groups of a node run without it ([`on_demand`]).
+//! - Heartbeats cost CPU even in an idle group. So the further groups of a node run without them ([`on_demand`]).
 //! - Every call and stream has its own timeout ([`network`]).
 //! - openraft's timeouts cannot change while it runs. In a slow world, we slow its clock down instead ([`patient_runtime`]).
 //! - openraft accepts every term. [`terms`] refuses impossible terms, both in messages and in replies.
-//! - A stream of appends may send the commit index of a later term with its own, earlier vote (openraft's issue 2245). The receiver could
+//! - A node of release 0.2.0 may send the commit index of a later term with its own, earlier vote (openraft's issue 2245). The receiver could
 //!   then apply entries that the later leader has dropped. [`terms`] refuses each message that names an entry of a later term than its vote.
 //! - openraft panics on messages that contradict themselves. [`message_checks`] refuses such messages.
 //! - `save_committed` is implemented, and [`log`] ignores a saved commit index if the log lacks the entry at this index. Without
@@ -29,12 +25,8 @@
 //! - openraft purges nothing while a slow follower still receives older entries. [`snapshots`] limits the growth of the log in this case.
 //! - When a node installs a snapshot, openraft purges the log up to the end of the snapshot. Before this purge, `install_snapshot` tells
 //!   the log which log index, log time and fence are at the end of the snapshot.
-//! - A replication task that openraft has cancelled may still ask for entries that the log has purged. The task would then skip the purged
-//!   entries and send the entries after them. openraft checks for such gaps only in debug builds. So [`log`] returns no entries in this
-//!   case. Otherwise a follower's log engine would refuse the entries after the gap, and the follower would stop.
-//! - Several appends in a row may have the same last entry. When a follower replies to the first of these appends, openraft treats all of
-//!   them as answered. So openraft may trust an expired lease, or confirm a read too early. We match each reply to its own request, and
-//!   check the replies ourselves before a read is answered ([`leadership::followers`], [`leadership::confirm`]).
+//! - openraft reads committed entries ahead without a limit in bytes. So [`log`] leaves their bodies out, and [`machine`] loads them.
+//! - A lease must hold by the node's own clock. So we check the replies ourselves before a read is answered ([`leadership::confirm`]).
 //! - openraft's `change_membership` makes two changes in one call. If the caller crashes between the two changes, the group keeps the
 //!   intermediate membership. So we write each membership with a separate call to `append_membership`. [`crate::members::goal`] decides on
 //!   the order of the memberships, and [`members`] writes them.
@@ -48,15 +40,6 @@
 //!   entry was never appended.
 //! - If the storage fails, openraft reports only a fatal error, or its task panics. So when consensus fails, [`crate::node`] first asks the
 //!   log and the replica for the real cause.
-//!
-//! # Before moving to openraft 0.10.2
-//!
-//! - There, `tick(false)` no longer stops elections, and the code still compiles. `Consensus::set_ticks` must switch `elect` instead, but
-//!   only after `Consensus::enable_elections`.
-//! - A vote request names the vote of the leader that hands over, in place of a flag. Our messages need no new field for that: a term has
-//!   one leader, and its successor stands in the next term. So the receiver passes its own vote if the request is for the term after it.
-//! - A restarted voter keeps its lease by itself, which replaces [`leadership::former_lease`]. A leader without a quorum also holds its
-//!   entries back, which replaces the `Hello` in [`network`] for groups that do not sleep.
 
 mod types;
 mod patient_runtime;

@@ -1,4 +1,4 @@
-//! Consensus without a regular tick, for the further groups of a node. [`crate::node`] decides when such a group sleeps.
+//! Consensus without regular heartbeats, for the further groups of a node. [`crate::node`] decides when such a group sleeps.
 //!
 //! The leader sends no regular heartbeats, so its lease ends when the group is quiet. openraft refuses proposals without a lease. So the
 //! leader renews the lease before the first proposal after a pause. This costs one round trip.
@@ -186,12 +186,11 @@ impl Consensus {
 
     /// Stops or resumes the regular heartbeats of the first group, as [`Probes`] says. Call this once in each heartbeat interval.
     pub(crate) fn mute_if_unanswered(&self) {
-        self.raft().runtime_config().heartbeat(self.may_probe());
-    }
-
-    /// Starts or stops the election timer.
-    pub(crate) fn set_ticks(&self, is_on: bool) {
-        self.raft().runtime_config().tick(is_on);
+        let (config, may_probe) = (self.raft().runtime_config(), self.may_probe());
+        // Each call of the switch wakes openraft.
+        if config.is_heartbeat_enabled() != may_probe {
+            config.heartbeat(may_probe);
+        }
     }
 
     /// Whether a member has answered a message that this leader sent since `since`, and then knew that `committed` is committed.

@@ -141,6 +141,14 @@ impl Instant for Moment {
     fn now() -> Self {
         Moment(PATIENCE.try_with(|patience| patience.now()).unwrap_or_else(|_| Reading::now()))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        Instant::checked_add(&self.0, duration).map(Moment)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Instant::checked_sub(&self.0, duration).map(Moment)
+    }
 }
 
 impl Add<Duration> for Moment {

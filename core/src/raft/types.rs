@@ -73,8 +73,7 @@ impl fmt::Display for Draft {
 
 impl RaftPayload for Draft {
     type D = Draft;
-    type NodeId = RaftId;
-    type Node = MemberNode;
+    type Membership = RaftMembership;
 
     fn blank() -> Self {
         Draft(Entry::new(EntryKind::Blank, Bytes::new()))
@@ -102,11 +101,24 @@ impl RaftPayload for Draft {
 pub(crate) struct LogEntry {
     leader: CommittedLeaderId<u64>,
     entry: Entry,
+    is_whole: bool,
 }
 
 impl LogEntry {
     pub(crate) fn new(entry: Entry) -> Self {
-        LogEntry { leader: CommittedLeaderId::new(entry.header.term), entry }
+        LogEntry { leader: CommittedLeaderId::new(entry.header.term), entry, is_whole: true }
+    }
+
+    /// Keeps only what openraft reads.
+    pub(super) fn without_body(mut self) -> Self {
+        if self.entry.header.kind != EntryKind::Membership {
+            self.is_whole = std::mem::take(&mut self.entry.body).is_empty();
+        }
+        self
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_whole
     }
 
     pub(crate) fn encoded_bytes(&self) -> usize {
@@ -114,6 +126,7 @@ impl LogEntry {
     }
 
     pub(crate) fn into_entry(self) -> Entry {
+        assert!(self.is_whole, "{self} has lost its body");
         self.entry
     }
 }
@@ -135,19 +148,13 @@ impl RaftEntry for LogEntry {
     type Payload = Draft;
 
     fn new(log_id: LogId<CommittedLeaderId<u64>>, payload: Draft) -> Self {
-        let mut entry = LogEntry::new(payload.0);
-        entry.set_log_id(log_id);
-        entry
+        let Draft(mut entry) = payload;
+        (entry.header.term, entry.header.raft_index) = (log_id.leader_id.term, log_id.index);
+        LogEntry::new(entry)
     }
 
     fn log_id_parts(&self) -> (&CommittedLeaderId<u64>, u64) {
         (&self.leader, self.entry.header.raft_index)
-    }
-
-    fn set_log_id(&mut self, log_id: LogId<CommittedLeaderId<u64>>) {
-        self.leader = log_id.leader_id;
-        self.entry.header.term = log_id.leader_id.term;
-        self.entry.header.raft_index = log_id.index;
     }
 
     fn get_membership(&self) -> Option<RaftMembership> {

@@ -113,12 +113,9 @@ impl<F: Fn() -> Storage + Send + Sync>
             Arc::default(),
             crate::replica::Surroundings::of_first_group(&identity),
         );
+        let log = LogAdapter::new(log, 0, Arc::new(Telemetry::new(1, Default::default())));
         let adapter = MachineAdapter::new(Arc::new(replica), snapshots.clone(), log.clone());
-        Ok((
-            guard,
-            LogAdapter::new(log, 0, Arc::new(Telemetry::new(1, Default::default()))),
-            SuiteMachine { adapter, snapshots },
-        ))
+        Ok((guard, log, SuiteMachine { adapter, snapshots }))
     }
 }
 

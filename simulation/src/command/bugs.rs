@@ -50,9 +50,7 @@ const RARE: &[Bug] = &[
     Bug::AcceptBeforeDurable,
     Bug::WaitForever,
     Bug::ForgetLostEnd,
-    Bug::SendBehindGap,
     Bug::ForgetHalfWay,
-    Bug::CountEarlyAnswers,
 ];
 
 /// Bugs that show only in a cluster with many groups.

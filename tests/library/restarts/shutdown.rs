@@ -139,11 +139,11 @@ async fn a_state_machine_that_has_panicked_is_dropped_with_its_node() {
     assert_eq!(setup.open_files(), [""; 0]);
 }
 
-/// openraft passes committed entries to the state machine through a queue of about a thousand entries. While this queue is full, openraft
+/// openraft passes committed entries to the state machine through a queue of about two thousand entries. While this queue is full, openraft
 /// waits.
 #[tokio::test(start_paused = true)]
 async fn a_follower_shuts_down_while_openraft_waits_for_its_busy_state_machine() {
-    const REQUESTS: u64 = 2000;
+    const REQUESTS: u64 = 3000;
     let (follower, leader) = (RaftId::new(1, 1), RaftId::new(2, 2));
     let members = (1..=3).map(|id| (id, format!("node-{id}"))).collect();
     let disk = Arc::new(MemoryDisk::new());

@@ -27,7 +27,7 @@ impl Consensus {
     /// Returns this leader's term, and an unconfirmed read index. The caller must check that no later leader exists. `None` if this
     /// node does not lead, or has not heard from a majority lately.
     pub(crate) async fn unconfirmed_read_index(&self) -> Option<(u64, u64)> {
-        if planted::is(Bug::UnconfirmedRead) || planted::is(Bug::CountEarlyAnswers) {
+        if planted::is(Bug::UnconfirmedRead) {
             return None;
         }
         let (read, _) = self.raft().get_read_log_id(ReadPolicy::LeaseRead).await.ok()?;
@@ -78,20 +78,16 @@ impl Consensus {
 
     fn has_lease(&self, term: u64) -> bool {
         let counts = self.followers.within_lease(self.lease, runtime::time_suspended());
-        planted::is(Bug::CountEarlyAnswers)
-            || self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
+        self.followers.confirm(&self.membership(), *self.raft().node_id(), term, counts)
     }
 
-    /// Whether a majority has confirmed that this node leads in `term`. openraft itself may confirm a read too early
+    /// Whether a majority has confirmed that this node leads in `term`. This check uses the node's own clock
     /// ([`Followers`](super::followers::Followers)).
     ///
     /// - For a quorum read, this function waits until a majority has answered messages that this node sent after `begun`.
     /// - For a lease read, this function does not wait. A majority must already have answered messages that this node sent at most one
     ///   lease length ago.
     async fn is_confirmed_by_quorum(&self, confirm: Confirm, begun: Instant, term: u64) -> bool {
-        if planted::is(Bug::CountEarlyAnswers) {
-            return true;
-        }
         if confirm == Confirm::Lease {
             return self.has_lease(term);
         }
@@ -105,7 +101,6 @@ impl Consensus {
                 if self.followers.confirm(&membership, own, term, |sent| sent >= begun) {
                     return true;
                 }
-                crate::sometimes!("a read waits for an answer that openraft has counted too early");
                 answered.await;
             }
         };

@@ -16,10 +16,7 @@ use crate::ports::transport::Acknowledged;
 
 /// All followers that this node has sent a message to. Clones share the same data.
 ///
-/// This type works around a bug in openraft. Several requests in a row may have the same last entry. When a follower replies to the first
-/// of these requests, openraft treats all of them as answered. So if the leader's process was paused for a long time, the leader could
-/// trust a lease that had already expired. The leader could also answer a new read too early, because the reply to an older request seemed
-/// to confirm the read.
+/// openraft's clock runs slower in a slow world, and knows of no suspend. So its own record of the answers cannot show that a lease still holds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers {
     all: Arc<Mutex<BTreeMap<RaftId, Arc<Follower>>>>,

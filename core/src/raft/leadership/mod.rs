@@ -1,17 +1,19 @@
 //! The current leader, and a watch for changes.
 
 pub(super) mod confirm;
+pub(super) mod elections;
 pub(super) mod followers;
-pub(super) mod former_lease;
 
 use futures_util::FutureExt;
 use openraft::ServerState;
-use openraft::alias::WatchReceiverOf;
-use openraft::async_runtime::WatchReceiver;
+use openraft::alias::{LogIdOf, VoteOf, WatchReceiverOf};
+use openraft::async_runtime::{WatchReceiver, WatchSender};
 use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::TypeConfigExt;
 
 use super::types::{Types, from_raft_vote};
 use crate::format::identity::RaftId;
+use crate::ports::runtime;
 use crate::ports::transport::Role;
 
 /// The current leader and this node's role, as far as this node knows.
@@ -22,30 +24,56 @@ pub(crate) struct Leadership {
     pub(crate) leader: Option<RaftId>,
 }
 
-/// Watches the leadership for changes.
+/// Watches the leadership, the vote and the membership for changes.
+#[derive(Clone)]
 pub(crate) struct LeadershipWatch {
     metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    changes: WatchReceiverOf<Types, ()>,
+    seen: Option<Watched>,
     ended: bool,
 }
 
+/// The ids are those of the last membership, and of the last committed one.
+type Watched = (Leadership, VoteOf<Types>, [Option<LogIdOf<Types>>; 2]);
+
+fn watched(metrics: &RaftServerMetrics<Types>) -> Watched {
+    let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+    (leadership_of(metrics), metrics.vote, memberships.map(|membership| *membership.log_id()))
+}
+
 impl LeadershipWatch {
-    pub(super) fn new(metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>) -> Self {
-        LeadershipWatch { metrics, ended: false }
+    /// A follower's metrics change with each message of its leader. So only one task waits for them, and wakes all clones if needed.
+    pub(super) fn start(mut metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>) -> Self {
+        let (wake, changes) = Types::watch_channel(());
+        let watch = LeadershipWatch { metrics: metrics.clone(), changes, seen: None, ended: false };
+        runtime::spawn(async move {
+            let mut last = None;
+            while metrics.changed().await.is_ok() {
+                let now = watched(&metrics.borrow_and_update());
+                wake.send_if_modified(|()| last.replace(now) != Some(now));
+            }
+        });
+        watch
     }
 
     /// Returns the current leadership. The next call of [`LeadershipWatch::changed`] waits for a change after this moment.
     pub(crate) fn now(&mut self) -> Leadership {
-        // First mark the current value as seen, then read it. In the reverse order, a change between the two steps could be missed.
         if let Some(Err(_)) = self.metrics.changed().now_or_never() {
             self.ended = true;
         }
-        leadership_of(&self.metrics.borrow_watched())
+        self.seen.insert(watched(&self.metrics.borrow_watched())).0
     }
 
     /// Waits for a change. Returns `false` if consensus has stopped.
     pub(crate) async fn changed(&mut self) -> bool {
-        self.ended = self.metrics.changed().await.is_err();
-        !self.ended
+        while self.changes.changed().await.is_ok() {
+            let now = watched(&self.metrics.borrow_watched());
+            if self.seen.replace(now) != Some(now) {
+                return true;
+            }
+        }
+        self.ended = true;
+        false
     }
 
     /// Whether consensus has ended. Also returns `true` after a panic in openraft's core. [`Consensus::fatal`](super::Consensus::fatal)

@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use openraft::RPCTypes;
 use openraft::entry::RaftEntry;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::Notify;
 
 use super::Connection;
@@ -42,11 +42,11 @@ pub(super) fn to_append_request(
     }
 }
 
-fn to_append_result(reply: AppendReply) -> StreamAppendResult<Types> {
+fn to_append_result(reply: AppendReply) -> AppendResult<Types> {
     match reply {
         AppendReply::Accepted(id) => Ok(id.map(to_log_id)),
-        AppendReply::Conflict(id) => Err(StreamAppendError::Conflict(to_log_id(id))),
-        AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(to_raft_vote(vote))),
+        AppendReply::Conflict(id) => Err(AppendError::Conflict { log_id: to_log_id(id), hint: None }),
+        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(to_raft_vote(vote))),
     }
 }
 
@@ -139,7 +139,7 @@ impl AppendStream {
     pub(super) fn into_replies(
         self,
         connection: &Connection,
-    ) -> BoxStream<'_, Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    ) -> BoxStream<'_, Result<AppendResult<Types>, RPCError<Types>>> {
         stream::unfold(self, move |mut stream| async move {
             let reply = match stream.next(connection).await? {
                 Ok(Ok(Some(last))) if connection.follower.is_too_far_behind(last.index) => {
@@ -161,7 +161,7 @@ impl AppendStream {
     pub(super) async fn next(
         &mut self,
         connection: &Connection,
-    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    ) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         let next = self.wait(connection).await;
         if matches!(next, Some(Err(_))) {
             connection.follower.suspect(true);
@@ -172,7 +172,7 @@ impl AppendStream {
     async fn wait(
         &mut self,
         connection: &Connection,
-    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    ) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         let stall = connection.stall;
         let mut is_idle = false;
         while !self.ended {

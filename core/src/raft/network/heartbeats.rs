@@ -2,8 +2,11 @@
 //!
 //! Heartbeats do not share the stream of the entries, because they would wait there behind a large entry.
 
+use std::time::Duration;
+
+use openraft::RPCTypes;
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::mpsc;
 
 use super::Connection;
@@ -16,11 +19,21 @@ use crate::raft::types::Types;
 pub(super) type IdleStream = (mpsc::UnboundedSender<AppendEntriesRequest<Types>>, AppendStream);
 
 impl Connection {
+    /// Gives up after `ttl`. openraft sends one heartbeat at a time, so a lost one would hold up the next ones until an election.
+    pub(super) async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<Types>,
+        ttl: Duration,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let reply = self.peers.patience().timeout(ttl, self.exchange(request)).await;
+        reply.unwrap_or_else(|_| Err(self.timeout(RPCTypes::AppendEntries, ttl)))
+    }
+
     /// Sends one request, and waits for its reply. A failure closes the stream. So does dropping the future.
     pub(super) async fn exchange(
         &self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let ended = || RPCError::Network(NetworkError::from_string("the append stream ended early"));
         let idle = lock(&self.idle)
             .take()

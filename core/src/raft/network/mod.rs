@@ -8,7 +8,7 @@
 //! # A leader that can send but not receive
 //!
 //! If no quorum answers a leader, the leader stops its heartbeats. Without heartbeats, the followers can elect another leader. But
-//! openraft still sends unacknowledged entries, again and again. These entries reach the followers and prevent an election. So after an
+//! with our settings, openraft still sends unacknowledged entries. These entries reach the followers and prevent an election. So after an
 //! append to a peer has failed, the leader first sends the peer a [`Hello`](crate::ports::transport::Hello). This message does not delay an
 //! election. The leader sends no more entries to this peer until the peer has answered the `Hello`. The test
 //! `a_leader_that_can_send_but_not_receive_steps_down` in `tests/processes/one_way_links.rs` covers this case.
@@ -23,6 +23,7 @@
 mod appends;
 mod commits;
 mod heartbeats;
+mod loan;
 mod snapshots;
 
 use std::future::Future;
@@ -40,13 +41,14 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::RPCOption;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest as RaftVoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest as RaftVoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 
 use appends::{AppendStream, SentAppends, to_append_request};
 use commits::{Requests, hold_back};
+use loan::lend;
 
 use super::consensus::ConsensusConfig;
 use super::leadership::followers::{Follower, Followers};
@@ -65,15 +67,6 @@ use crate::ports::transport::{
     AppendReply, AppendRequest, Endpoint, Replies, TransferRequest, TransportError, VoteReply, VoteRequest,
 };
 use crate::raft::log_time::LogClock;
-
-/// Pause before the first retry to open a stream. The pause doubles with each failure, up to [`BACKOFF_MAX`].
-///
-/// openraft itself pauses only after an open stream has failed. If a peer is down, no stream can be opened, and openraft would retry
-/// without any pause.
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-
-/// Longest pause before a retry. When a peer has come back, the leader sends entries to it again within this time.
-const BACKOFF_MAX: Duration = Duration::from_millis(320);
 
 /// In a node's further groups, the leader pauses this long while the pulses say that the peer is down.
 const DOWN_PAUSE: Duration = Duration::from_secs(5);
@@ -117,10 +110,9 @@ pub(crate) struct Connection {
     heartbeat: Duration,
     follower: Arc<Follower>,
     link: Arc<LinkPace>,
-    /// How many times in a row this connection could not open a stream. `None` for a connection that only sends heartbeats. Such a
-    /// connection never pauses before a retry. openraft already waits between heartbeats, and a pause could be longer than the timeout of a
-    /// heartbeat.
-    unopened: Option<u32>,
+    is_for_heartbeats: bool,
+    /// Whether the last stream could not be opened.
+    is_unopened: bool,
     idle: Mutex<Option<heartbeats::IdleStream>>,
 }
 
@@ -128,7 +120,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_heartbeat_client(&mut self, target: RaftId, recorded: &MemberNode) -> Connection {
-        Connection { unopened: None, ..self.new_client(target, recorded).await }
+        Connection { is_for_heartbeats: true, ..self.new_client(target, recorded).await }
     }
 
     async fn new_client(&mut self, target: RaftId, recorded: &MemberNode) -> Connection {
@@ -143,7 +135,8 @@ impl RaftNetworkFactory<Types> for Network {
             heartbeat: self.config.heartbeat,
             follower: self.followers.get(target),
             link: self.peers.pace.link(target.node),
-            unopened: Some(0),
+            is_for_heartbeats: false,
+            is_unopened: false,
             idle: Mutex::default(),
         }
     }
@@ -183,7 +176,7 @@ impl Connection {
         VoteRequest {
             vote: from_raft_vote(&request.vote),
             last: request.last_log_id.map(from_log_id),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             runs: self.peers.runs(),
         }
     }
@@ -303,15 +296,6 @@ impl Connection {
         let replies = self.open(requests).await?;
         Ok(AppendStream::new(replies, sent))
     }
-
-    /// Pauses if the last stream could not be opened.
-    async fn wait_to_reopen(&self) {
-        if let Some(doublings) = self.unopened.and_then(|unopened| unopened.checked_sub(1)) {
-            crate::sometimes!("a stream of appends that could not be opened is tried again after a while");
-            runtime::sleep((BACKOFF_MIN * (1 << doublings.min(8))).min(BACKOFF_MAX)).await;
-            self.peers.wait_while_down(self.target, DOWN_PAUSE).await;
-        }
-    }
 }
 
 impl RaftNetworkV2<Types> for Connection {
@@ -321,35 +305,39 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.exchange(request).await.map(AppendEntriesResponse::from)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.exchange(request).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    >
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let connection = self;
         async move {
-            if connection.unopened.is_none() {
+            if connection.is_for_heartbeats {
                 let connection = &*connection;
-                return Ok(input.then(move |heartbeat| connection.exchange(heartbeat)).boxed());
+                return Ok(input
+                    .then(move |heartbeat| connection.heartbeat(heartbeat, option.hard_ttl()))
+                    .boxed());
             }
-            connection.wait_to_reopen().await;
+            if connection.is_unopened {
+                crate::sometimes!(
+                    "a stream of appends that could not be opened is tried again after a while"
+                );
+                connection.peers.wait_while_down(connection.target, DOWN_PAUSE).await;
+            }
             let groups = connection.peers.shares().busy_groups.clone();
             let input = stream_on_clock(connection.peers.patience().clone(), input);
             let input = hold_back(input.boxed(), connection.follower.clone(), groups, connection.heartbeat);
+            let (input, loan) = lend(input);
             let opened = connection.stream(input).await;
-            let failed = opened.is_err();
-            connection.unopened = connection.unopened.map(|n| if failed { n.saturating_add(1) } else { 0 });
-            Ok(opened?.into_replies(connection))
+            connection.is_unopened = opened.is_err();
+            Ok(opened?.into_replies(connection).map(move |reply| (&loan, reply).1).boxed())
         }
         .boxed()
     }

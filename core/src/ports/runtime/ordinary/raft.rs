@@ -19,7 +19,7 @@ pub(super) fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 's
     tokio::spawn(trace::counted(task))
 }
 
-/// openraft's tick repeats a sleep until its deadline has passed. But a paused clock moves only if a sleep is real.
+/// openraft may repeat a sleep until its deadline has passed. But a paused clock moves only if a sleep is real.
 fn may_skip_sleep(now: TokioInstant) -> bool {
     const SKIPS_AT_ONE_INSTANT_MAX: u32 = 1000;
     thread_local! {

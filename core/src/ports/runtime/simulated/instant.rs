@@ -82,4 +82,12 @@ impl openraft_rt::Instant for Instant {
     fn now() -> Self {
         Instant::now()
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.nanos.checked_add(duration.as_nanos().try_into().ok()?).map(Instant::from_nanos)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.nanos.checked_sub(duration.as_nanos().try_into().ok()?).map(Instant::from_nanos)
+    }
 }
