@@ -375,7 +375,6 @@ impl RaftNetworkV2<Types> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        self.peers.begin_catch_up(self.target, snapshot.snapshot.meta().last.1);
         let sending = pin!(self.send_snapshot(vote, snapshot.snapshot));
         let cancel = pin!(cancel);
         let sent = select(cancel, sending).await;

@@ -148,6 +148,9 @@ impl Connection {
         vote: VoteOf<Types>,
         file: SnapshotHandle,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        // A follower that is down must not keep the log from being purged.
+        self.greet_if_suspect().await?;
+        self.peers.begin_catch_up(self.target, file.meta().last.1);
         if self.machine.replica.is_suspended() {
             runtime::sleep(self.stall).await;
             return Err(RPCError::Network(NetworkError::from_string("this replica's state may be wrong")));
@@ -161,7 +164,6 @@ impl Connection {
         {
             return Err(self.error(TransportError::Refused("the snapshot falls short".to_owned())));
         }
-        self.greet_if_suspect().await?;
         let (mut turn, mut reports) = (Some(self.peers.shares().transfer_turn(self.target.node).await), 0);
         // If newer snapshots have replaced the file meanwhile, consensus tries again with the newest.
         let file = self.machine.reopen(file.id()).await.map_err(|error| NetworkError::new(&error))?;
