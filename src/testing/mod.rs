@@ -378,7 +378,7 @@ impl<S: Service> Cluster<S> {
     /// Panics after a timeout, and names its likely causes.
     fn time_out(&self, what: &str) -> ! {
         let mut message = format!("timed out, waiting until {what}");
-        if self.starts == 0 {
+        if self.starts == 0 && self.nodes.is_empty() {
             message += "; no node was started: call `started`";
         }
         for (id, node) in &self.nodes {
