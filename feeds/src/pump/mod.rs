@@ -101,6 +101,7 @@ impl Task {
             starts_again: false,
             state: None,
         };
+        let mut lost_at = None;
         while let Err(failure) = pump.attempt().await {
             // Another pump may have reported a later checkpoint, and the nodes hold the log only for that one.
             if matches!(failure, Failure::Lost(_)) && pump.failed_at != u64::MAX {
@@ -108,6 +109,9 @@ impl Task {
                 if lane.epoch == pump.lane.epoch && lane.index() > pump.lane.index() {
                     lovebird_core::sometimes!("a pump continues at the checkpoint of another one");
                     pump.lane.checkpoint = lane.checkpoint;
+                }
+                // The checkpoint may also be ahead of this pump's reader. So only an attempt from the checkpoint proves a loss.
+                if lost_at.replace(pump.lane.index()) != lost_at {
                     continue;
                 }
             }

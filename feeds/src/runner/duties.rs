@@ -14,11 +14,14 @@ use super::{AbortOnDrop, POLL_INTERVAL};
 use crate::isolation::{Isolation, Threads};
 use crate::place::Place;
 use crate::pump::Task;
-use crate::registry::Entry;
+use crate::registry::{Entry, Registry};
 use crate::{Feed, Mode};
 
 /// A new cluster needs a moment to create its groups. After this time, a feed that waits for them says so.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// After this time, the node's copy of the registry should show the claim of a new pump.
+const CLAIM_TIME: Duration = Duration::from_secs(5);
 
 /// A pump starts again when this changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +33,22 @@ struct Duty {
 struct Running {
     duty: Duty,
     stop: watch::Sender<bool>,
+    /// The time of its start, and the registry's stamp then.
+    started: (Instant, u64),
     _task: AbortOnDrop,
+}
+
+impl Running {
+    /// Whether the late claim of a former leader has taken the lane. The registry then ignores this pump's troubles.
+    fn is_displaced(&self, feed: &Feed, group: u32, place: &Place, registry: &Registry) -> bool {
+        let runs = |entry: &&Entry| entry.mode == Mode::Running && entry.definition == feed.definition;
+        let named = registry.feeds.get(&feed.name).filter(runs).and_then(|entry| entry.lane(group).node);
+        let (started, stamp) = self.started;
+        named.zip(place.id()).is_some_and(|(named, own)| named != own)
+            && feed.view.is_none()
+            && registry.stamp > stamp
+            && started.until(Instant::now()) > CLAIM_TIME
+    }
 }
 
 pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Board>) {
@@ -47,8 +65,11 @@ pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Boa
         }
         let duties = duties.unwrap_or_default();
         pumps.retain(|_, pump| !pump.stop.is_closed());
-        for (_, pump) in pumps.iter().filter(|(group, pump)| duties.get(group) != Some(&pump.duty)) {
-            pump.stop.send_replace(true);
+        let registry = board.registry();
+        for (group, pump) in &pumps {
+            if duties.get(group) != Some(&pump.duty) || pump.is_displaced(&feed, *group, &place, &registry) {
+                pump.stop.send_replace(true);
+            }
         }
         for (group, duty) in duties {
             pumps.entry(group).or_insert_with(|| {
@@ -69,7 +90,8 @@ pub(super) async fn supervise(feed: Arc<Feed>, place: Arc<Place>, board: Arc<Boa
                     began,
                     stop: stopped,
                 };
-                Running { duty, stop, _task: AbortOnDrop(runtime::spawn(task.run())) }
+                let started = (Instant::now(), registry.stamp);
+                Running { duty, stop, started, _task: AbortOnDrop(runtime::spawn(task.run())) }
             });
         }
         runtime::sleep(POLL_INTERVAL).await;

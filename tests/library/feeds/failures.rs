@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use lovebird::OperatorError;
 use lovebird::feeds::{FIRST, FeedOperator, Start, events};
+use lovebird_core::format::directory::FEEDS_NAME;
 use lovebird_tests::in_memory::{Cluster, steady, until};
+use lovebird_tests::network::{Fault, faulty_network};
 use tokio::time::sleep;
 
 use super::shop::*;
@@ -293,4 +295,32 @@ async fn a_feed_shows_no_lag_if_its_last_batch_was_stored_without_an_answer() {
     cluster.client().propose(sell([1])).await.unwrap();
     until_feed(&cluster.operator(), "report", 0, |at| at.cursor == 1 && !at.is_stopped).await;
     assert_eq!(ledger.first(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_late_claim_of_a_former_leader_hides_no_trouble() {
+    let (report, slow_node) = (Ledger::new(), Arc::new(Mutex::new(None::<String>)));
+    let (sink, slow) = (report.clone(), slow_node.clone());
+    let mut cluster = Cluster::new(3, |_| Shop::default())
+        .with_feed(move |_| sales(FIRST).exactly_once("report", sink.clone()));
+    cluster.network = faulty_network(move |message| {
+        let is_claim = |node: &mut String| message.kind == "propose" && message.from == node;
+        slow.lock().unwrap().take_if(is_claim).map(|_| Fault::Delay(Duration::from_millis(450)))
+    });
+    let cluster = cluster.started().await;
+    sleep(Duration::from_secs(10)).await;
+    let (operator, leader) = (cluster.operator(), cluster.group_leader(FEEDS_NAME, 0).await);
+    let former = cluster.others(leader)[0];
+    cluster.make_leader(leader).await;
+    sleep(Duration::from_secs(1)).await;
+    *slow_node.lock().unwrap() = Some(format!("node-{former}"));
+    cluster.make_leader(former).await;
+    until("the claim is on its way", || slow_node.lock().unwrap().is_none().then_some(())).await;
+    cluster.make_leader(leader).await;
+    until_feed(&operator, "report", 0, |at| at.node == Some(former)).await;
+
+    report.refuse(|_| true);
+    cluster.client().propose(sell([1])).await.unwrap();
+    let stopped = until_feed(&operator, "report", 0, |at| at.is_stopped).await;
+    assert_eq!((stopped.node, stopped.failing_record), (Some(leader), Some(1)));
 }
