@@ -97,7 +97,8 @@ fn the_logs_of_all_groups_share_one_budget_and_the_largest_gives_way() {
         cluster.propose_with_retries(1, &format!("{name}+=0"));
     }
     cluster.propose(1, &format!("{quiet}+=7"));
-    let last = (1..=100).map(|_| cluster.propose(1, &format!("{busy}+=1")).0).max().unwrap();
+    // Near four times the budget between two checks, the quiet group would have to shrink, too.
+    let last = (1..=60).map(|_| cluster.propose(1, &format!("{busy}+=1")).0).max().unwrap();
     let has = |group, index| {
         cluster.http(1).get(&format!("/log?group={group}&from={index}")).unwrap().status == 200
     };
@@ -105,5 +106,5 @@ fn the_logs_of_all_groups_share_one_budget_and_the_largest_gives_way() {
     assert!(has(0, 1) && has(1, last - 3));
     cluster.kill_all();
     cluster.start_all();
-    assert_eq!([quiet, busy].map(|name| cluster.propose_with_retries(1, &format!("{name}+=0")).1), [7, 100]);
+    assert_eq!([quiet, busy].map(|name| cluster.propose_with_retries(1, &format!("{name}+=0")).1), [7, 60]);
 }
